@@ -59,7 +59,7 @@ struct MemberStatus {
 }
 
 impl MemberStatus {
-    fn anew(&mut self) {
+    fn reset_trials(&mut self) {
         self.trials = Default::default();
     }
 }
@@ -77,7 +77,7 @@ struct Outage {
 #[derive(Clone, Debug)]
 pub struct Availability {
     config: AvailabilityConfig,
-    calm: Option<Moment>,
+    healed_at: Option<Moment>,
     leader: Option<MemberId>,
     /// The last moment in this fault-free period at which no quorum was running. For example, a newly added member may
     /// still be trying to reach its peers.
@@ -98,7 +98,7 @@ impl Availability {
     pub fn new(config: AvailabilityConfig, voters: usize) -> Self {
         Availability {
             config,
-            calm: None,
+            healed_at: None,
             leader: None,
             short_handed: None,
             led: false,
@@ -126,29 +126,29 @@ impl Availability {
 
     /// Records that a fault has begun.
     pub fn disturbed(&mut self) {
-        self.calm = None;
+        self.healed_at = None;
         self.next_check_nanos = u64::MAX;
     }
 
     /// Records that all faults are healed.
     pub fn calm(&mut self, at: Moment) {
-        self.calm = Some(at);
+        self.healed_at = Some(at);
         self.short_handed = None;
         self.led = self.leader.is_some();
         self.outages = Default::default();
-        self.members.values_mut().for_each(MemberStatus::anew);
+        self.members.values_mut().for_each(MemberStatus::reset_trials);
         self.next_check_nanos = at.nanos + self.elections();
     }
 
     /// Records that a member's process has started.
     pub fn booted(&mut self, at: Moment, member: MemberId) {
-        if self.calm.is_some() && !self.enough_run() {
+        if self.healed_at.is_some() && !self.enough_run() {
             self.lacks_voters(at);
         }
         let standing = self.members.entry(member).or_default();
         standing.up = true;
         standing.since_nanos = at.nanos;
-        standing.anew();
+        standing.reset_trials();
     }
 
     /// Records that a member is shutting down. If it is the leader, it remains so until another member can take over.
@@ -177,12 +177,12 @@ impl Availability {
 
     /// Records a client request.
     pub fn call(&mut self, at: Moment, member: MemberId, asked: Option<QuorumRequest>) {
-        let (Some(calm), Some(asked)) = (self.calm, asked) else { return };
+        let (Some(healed_at), Some(asked)) = (self.healed_at, asked) else { return };
         let elections = self.elections();
         let outage = &mut self.outages[asked as usize];
         let unserved = *outage.unserved.get_or_insert(at);
         // A request that fails before the cluster had time to elect a leader does not count.
-        let settled = self.short_handed.unwrap_or(calm).nanos + elections;
+        let settled = self.short_handed.unwrap_or(healed_at).nanos + elections;
         let standing = self.members.entry(member).or_default();
         if !standing.up {
             return;
@@ -209,7 +209,7 @@ impl Availability {
             && got_through
         {
             self.outages[asked as usize] = Outage::default();
-            if self.calm.is_some_and(|calm| calm < called) {
+            if self.healed_at.is_some_and(|healed_at| healed_at < called) {
                 self.members.entry(member).or_default().trials[asked as usize].served = true;
             }
         }
@@ -237,26 +237,26 @@ impl Availability {
         if at.nanos < self.next_check_nanos {
             return Ok(());
         }
-        let Some(calm) = self.calm else { return Ok(()) };
+        let Some(healed_at) = self.healed_at else { return Ok(()) };
         if !self.enough_run() {
             self.lacks_voters(at);
         }
-        let complete = self.short_handed.unwrap_or(calm);
+        let complete = self.short_handed.unwrap_or(healed_at);
         let settled = complete.nanos + self.elections();
         self.next_check_nanos = at.nanos + SERVE_GRACE_NANOS / 8;
         if self.config.white_box && !self.led && settled <= at.nanos {
-            let seconds = seconds_since(calm, at);
+            let seconds = seconds_since(healed_at, at);
             return Err(Violation::new(NAME, at, format!("no leader {seconds:.1} s after all faults were healed"))
-                .with([Related::Moment(calm)]));
+                .with([Related::Moment(healed_at)]));
         }
         for asked in QuorumRequest::ALL {
-            self.members_serve(at, settled, asked, calm)?;
-            self.somebody_serves(at, settled, asked, calm)?;
+            self.members_serve(at, settled, asked, healed_at)?;
+            self.somebody_serves(at, settled, asked, healed_at)?;
         }
         Ok(())
     }
 
-    fn members_serve(&self, at: Moment, settled: u64, asked: QuorumRequest, calm: Moment) -> Verdict {
+    fn members_serve(&self, at: Moment, settled: u64, asked: QuorumRequest, healed_at: Moment) -> Verdict {
         for (member, standing) in &self.members {
             let trial = &standing.trials[asked as usize];
             let [first, .., last] = trial.tried[..] else { continue };
@@ -266,29 +266,29 @@ impl Availability {
             let ready = settled.max(standing.since_nanos + self.elections());
             let overdue = ready.max(last.nanos) + SERVE_GRACE_NANOS < at.nanos;
             if votes && standing.up && !trial.served && tried_enough && overdue {
-                let (seconds, what) = (seconds_since(calm, at), asked.word());
+                let (seconds, what) = (seconds_since(healed_at, at), asked.word());
                 let message =
                     format!("{member} has served no {what} in the {seconds:.1} s since all faults were healed");
-                let related = [Related::Member(*member), Related::Moment(calm), Related::Moment(first)];
+                let related = [Related::Member(*member), Related::Moment(healed_at), Related::Moment(first)];
                 return Err(Violation::new(NAME, at, message).with(related));
             }
         }
         Ok(())
     }
 
-    fn somebody_serves(&self, at: Moment, settled: u64, asked: QuorumRequest, calm: Moment) -> Verdict {
+    fn somebody_serves(&self, at: Moment, settled: u64, asked: QuorumRequest, healed_at: Moment) -> Verdict {
         let outage = &self.outages[asked as usize];
         if let (Some(unserved), [.., last]) = (outage.unserved, &outage.retried[..])
             && outage.retried.len() == TRIES
             && settled.max(last.nanos) + SERVE_GRACE_NANOS < at.nanos
         {
             let message = format!("no {} has succeeded since {unserved}, but no fault is active", asked.word());
-            return Err(Violation::new(NAME, at, message).with([Related::Moment(unserved), Related::Moment(calm)]));
+            return Err(Violation::new(NAME, at, message).with([Related::Moment(unserved), Related::Moment(healed_at)]));
         }
         Ok(())
     }
 }
 
-fn seconds_since(calm: Moment, at: Moment) -> f64 {
-    (at.nanos - calm.nanos) as f64 / NANOS_PER_SECOND as f64
+fn seconds_since(healed_at: Moment, at: Moment) -> f64 {
+    (at.nanos - healed_at.nanos) as f64 / NANOS_PER_SECOND as f64
 }

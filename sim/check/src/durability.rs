@@ -99,7 +99,7 @@ impl MemberLog {
 #[derive(Clone, Debug)]
 pub struct Durability {
     configurations: Configurations,
-    books: BTreeMap<MemberId, MemberLog>,
+    logs: BTreeMap<MemberId, MemberLog>,
     /// The entry that created each revision, starting at revision `2 + shown`.
     makers: VecDeque<Option<(Index, Term)>>,
     /// The number of revisions that were dropped from the front of `makers` because they are known to be durable.
@@ -122,11 +122,11 @@ impl Durability {
     pub fn new(voters: usize) -> Self {
         let configurations = Configurations::new(Configuration::bootstrap(voters));
         let (safe, committed) = (Index(0), Index(0));
-        Durability { configurations, books: BTreeMap::new(), makers: VecDeque::new(), shown: 0, safe, committed }
+        Durability { configurations, logs: BTreeMap::new(), makers: VecDeque::new(), shown: 0, safe, committed }
     }
 
-    fn book(&mut self, member: MemberId) -> &mut MemberLog {
-        self.books.entry(member).or_default()
+    fn log(&mut self, member: MemberId) -> &mut MemberLog {
+        self.logs.entry(member).or_default()
     }
 
     /// Records that a member appended a configuration entry to its log.
@@ -139,34 +139,34 @@ impl Durability {
     /// replica fewer.
     pub fn replaced(&mut self, member: MemberId, gone: MemberId) {
         // An entry can be durable on a quorum before any member has applied it.
-        let last = self.books.values().map(|book| book.durable.last()).max().unwrap_or(0);
-        let terms = |index| self.books.values().filter_map(move |book| book.durable.get(index));
+        let last = self.logs.values().map(|log| log.durable.last()).max().unwrap_or(0);
+        let terms = |index| self.logs.values().filter_map(move |log| log.durable.get(index));
         let held = |index: &u64| terms(*index).any(|term| self.is_held(Index(*index), term));
         if let Some(index) = (self.safe.0 + 1..=last).rev().find(held) {
             self.safe = Index(index);
         }
         // Acknowledgements from the old identity count as long as a configuration includes it.
-        if let Some(book) = self.books.remove(&member) {
-            self.books.insert(gone, book);
+        if let Some(log) = self.logs.remove(&member) {
+            self.logs.insert(gone, log);
         }
         self.configurations.replaced(member, gone);
     }
 
     /// Records that the member has detected corruption at the end of its WAL.
     pub fn tail_lost(&mut self, member: MemberId) {
-        self.book(member).may_lose_tail = true;
+        self.log(member).may_lose_tail = true;
     }
 
     /// Forgets the machine's stored data, which belonged to an ID that never became a member.
     pub fn discarded(&mut self, member: MemberId) {
-        self.books.remove(&member);
+        self.logs.remove(&member);
     }
 
     /// Checks that every configuration change up to the member's new commit index is durable on the required quorum.
     pub fn committed(&mut self, at: Moment, member: MemberId, index: Index) -> Verdict {
         let from = self.committed.0 + 1;
         self.committed = self.committed.max(index);
-        let Some(placed) = self.books.get(&member).map(|book| &book.placed) else { return Ok(()) };
+        let Some(placed) = self.logs.get(&member).map(|log| &log.placed) else { return Ok(()) };
         for index in (from..=index.0).map(Index) {
             let Some(term) = placed.get(index.0) else { continue };
             let decided_by = self.configurations.decided_by(index, term, |place| placed.get(place.0));
@@ -185,39 +185,39 @@ impl Durability {
 
     /// Records that the member appended an entry to its log in memory.
     pub fn placed(&mut self, member: MemberId, index: Index, term: Term) {
-        let book = self.book(member);
-        if index.0 <= book.placed.base() {
-            book.placed.restart(index.0 - 1); // The entry replaces one that was recovered at the last start.
+        let log = self.log(member);
+        if index.0 <= log.placed.base() {
+            log.placed.restart(index.0 - 1); // The entry replaces one that was recovered at the last start.
         }
-        if !book.placed.put(index.0, term) {
+        if !log.placed.put(index.0, term) {
             return; // The entry would leave a gap, which the Raft checker reports.
         }
-        book.agreed = book.agreed.min(index.0 - 1);
-        book.agree();
-        book.placed.forget();
+        log.agreed = log.agreed.min(index.0 - 1);
+        log.agree();
+        log.placed.forget();
     }
 
     /// Records that a Raft snapshot replaced the member's log in memory.
     pub fn snapshot_installed(&mut self, member: MemberId, index: Index) {
-        let book = self.book(member);
-        book.placed.restart(index.0);
-        book.agreed = book.agreed.min(index.0);
-        book.agree();
+        let log = self.log(member);
+        log.placed.restart(index.0);
+        log.agreed = log.agreed.min(index.0);
+        log.agree();
     }
 
     /// Checks and records a write that became durable on the member's disk.
     pub fn durable(&mut self, at: Moment, member: MemberId, stored: Stored) -> Verdict {
-        let book = self.book(member);
+        let log = self.log(member);
         match stored {
             Stored::HardState { term, vote } => {
-                if term < book.term {
+                if term < log.term {
                     return Err(fail(
                         at,
                         member,
-                        format!("overwrites its durable term {} with the older term {term}", book.term),
+                        format!("overwrites its durable term {} with the older term {term}", log.term),
                     ));
                 }
-                if let Some(Some(known)) = book.votes.get(&term)
+                if let Some(Some(known)) = log.votes.get(&term)
                     && vote != Some(*known)
                 {
                     return Err(fail(
@@ -226,41 +226,41 @@ impl Durability {
                         format!("overwrites its durable vote for {known} in {term} with {}", OrNone(vote)),
                     ));
                 }
-                book.term = term;
-                book.votes.insert(term, vote);
+                log.term = term;
+                log.votes.insert(term, vote);
             }
             Stored::Entry { index, term } => {
-                let lowest = book.lowest.entry(index.0).or_insert(term);
+                let lowest = log.lowest.entry(index.0).or_insert(term);
                 *lowest = term.min(*lowest);
-                if POSITIONS_KEPT < book.lowest.len() {
-                    book.lowest.pop_first();
+                if POSITIONS_KEPT < log.lowest.len() {
+                    log.lowest.pop_first();
                 }
-                if book.durable.get(index.0) == Some(term) {
+                if log.durable.get(index.0) == Some(term) {
                     return Ok(()); // The same entry was written again.
                 }
-                if book.replaces_forgotten(index.0, term) {
-                    book.durable.restart(index.0 - 1);
+                if log.replaces_forgotten(index.0, term) {
+                    log.durable.restart(index.0 - 1);
                 }
-                if !book.durable.put(index.0, term) && book.durable.base() < index.0 {
+                if !log.durable.put(index.0, term) && log.durable.base() < index.0 {
                     let message = format!(
                         "writes entry {index} to disk, but its durable log ends at index {}",
-                        book.durable.last()
+                        log.durable.last()
                     );
                     return Err(fail(at, member, message).with([Related::Index(index)]));
                 }
-                book.agreed = book.agreed.min(index.0.saturating_sub(1)).max(book.durable.base());
-                book.agree();
-                if let Some(term) = book.durable.forget() {
-                    book.forgotten = term;
+                log.agreed = log.agreed.min(index.0.saturating_sub(1)).max(log.durable.base());
+                log.agree();
+                if let Some(term) = log.durable.forget() {
+                    log.forgotten = term;
                 }
             }
             Stored::Snapshot { index, term } => {
-                let contradicts = book.durable.get(index.0).is_some_and(|known| known != term);
-                if book.durable.last() < index.0 || contradicts || book.replaces_forgotten(index.0, term) {
-                    book.restart_durable(index.0, term);
+                let contradicts = log.durable.get(index.0).is_some_and(|known| known != term);
+                if log.durable.last() < index.0 || contradicts || log.replaces_forgotten(index.0, term) {
+                    log.restart_durable(index.0, term);
                 }
-                book.snapshot = book.snapshot.max(index.0);
-                book.agree();
+                log.snapshot = log.snapshot.max(index.0);
+                log.agree();
             }
         }
         Ok(())
@@ -278,29 +278,29 @@ impl Durability {
 
     /// Checks that the state behind an outgoing message or response is durable.
     pub fn outgoing(&mut self, at: Moment, member: MemberId, promise: DurableMessage) -> Verdict {
-        let book = self.books.entry(member).or_default();
+        let log = self.logs.entry(member).or_default();
         match promise {
             DurableMessage::AppendAccepted { matched, term } => {
-                if !book.vouches(term, matched.0) {
+                if !log.vouches(term, matched.0) {
                     let message = format!(
                         "acknowledges entries up to {matched}, but its log is durable only up to {}",
-                        Index(book.agreed)
+                        Index(log.agreed)
                     );
                     return Err(fail(at, member, message).with([Related::Index(matched)]));
                 }
-                durable_term(book, at, member, term)
+                durable_term(log, at, member, term)
             }
-            DurableMessage::VoteGranted { term, to } => match book.votes.get(&term) {
+            DurableMessage::VoteGranted { term, to } => match log.votes.get(&term) {
                 Some(Some(vote)) if *vote == to => Ok(()),
                 // With a newer term on disk it can never vote in this one again.
-                _ if term < book.term => Ok(()),
+                _ if term < log.term => Ok(()),
                 durable => {
                     let durable = OrNone(durable.copied().flatten());
                     let message = format!("votes for {to} in {term}, but its durable vote for that term is {durable}");
                     Err(fail(at, member, message).with([Related::Member(to)]))
                 }
             },
-            DurableMessage::Message { term } => durable_term(book, at, member, term),
+            DurableMessage::Message { term } => durable_term(log, at, member, term),
             DurableMessage::Answer { revision } => self.answer(at, member, revision),
         }
     }
@@ -334,7 +334,7 @@ impl Durability {
     }
 
     fn holds(&self, member: MemberId, index: Index, term: Term) -> bool {
-        self.books.get(&member).is_some_and(|book| book.holds(index.0, term))
+        self.logs.get(&member).is_some_and(|log| log.holds(index.0, term))
     }
 
     /// Returns whether the entry is durable on a quorum.
@@ -345,16 +345,16 @@ impl Durability {
 
     /// Checks that a starting member has recovered everything that was durable.
     pub fn booted(&mut self, at: Moment, member: MemberId, found: Booted) -> Verdict {
-        let book = self.book(member);
-        if found.term < book.term {
+        let log = self.log(member);
+        if found.term < log.term {
             return Err(fail(
                 at,
                 member,
-                format!("restarts in term {}, but term {} was durable", found.term, book.term),
+                format!("restarts in term {}, but term {} was durable", found.term, log.term),
             ));
         }
-        if found.term == book.term
-            && let Some(Some(vote)) = book.votes.get(&book.term)
+        if found.term == log.term
+            && let Some(Some(vote)) = log.votes.get(&log.term)
             && found.vote != Some(*vote)
         {
             let message = format!(
@@ -365,29 +365,28 @@ impl Durability {
             return Err(fail(at, member, message));
         }
         let (end, end_term) = (found.last_index.0, found.last_term);
-        if std::mem::take(&mut book.may_lose_tail) {
-            book.lost
-                .extend((end + 1..=book.durable.last()).filter_map(|index| Some((index, book.durable.get(index)?))));
-            book.placed.restart(end);
-            book.restart_durable(end, end_term);
-            book.agreed = end;
+        if std::mem::take(&mut log.may_lose_tail) {
+            log.lost.extend((end + 1..=log.durable.last()).filter_map(|index| Some((index, log.durable.get(index)?))));
+            log.placed.restart(end);
+            log.restart_durable(end, end_term);
+            log.agreed = end;
         }
-        if book.durable.get(end).is_some_and(|durable| durable != end_term) && book.placed.get(end) == Some(end_term) {
+        if log.durable.get(end).is_some_and(|durable| durable != end_term) && log.placed.get(end) == Some(end_term) {
             // A write that replaced durable entries survived the crash, although it was never reported as synced.
-            let _ = book.durable.put(end, end_term);
+            let _ = log.durable.put(end, end_term);
         }
-        if book.placed.base() == end && book.durable.get(end).is_some_and(|durable| durable != end_term) {
+        if log.placed.base() == end && log.durable.get(end).is_some_and(|durable| durable != end_term) {
             // The snapshot's checkpoint was stored, but power was lost before the WAL recorded the snapshot. The old
             // log is obsolete.
-            book.restart_durable(end, end_term);
+            log.restart_durable(end, end_term);
         }
-        let (last, durable) = (found.last_index.0, Index(book.durable.last()));
+        let (last, durable) = (found.last_index.0, Index(log.durable.last()));
         if last < durable.0 {
             let message =
                 format!("restarts with a log that ends at {}, but entry {durable} was durable", found.last_index);
             return Err(fail(at, member, message).with([Related::Index(durable)]));
         }
-        if let Some(durable) = book.durable.get(found.last_index.0)
+        if let Some(durable) = log.durable.get(found.last_index.0)
             && durable != found.last_term
         {
             let message = format!(
@@ -399,22 +398,22 @@ impl Durability {
         }
         // The log in memory is now the recovered log. If it ends with a known entry, that entry determines all earlier
         // ones. Otherwise the last entry survived by chance: it was being written or overwritten when power was lost.
-        let known = book.placed.base() == last || book.placed.get(last) == Some(found.last_term);
+        let known = log.placed.base() == last || log.placed.get(last) == Some(found.last_term);
         if known {
-            book.placed.truncate(last);
-            book.agreed = book.agreed.min(last);
+            log.placed.truncate(last);
+            log.agreed = log.agreed.min(last);
         } else {
-            book.placed.restart(last);
-            book.restart_durable(last, found.last_term);
-            book.agreed = last;
+            log.placed.restart(last);
+            log.restart_durable(last, found.last_term);
+            log.agreed = last;
         }
         Ok(())
     }
 }
 
-fn durable_term(book: &MemberLog, at: Moment, member: MemberId, term: Term) -> Verdict {
-    if term <= book.term {
+fn durable_term(log: &MemberLog, at: Moment, member: MemberId, term: Term) -> Verdict {
+    if term <= log.term {
         return Ok(());
     }
-    Err(fail(at, member, format!("sends a message in {term}, but its durable term is {}", book.term)))
+    Err(fail(at, member, format!("sends a message in {term}, but its durable term is {}", log.term)))
 }

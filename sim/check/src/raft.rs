@@ -91,37 +91,37 @@ impl Raft {
         self.configurations.appended(index, term, configuration);
         // The leader of the term is the first to report the entry.
         if self.configured.insert((index, term))
-            && let Some(life) = self.leaders.get(&term).and_then(|leader| self.members.get_mut(leader))
-            && life.leads == Some(term)
+            && let Some(incarnation) = self.leaders.get(&term).and_then(|leader| self.members.get_mut(leader))
+            && incarnation.leads == Some(term)
         {
-            life.made.push(index);
+            incarnation.made.push(index);
         }
     }
 
     /// Records that the member is no longer the leader.
     pub fn stepped_down(&mut self, member: MemberId) {
-        let life = self.life(member);
-        life.leads = None;
-        life.made.clear();
+        let incarnation = self.incarnation(member);
+        incarnation.leads = None;
+        incarnation.made.clear();
     }
 
     /// Checks that the leader was allowed to make its recent configuration changes. This is deferred until the leader
     /// next sends a message, because a member reports appended entries before a commit index that advanced in the same
     /// step.
     fn changes(&mut self, at: Moment, member: MemberId) -> Verdict {
-        let Some(life) = self.members.get_mut(&member) else { return Ok(()) };
-        let Some(leads) = life.leads else { return Ok(()) };
-        for index in std::mem::take(&mut life.made) {
+        let Some(incarnation) = self.members.get_mut(&member) else { return Ok(()) };
+        let Some(leads) = incarnation.leads else { return Ok(()) };
+        for index in std::mem::take(&mut incarnation.made) {
             let fail = |message| Err(fail(at, member, message).with([Related::Index(index)]));
-            if life.term_at(life.commit.0) != Some(leads) {
+            if incarnation.term_at(incarnation.commit.0) != Some(leads) {
                 return fail(format!(
                     "changes the configuration at {index} before an entry of its own term {leads} is committed"
                 ));
             }
             let mut before = self.configured.range(..(index, Term(0))).rev();
-            let before = before.find(|(place, term)| life.log.get(place.0).is_some_and(|(has, _)| has == *term));
+            let before = before.find(|(place, term)| incarnation.log.get(place.0).is_some_and(|(has, _)| has == *term));
             if let Some((before, _)) = before
-                && life.commit < *before
+                && incarnation.commit < *before
             {
                 return fail(format!(
                     "changes the configuration at {index} before the previous change at {before} is committed"
@@ -143,43 +143,43 @@ impl Raft {
         self.votes.retain(|(voter, _), _| *voter != member);
     }
 
-    fn life(&mut self, member: MemberId) -> &mut Incarnation {
+    fn incarnation(&mut self, member: MemberId) -> &mut Incarnation {
         self.members.entry(member).or_default()
     }
 
     /// Records that the member's process started and recovered `found` from its disk.
     pub fn booted(&mut self, member: MemberId, found: Booted) {
-        let life = self.life(member);
+        let incarnation = self.incarnation(member);
         let last = found.last_index.0;
-        if last < life.log.base() || life.log.last() < last {
-            life.log.restart(last);
-            life.base_term = found.last_term;
+        if last < incarnation.log.base() || incarnation.log.last() < last {
+            incarnation.log.restart(last);
+            incarnation.base_term = found.last_term;
         } else {
-            life.log.truncate(last);
-            if let Some(term) = life.term_at(last)
+            incarnation.log.truncate(last);
+            if let Some(term) = incarnation.term_at(last)
                 && term != found.last_term
             {
                 // A power loss undid the last write at this index, and the entry that it was replacing is back. The
                 // durability checker verifies that the lost entry had not been acknowledged.
-                life.log.restart(last);
-                life.base_term = found.last_term;
+                incarnation.log.restart(last);
+                incarnation.base_term = found.last_term;
             }
         }
-        life.term = found.term;
-        life.commit = Index(0);
-        life.applied = None;
-        life.acked = Default::default();
-        (life.leads, life.made) = (None, Vec::new());
+        incarnation.term = found.term;
+        incarnation.commit = Index(0);
+        incarnation.applied = None;
+        incarnation.acked = Default::default();
+        (incarnation.leads, incarnation.made) = (None, Vec::new());
     }
 
     /// Checks a change of the member's term.
     pub fn term(&mut self, at: Moment, member: MemberId, term: Term) -> Verdict {
-        let life = self.life(member);
-        if term < life.term {
-            return Err(fail(at, member, format!("decreases its term from {} to {term}", life.term)));
+        let incarnation = self.incarnation(member);
+        if term < incarnation.term {
+            return Err(fail(at, member, format!("decreases its term from {} to {term}", incarnation.term)));
         }
-        life.term = term;
-        life.leads = life.leads.filter(|leads| *leads == term);
+        incarnation.term = term;
+        incarnation.leads = incarnation.leads.filter(|leads| *leads == term);
         Ok(())
     }
 
@@ -193,21 +193,21 @@ impl Raft {
         }
         // A member that does not know that its removal is committed, for example after a restart, may still campaign
         // (Raft dissertation, section 4.2.2).
-        let undecided = Index(self.life(member).commit.0 + 1);
+        let undecided = Index(self.incarnation(member).commit.0 + 1);
         if !self.configurations.of(undecided).any(|configuration| configuration.is_voter(member)) {
             return Err(fail(at, member, format!("is elected leader in {term}, but it is not a voter")));
         }
         let top = self.committed.last();
         let committed = self.committed.get(top);
-        let life = self.life(member);
-        life.term = life.term.max(term);
-        (life.leads, life.made) = (Some(term), Vec::new());
+        let incarnation = self.incarnation(member);
+        incarnation.term = incarnation.term.max(term);
+        (incarnation.leads, incarnation.made) = (Some(term), Vec::new());
         if let Some((committed_term, _)) = committed
             && committed_term < term
-            && life.log.base() < top
-            && life.term_at(top) != Some(committed_term)
+            && incarnation.log.base() < top
+            && incarnation.term_at(top) != Some(committed_term)
         {
-            let has = OrNone(life.term_at(top));
+            let has = OrNone(incarnation.term_at(top));
             let message = format!(
                 "is elected leader in {term}, \
                  but its log lacks the committed entry {} of {committed_term} (its term at that index: {has})",
@@ -220,32 +220,33 @@ impl Raft {
 
     /// Checks an entry that the member appended to its log.
     pub fn appended(&mut self, at: Moment, member: MemberId, index: Index, term: Term, payload: u64) -> Verdict {
-        let life = self.members.entry(member).or_default();
+        let incarnation = self.members.entry(member).or_default();
         let related = [Related::Index(index)];
-        if index <= life.commit {
-            let message = format!("overwrites entry {index}, but its commit index is {}", life.commit);
+        if index <= incarnation.commit {
+            let message = format!("overwrites entry {index}, but its commit index is {}", incarnation.commit);
             return Err(fail(at, member, message).with(related));
         }
-        if index <= life.acked.1 && life.acked.0 == life.term && index.0 <= life.log.last() {
+        if index <= incarnation.acked.1 && incarnation.acked.0 == incarnation.term && index.0 <= incarnation.log.last()
+        {
             let message = format!(
                 "overwrites entry {index}, but it acknowledged entries up to {} in its current term {}",
-                life.acked.1, life.acked.0
+                incarnation.acked.1, incarnation.acked.0
             );
             return Err(fail(at, member, message).with(related));
         }
-        if index.0 <= life.log.base() {
+        if index.0 <= incarnation.log.base() {
             // The entry replaces one that was recovered at the last start. The entries before it are unknown.
-            life.log.restart(index.0);
-            life.base_term = term;
+            incarnation.log.restart(index.0);
+            incarnation.base_term = term;
             return Ok(());
         }
-        let before = life.term_at(index.0 - 1);
-        if !life.log.put(index.0, (term, payload)) {
-            let message = format!("appends entry {index}, but its log ends at index {}", life.log.last());
+        let before = incarnation.term_at(index.0 - 1);
+        if !incarnation.log.put(index.0, (term, payload)) {
+            let message = format!("appends entry {index}, but its log ends at index {}", incarnation.log.last());
             return Err(fail(at, member, message).with(related));
         }
-        if let Some((term, _)) = life.log.forget() {
-            life.base_term = term;
+        if let Some((term, _)) = incarnation.log.forget() {
+            incarnation.base_term = term;
         }
         let Some(place) = (index.0 - 1).checked_sub(self.entries_base).map(|place| place as usize) else {
             return Ok(());
@@ -291,46 +292,47 @@ impl Raft {
             );
             return Err(fail(at, member, message).with([Related::Index(index)]));
         }
-        let life = self.life(member);
-        if index < life.commit {
-            let message = format!("installs a snapshot at {index}, but its commit index is already {}", life.commit);
+        let incarnation = self.incarnation(member);
+        if index < incarnation.commit {
+            let message =
+                format!("installs a snapshot at {index}, but its commit index is already {}", incarnation.commit);
             return Err(fail(at, member, message).with([Related::Index(index)]));
         }
-        life.log.restart(index.0);
-        life.base_term = term;
-        life.commit = index;
+        incarnation.log.restart(index.0);
+        incarnation.base_term = term;
+        incarnation.commit = index;
         Ok(())
     }
 
     /// Checks that a Raft snapshot replaced the member's state with one that is not older. The member may have applied
     /// earlier committed entries between receiving the snapshot and this point.
     pub fn state_replaced(&mut self, at: Moment, member: MemberId, index: Index) -> Verdict {
-        let life = self.life(member);
-        if let Some(applied) = life.applied.filter(|applied| index < *applied) {
+        let incarnation = self.incarnation(member);
+        if let Some(applied) = incarnation.applied.filter(|applied| index < *applied) {
             let message = format!(
                 "has applied entries up to {applied}, but it replaces its state with an older snapshot at {index}"
             );
             return Err(fail(at, member, message).with([Related::Index(index)]));
         }
-        life.applied = Some(index);
+        incarnation.applied = Some(index);
         Ok(())
     }
 
     /// Checks a change of the member's commit index.
     pub fn committed(&mut self, at: Moment, member: MemberId, index: Index) -> Verdict {
-        let life = self.members.entry(member).or_default();
+        let incarnation = self.members.entry(member).or_default();
         let related = [Related::Index(index)];
-        if index < life.commit {
-            let message = format!("decreases its commit index from {} to {index}", life.commit);
+        if index < incarnation.commit {
+            let message = format!("decreases its commit index from {} to {index}", incarnation.commit);
             return Err(fail(at, member, message).with(related));
         }
-        if life.log.last() < index.0 {
+        if incarnation.log.last() < index.0 {
             let message =
-                format!("advances its commit index to {index}, but its log ends at index {}", life.log.last());
+                format!("advances its commit index to {index}, but its log ends at index {}", incarnation.log.last());
             return Err(fail(at, member, message).with(related));
         }
-        if let Some(leads) = life.leads
-            && let Some(term) = life.term_at(index.0)
+        if let Some(leads) = incarnation.leads
+            && let Some(term) = incarnation.term_at(index.0)
             && term != leads
         {
             let message = format!(
@@ -338,8 +340,8 @@ impl Raft {
             );
             return Err(fail(at, member, message).with(related));
         }
-        for position in life.commit.0.max(self.settled) + 1..=index.0 {
-            let Some(entry) = life.log.get(position) else { continue };
+        for position in incarnation.commit.0.max(self.settled) + 1..=index.0 {
+            let Some(entry) = incarnation.log.get(position) else { continue };
             match self.committed.get(position) {
                 Some(known) if known != entry => {
                     let message = format!(
@@ -360,7 +362,7 @@ impl Raft {
                 }
             }
         }
-        life.commit = index;
+        incarnation.commit = index;
         while self.committed.forget().is_some() {
             self.settled = self.committed.base();
         }
@@ -371,9 +373,9 @@ impl Raft {
     pub fn applied(&mut self, at: Moment, member: MemberId, index: Index, term: Term) -> Verdict {
         self.configurations.applied(index, term);
         let (known, last) = (self.committed.get(index.0), self.committed.last());
-        let life = self.life(member);
+        let incarnation = self.incarnation(member);
         let related = [Related::Index(index)];
-        if let Some(applied) = life.applied
+        if let Some(applied) = incarnation.applied
             && index.0 != applied.0 + 1
         {
             return Err(fail(
@@ -383,7 +385,7 @@ impl Raft {
             )
             .with(related));
         }
-        life.applied = Some(index);
+        incarnation.applied = Some(index);
         match known {
             Some((committed, _)) if committed != term => Err(fail(
                 at,
@@ -410,10 +412,10 @@ impl Raft {
                 _ => Ok(()),
             },
             DurableMessage::AppendAccepted { matched, term } => {
-                let life = self.life(member);
-                let acked = if life.acked.0 == term { life.acked.1.max(matched) } else { matched };
-                life.acked = (term, acked);
-                life.term = life.term.max(term);
+                let incarnation = self.incarnation(member);
+                let acked = if incarnation.acked.0 == term { incarnation.acked.1.max(matched) } else { matched };
+                incarnation.acked = (term, acked);
+                incarnation.term = incarnation.term.max(term);
                 Ok(())
             }
             DurableMessage::Message { .. } | DurableMessage::Answer { .. } => Ok(()),

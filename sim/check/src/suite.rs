@@ -113,14 +113,14 @@ pub struct Checkers {
     black_box_only: bool,
     off: BTreeSet<&'static str>,
     /// The checkers that have found a violation.
-    spoken: BTreeSet<&'static str>,
+    failed: BTreeSet<&'static str>,
     violations: Vec<Violation>,
     calls: BTreeMap<OpId, Called>,
     /// How often each machine's member has been replaced.
     replacements: BTreeMap<MemberId, u64>,
-    calm: Option<Moment>,
+    healed_at: Option<Moment>,
     /// The highest term seen in a response.
-    told_term: Term,
+    response_term: Term,
     settled: Revision,
     linearizable: Linearizable,
     watches: Watches,
@@ -151,12 +151,12 @@ impl Checkers {
         Ok(Checkers {
             black_box_only: config.black_box_only,
             off,
-            spoken: BTreeSet::new(),
+            failed: BTreeSet::new(),
             violations: Vec::new(),
             calls: BTreeMap::new(),
             replacements: BTreeMap::new(),
-            calm: Some(Moment::default()),
-            told_term: Term::default(),
+            healed_at: Some(Moment::default()),
+            response_term: Term::default(),
             settled: Revision::FIRST,
             linearizable: Linearizable::new(config.fast_ppm),
             watches: Watches::new(WatchConfig {
@@ -204,8 +204,8 @@ impl Checkers {
     /// checks to be decisive: whether every open watch has caught up, and whether every lease that must expire by
     /// `latest` has expired. Returns `None` if a fault is active or there is nothing to wait for.
     pub fn decidable_from(&self, latest: u64) -> Option<u64> {
-        let calm = self.calm?;
-        let watches = self.watches.decidable_from(calm, &self.linearizable);
+        let healed_at = self.healed_at?;
+        let watches = self.watches.decidable_from(healed_at, &self.linearizable);
         watches.max(self.leases.decidable_from(latest))
     }
 
@@ -220,7 +220,7 @@ impl Checkers {
         self.ask(linearizable::NAME, |all| all.linearizable.finish(at, &finish.reads));
         self.ask(backup::NAME, |all| all.backups.finish(at, all.linearizable.model()));
         self.ask(hash_kv::NAME, |_| hash_kv::agree(at, &finish.hashes));
-        self.ask(watch::NAME, |all| all.watches.finish(at, all.calm, &all.linearizable));
+        self.ask(watch::NAME, |all| all.watches.finish(at, all.healed_at, &all.linearizable));
         self.ask(lease::NAME, |all| all.leases.finish(at, &all.linearizable));
         self.ask(availability::NAME, |all| all.availability.advance(at));
         if let Some(timeout) = finish.patience_nanos {
@@ -243,11 +243,11 @@ impl Checkers {
     fn ask(&mut self, name: &'static str, question: impl FnOnce(&mut Self) -> Verdict) {
         // The linearizability checker runs even when it is disabled, because other checkers need its reference model.
         let muted = self.off.contains(name);
-        if (muted && name != linearizable::NAME) || self.spoken.contains(name) {
+        if (muted && name != linearizable::NAME) || self.failed.contains(name) {
             return;
         }
         if let Err(violation) = question(self) {
-            self.spoken.insert(name);
+            self.failed.insert(name);
             if !muted {
                 self.violations.push(*violation);
             }
@@ -273,12 +273,12 @@ impl Checkers {
             Users(told) => self.ask(access::NAME, |all| all.access.told(at, *told, all.linearizable.model())),
             Restored { member, found } => self.ask(backup::NAME, |all| all.backups.restored(at, member, found)),
             Disturbed => {
-                self.calm = None;
+                self.healed_at = None;
                 self.leases.disturbed();
                 self.availability.disturbed();
             }
             Calm => {
-                self.calm = Some(at);
+                self.healed_at = Some(at);
                 self.leases.calm(at);
                 self.availability.calm(at);
             }
@@ -383,9 +383,9 @@ impl Checkers {
         let header = if let Outcome::Ok(header, _) = &outcome { Some(*header) } else { None };
         self.ask(headers::NAME, |all| all.headers.returned(at, op, header));
         if let Outcome::Ok(header, _) = &outcome
-            && self.told_term < header.term
+            && self.response_term < header.term
         {
-            self.told_term = header.term;
+            self.response_term = header.term;
             // A higher term is the only sign of an election that clients see, no matter how long the cluster was
             // without a leader.
             if self.black_box_only {
@@ -448,7 +448,7 @@ impl Checkers {
                 }
                 WatchProgress { stream, watch, header } => {
                     watches.progress(at, stream, watch, header, head)?;
-                    all.calm.map_or(Ok(()), |calm| watches.idle(at, stream, calm, truth))
+                    all.healed_at.map_or(Ok(()), |healed_at| watches.idle(at, stream, healed_at, truth))
                 }
                 WatchCancel { watch } => watches.cancel(at, watch),
                 WatchCanceled { watch, compact_revision, reason } => {

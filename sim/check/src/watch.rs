@@ -357,10 +357,10 @@ impl Watches {
     }
 
     /// Checks that no watch of the stream is overdue for a periodic progress notification. No fault has been active
-    /// since `calm`.
-    pub fn idle(&self, at: Moment, stream: StreamId, calm: Moment, truth: &Linearizable) -> Verdict {
+    /// since `healed_at`.
+    pub fn idle(&self, at: Moment, stream: StreamId, healed_at: Moment, truth: &Linearizable) -> Verdict {
         let keys = self.streams.get(&stream).into_iter().flatten();
-        let idle = |key: WatchKey| self.watches[&key].idle(at, key, calm, &self.config);
+        let idle = |key: WatchKey| self.watches[&key].idle(at, key, healed_at, &self.config);
         keys.copied().try_for_each(idle).or_else(|late| self.unless_behind(at, stream, truth, late))
     }
 
@@ -481,28 +481,28 @@ impl Watches {
 
     /// Returns the time from which [`Watches::finish`] can check that every open watch has received all writes made so
     /// far. Returns `None` if no watch is open.
-    pub fn decidable_from(&self, calm: Moment, truth: &Linearizable) -> Option<u64> {
+    pub fn decidable_from(&self, healed_at: Moment, truth: &Linearizable) -> Option<u64> {
         let late = self.config.delivery_nanos + self.config.reader_nanos;
         let newest = truth.first_seen(truth.model().head()).nanos;
         let open = self.watches.values().filter(|watch| watch.state != State::Over);
-        open.map(|watch| watch.opened.nanos.max(calm.nanos).max(newest) + late).max()
+        open.map(|watch| watch.opened.nanos.max(healed_at.nanos).max(newest) + late).max()
     }
 
     #[doc(hidden)]
     #[deprecated(note = "renamed to `decidable_from`")]
-    pub fn judged_from(&self, calm: Moment, truth: &Linearizable) -> Option<u64> {
-        self.decidable_from(calm, truth)
+    pub fn judged_from(&self, healed_at: Moment, truth: &Linearizable) -> Option<u64> {
+        self.decidable_from(healed_at, truth)
     }
 
-    /// Runs the final checks. `calm` is when the last fault was healed, or `None` if a fault is still active.
-    pub fn finish(&mut self, at: Moment, calm: Option<Moment>, truth: &Linearizable) -> Verdict {
+    /// Runs the final checks. `healed_at` is when the last fault was healed, or `None` if a fault is still active.
+    pub fn finish(&mut self, at: Moment, healed_at: Option<Moment>, truth: &Linearizable) -> Verdict {
         self.settle(at, truth)?;
-        let Some(calm) = calm else { return Ok(()) };
+        let Some(healed_at) = healed_at else { return Ok(()) };
         let timeout = self.config.delivery_nanos;
         for (&key, watch) in &self.watches {
             // Recently opened watches and recent events are not due yet. Other responses do not extend the deadline.
             let late = timeout + self.config.reader_nanos;
-            if watch.state == State::Over || at.nanos < watch.opened.nanos.max(calm.nanos) + late {
+            if watch.state == State::Over || at.nanos < watch.opened.nanos.max(healed_at.nanos) + late {
                 continue;
             }
             if let Some(asked) = watch.cancel_asked {
@@ -527,7 +527,7 @@ impl Watches {
                 return Err(fail(at, key, message).with([Related::Revision(revision)]));
             }
             let stream = watch.stream;
-            watch.idle(at, key, calm, &self.config).or_else(|late| self.unless_behind(at, stream, truth, late))?;
+            watch.idle(at, key, healed_at, &self.config).or_else(|late| self.unless_behind(at, stream, truth, late))?;
         }
         Ok(())
     }
@@ -537,13 +537,13 @@ impl Watch {
     /// Checks that a watch with `progress_notify` is not silent for too long while no fault is active. The server must
     /// send something within two intervals. The check allows a third for jitter and clock drift, plus the delivery
     /// time.
-    fn idle(&self, at: Moment, key: WatchKey, calm: Moment, config: &WatchConfig) -> Verdict {
+    fn idle(&self, at: Moment, key: WatchKey, healed_at: Moment, config: &WatchConfig) -> Verdict {
         let interval = config.progress_interval_nanos;
         let Some(since) = self.idle_since.filter(|_| self.request.progress_notify && 0 < interval) else {
             return Ok(());
         };
         let timeout = interval.saturating_mul(3).saturating_add(config.delivery_nanos);
-        let due = since.nanos.max(calm.nanos).saturating_add(timeout);
+        let due = since.nanos.max(healed_at.nanos).saturating_add(timeout);
         if at.nanos <= due {
             return Ok(());
         }

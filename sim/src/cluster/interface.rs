@@ -118,8 +118,8 @@ pub trait Cluster {
 
     /// Returns the running member that considers itself the leader, or the one with the highest term if several do.
     fn leader(&self) -> Option<u64> {
-        let leaders = self.members().filter(|m| m.look.standing().role == Role::Leader && m.is_up());
-        leaders.max_by_key(|m| m.look.standing().term).map(|m| m.number)
+        let leaders = self.members().filter(|m| m.observer.standing().role == Role::Leader && m.is_up());
+        leaders.max_by_key(|m| m.observer.standing().term).map(|m| m.number)
     }
 
     /// Configures the machine's next process to join the cluster with its current membership.

@@ -34,7 +34,7 @@ pub struct Machine<H: Host> {
     /// The machine's number, which is 1 for n1.
     pub number: u64,
     /// The observer of its member.
-    pub look: Arc<H::Observer>,
+    pub observer: Arc<H::Observer>,
     host: H,
     options: Mutex<StartOptions>,
     /// The old and the new release of the rolling upgrade or downgrade in progress.
@@ -55,10 +55,10 @@ pub(super) struct StartOptions {
 
 impl<H: Host> Machine<H> {
     /// Creates a machine whose first process bootstraps the cluster that `settings` describes.
-    pub(super) fn new(number: u64, settings: &Settings, look: Arc<H::Observer>, host: H) -> Self {
+    pub(super) fn new(number: u64, settings: &Settings, observer: Arc<H::Observer>, host: H) -> Self {
         let members = (1..=settings.nodes).collect();
         let options = StartOptions { release: release(settings.release), members, joins: false, replaces: false };
-        Machine { number, look, host, options: Mutex::new(options), roll: Mutex::default() }
+        Machine { number, observer, host, options: Mutex::new(options), roll: Mutex::default() }
     }
 
     pub(super) fn start_options(&self) -> MutexGuard<'_, StartOptions> {

@@ -19,7 +19,7 @@ use evenkeel_scenario::step::Step;
 use evenkeel_scenario::verb::{self, Action, DowngradeAction, MemberChange, Order, Wait};
 use evenkeel_scenario::{Event, Value, Word};
 use pb::alarm_request::AlarmAction;
-use pb::downgrade_request::DowngradeAction as Wanted;
+use pb::downgrade_request::DowngradeAction as RequestAction;
 use tokio::sync::MutexGuard;
 
 use super::steps::Nemesis;
@@ -197,9 +197,9 @@ impl Nemesis {
 
     pub(super) async fn downgrade(&self, step: &verb::Downgrade, id: &str) {
         let action = match step.action {
-            DowngradeAction::Validate => Wanted::Validate,
-            DowngradeAction::Enable => Wanted::Enable,
-            DowngradeAction::Cancel => Wanted::Cancel,
+            DowngradeAction::Validate => RequestAction::Validate,
+            DowngradeAction::Enable => RequestAction::Enable,
+            DowngradeAction::Cancel => RequestAction::Cancel,
         };
         let version = step.to.map_or_else(String::new, |to| to.name().to_owned());
         let request = pb::DowngradeRequest { action: action as i32, version };
@@ -370,9 +370,9 @@ impl Nemesis {
             self.cluster.machine(**number).is_up() && **since + REMOVED_EXIT_TIMEOUT < now
         };
         let (number, since) = leaving.iter().find(stays)?;
-        let (patience, since) = (REMOVED_EXIT_TIMEOUT.as_secs(), since.as_secs_f64());
+        let (timeout, since) = (REMOVED_EXIT_TIMEOUT.as_secs(), since.as_secs_f64());
         Some(format!(
-            "n{number} was removed, and its process still runs {patience} s after {since:.3} s, when it could know"
+            "n{number} was removed, and its process still runs {timeout} s after {since:.3} s, when it could know"
         ))
     }
 
@@ -417,7 +417,7 @@ impl Nemesis {
     /// Returns whether neither the cluster version nor the member's storage version is above `release`.
     pub(super) fn may_run(&self, number: u64, release: Release) -> bool {
         let reached = |level: Option<&str>| Release::ALL.iter().any(|r| *r <= release && level == Some(r.minor()));
-        let storage = self.cluster.machine(number).look.with(|seen| seen.storage);
+        let storage = self.cluster.machine(number).observer.with(|seen| seen.storage);
         reached(self.run_log.lock().agreed.version.as_deref()) && reached(storage)
     }
 
@@ -437,7 +437,7 @@ impl Nemesis {
             let leader = self.cluster.leader().map(|number| NodeId(self.cluster.names().id(number)));
             leader.is_some()
                 && self.cluster.members().all(|machine| {
-                    machine.is_up() && machine.look.with(|seen| seen.ready && seen.standing.leader == leader)
+                    machine.is_up() && machine.observer.with(|seen| seen.ready && seen.standing.leader == leader)
                 })
         };
         while self.run_log.now() < give_up {

@@ -34,7 +34,7 @@ use crate::env::secrets::SimSecrets;
 const MACHINES: [u8; 3] = [201, 202, 203];
 /// The timeout for receiving a backup, and for the new cluster to start serving.
 const TIMEOUT: Duration = Duration::from_secs(20);
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The latency of messages and disk operations in the new cluster.
 const QUICK: std::ops::Range<Duration> = Duration::from_micros(200)..Duration::from_millis(1);
 
@@ -151,7 +151,7 @@ impl Nemesis {
                 Err(why) if give_up < self.run_log.now() => {
                     return Err(format!("the new cluster does not serve: {why}"));
                 }
-                Err(_) => self.run_log.time().sleep(LOOK_INTERVAL).await,
+                Err(_) => self.run_log.time().sleep(POLL_INTERVAL).await,
             }
         };
         let between = oldest

@@ -65,9 +65,9 @@ impl Nemesis {
                 }
                 for number in &members {
                     let machine = self.cluster.machine(*number);
-                    let told =
+                    let detail =
                         || json!({"node": number, "offset_ns": clock.offset.map(|by| by.0), "drift": clock.drift});
-                    self.run_log.aside("clock", told);
+                    self.run_log.aside("clock", detail);
                     if let Some(offset) = clock.offset {
                         machine.clock.jump(offset.0);
                     }
@@ -232,7 +232,7 @@ impl Nemesis {
         let mut copies = 0;
         for number in &members {
             let machine = self.cluster.machine(*number);
-            let mut told = String::new();
+            let mut detail = String::new();
             machine.disk.set_faults(|faults| {
                 let slow = [
                     (&step.fsync, &mut faults.slow_sync),
@@ -250,9 +250,9 @@ impl Nemesis {
                     Some(DiskError::Enospc) => faults.full = true,
                     None => {}
                 }
-                told = faults.to_string();
+                detail = faults.to_string();
             });
-            self.run_log.aside("disk_trouble", || json!({"node": number, "what": told}));
+            self.run_log.aside("disk_trouble", || json!({"node": number, "what": detail}));
             if step.copied == Some(true) {
                 machine.disk.copy();
             }
@@ -308,7 +308,8 @@ impl Nemesis {
             return;
         }
         let label = self.draws.label(&format!("step/{id}/bit"));
-        if !self.is_quiesced() && machine.look.corrupt_tail(how, may_be_alone, |bits| self.draws.below(label, bits)) {
+        if !self.is_quiesced() && machine.observer.corrupt_tail(how, may_be_alone, |bits| self.draws.below(label, bits))
+        {
             self.run_log.happened("fault.corrupt_tail", Some(number));
         }
         if was_running {

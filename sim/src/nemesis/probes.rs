@@ -129,12 +129,12 @@ impl Probes for RunProbes {
         Ok(match call.name {
             "leader" if !call.tests.is_empty() => {
                 let release =
-                    self.cluster.leader().and_then(|n| self.cluster.machine(n).look.with(|seen| seen.release));
+                    self.cluster.leader().and_then(|n| self.cluster.machine(n).observer.with(|seen| seen.release));
                 let release = release.map(|release| Value::Text(release.to_owned()));
                 Value::Bool(release.is_some_and(|release| call.tests.iter().all(|test| test.holds(&release))))
             }
-            "release" => self.of_members(call, |m| version(m.look.with(|seen| seen.release))),
-            "storage_version" => self.of_members(call, |m| version(m.look.with(|seen| seen.storage))),
+            "release" => self.of_members(call, |m| version(m.observer.with(|seen| seen.release))),
+            "storage_version" => self.of_members(call, |m| version(m.observer.with(|seen| seen.storage))),
             "cluster_version" => {
                 let agreed = self.run_log.lock().agreed.version.clone();
                 Value::Text(agreed.unwrap_or_else(|| UNDECIDED.to_owned()))
@@ -146,9 +146,9 @@ impl Probes for RunProbes {
                 if call.is_plural() { Value::List(names.collect()) } else { names.next().unwrap_or(Value::Missing) }
             }
             "leader" => self.cluster.leader().map_or(Value::Missing, |n| Value::Text(format!("n{n}"))),
-            "term" => self.of_members(call, |m| number(m.look.standing().term.0)),
+            "term" => self.of_members(call, |m| number(m.observer.standing().term.0)),
             "role" => self.of_members(call, |m| {
-                let role = match m.look.standing().role {
+                let role = match m.observer.standing().role {
                     Role::Follower if self.cluster.names().is_learner(m.number) => "learner",
                     Role::Follower => "follower",
                     Role::PreCandidate => "pre_candidate",
@@ -157,22 +157,22 @@ impl Probes for RunProbes {
                 };
                 Value::Text(role.into())
             }),
-            "commit" => self.of_members(call, |m| number(m.look.with(|seen| seen.committed))),
-            "applied" => self.of_members(call, |m| number(m.look.with(|seen| seen.applied))),
-            "revision" => self.of_members(call, |m| number(m.look.with(|seen| seen.revision))),
-            "log_entries" => self.of_members(call, |m| number(m.look.with(|seen| seen.log_entries))),
-            "log_bytes" => self.of_members(call, |m| number(m.look.with(|seen| seen.log_bytes))),
+            "commit" => self.of_members(call, |m| number(m.observer.with(|seen| seen.committed))),
+            "applied" => self.of_members(call, |m| number(m.observer.with(|seen| seen.applied))),
+            "revision" => self.of_members(call, |m| number(m.observer.with(|seen| seen.revision))),
+            "log_entries" => self.of_members(call, |m| number(m.observer.with(|seen| seen.log_entries))),
+            "log_bytes" => self.of_members(call, |m| number(m.observer.with(|seen| seen.log_bytes))),
             "disk_bytes" => self.of_members(call, |m| number(m.disk_bytes())),
-            "wal_appends" => self.of_members(call, |m| number(m.look.with(|seen| seen.appended.between(from, to)))),
+            "wal_appends" => self.of_members(call, |m| number(m.observer.with(|seen| seen.appended.between(from, to)))),
             "fsyncs" => {
                 self.cluster.sample_syncs();
-                if !self.cluster.machines().iter().all(|m| m.look.with(|seen| seen.syncs.is_exact(from, to))) {
+                if !self.cluster.machines().iter().all(|m| m.observer.with(|seen| seen.syncs.is_exact(from, to))) {
                     return Err(EvalError::Forgotten(format!("fsyncs in {}..{}", window.from, window.to)));
                 }
-                self.of_members(call, |m| number(m.look.with(|seen| seen.syncs.between(from, to))))
+                self.of_members(call, |m| number(m.observer.with(|seen| seen.syncs.between(from, to))))
             }
             "snapshots_sent" => {
-                let sent = |m: &ActiveMachine| m.look.with(|seen| seen.snapshots_sent.between(from, to));
+                let sent = |m: &ActiveMachine| m.observer.with(|seen| seen.snapshots_sent.between(from, to));
                 number(self.cluster.machines().iter().map(sent).sum::<u64>())
             }
             "snapshots_installed" => number(self.events(&EventFilter::named("snapshot"), window).len() as u64),

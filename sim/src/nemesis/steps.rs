@@ -26,7 +26,7 @@ use crate::record::trace::Value;
 use crate::workload::client::Bound;
 
 /// The interval at which conditions are polled.
-const LOOK_INTERVAL: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The timeout of a request that a step sends.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -92,7 +92,7 @@ pub struct Power {
 struct ActiveFaults {
     rules: Vec<RuleId>,
     count: u64,
-    calm: bool,
+    quiesced: bool,
 }
 
 impl Nemesis {
@@ -152,7 +152,7 @@ impl Nemesis {
 
     /// Returns whether `quiesce` has ended all faults permanently.
     pub fn is_quiesced(&self) -> bool {
-        self.troubles.lock().expect("one thread").calm
+        self.troubles.lock().expect("one thread").quiesced
     }
 
     /// Returns the members that `selector` matches now, and logs the choice. `others` matches those not in `against`.
@@ -228,7 +228,7 @@ impl Nemesis {
     pub fn quiesce(&self) {
         let rules = {
             let mut troubles = self.troubles.lock().expect("one thread");
-            troubles.calm = true;
+            troubles.quiesced = true;
             std::mem::take(&mut troubles.rules)
         };
         self.heal_all(rules);
@@ -258,15 +258,15 @@ impl Nemesis {
     /// Shuts a member down gracefully and waits for it to exit. If all faults end first, kills the member, because
     /// draining its requests can take a full request timeout and the member is now expected to be available.
     pub(super) async fn stop(&self, number: u64) {
-        let calm = async {
+        let quiesced = async {
             while !self.is_quiesced() {
-                self.run_log.time().sleep(LOOK_INTERVAL).await;
+                self.run_log.time().sleep(POLL_INTERVAL).await;
             }
         };
         tokio::select! {
             biased;
             () = self.cluster.stop(number) => {}
-            () = calm => self.cluster.kill(number, Crash::Kill),
+            () = quiesced => self.cluster.kill(number, Crash::Kill),
         }
     }
 
@@ -442,7 +442,7 @@ impl Nemesis {
     /// the history is now compacted that far.
     pub(super) async fn compact(&self, keep: u64) -> bool {
         use evenkeel_check::history::{Outcome, Rejection, Request};
-        let newest = self.cluster.members().map(|m| m.look.with(|seen| seen.revision)).max().unwrap_or(0);
+        let newest = self.cluster.members().map(|m| m.observer.with(|seen| seen.revision)).max().unwrap_or(0);
         let revision = newest - keep as i64;
         if revision <= 1 {
             return true;
@@ -530,7 +530,7 @@ impl Nemesis {
         }
         let give_up = self.run_log.now() + LEADER_TIMEOUT;
         while self.cluster.leader().is_none() && self.run_log.now() < give_up && !self.is_quiesced() {
-            self.run_log.time().sleep(LOOK_INTERVAL).await;
+            self.run_log.time().sleep(POLL_INTERVAL).await;
         }
         // Do not act right after the election, because the scenario means an established leader.
         self.run_log.time().sleep(LEADER_SETTLES).await;
@@ -574,14 +574,14 @@ impl Nemesis {
                         self.subject(id, node);
                         break;
                     }
-                    time.sleep(LOOK_INTERVAL).await;
+                    time.sleep(POLL_INTERVAL).await;
                 }
                 time.sleep(delay.to_std()).await;
             }
             Trigger::When { condition: wanted, nth, delay } => {
                 let mut watch = WhenTrigger::new(wanted, *nth);
                 while !matches!(watch.observe(&self.view), Ok(true)) {
-                    time.sleep(LOOK_INTERVAL).await;
+                    time.sleep(POLL_INTERVAL).await;
                 }
                 if let ExprNode::Event(filter) = &wanted.node {
                     self.subject(id, self.view.last_at(filter));

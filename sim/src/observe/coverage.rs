@@ -87,7 +87,7 @@ impl Coverage {
     }
 
     /// Records a member's new role.
-    pub fn stands(&self, node: u64, role: Role) {
+    pub fn role_changed(&self, node: u64, role: Role) {
         self.with(|inner| inner.roles.insert(node, role as u8));
     }
 

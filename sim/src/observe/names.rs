@@ -19,7 +19,7 @@ use evenkeel_raft::{Configuration, NodeId};
 /// The member IDs, machines and operations of one run.
 #[derive(Clone, Default)]
 pub struct Names {
-    people: Arc<Mutex<Membership>>,
+    membership: Arc<Mutex<Membership>>,
     writers: Arc<Mutex<Writers>>,
 }
 
@@ -78,7 +78,7 @@ impl Names {
     /// Creates the mapping for the initial members, whose IDs are given starting with n1.
     pub fn new(ids: Vec<u64>) -> Names {
         let names = Names::default();
-        names.people().configuration.voters = ids.iter().copied().map(NodeId).collect();
+        names.membership().configuration.voters = ids.iter().copied().map(NodeId).collect();
         for (number, id) in (1..).zip(ids) {
             names.learn(number, id);
             names.joined(number);
@@ -86,13 +86,13 @@ impl Names {
         names
     }
 
-    fn people(&self) -> MutexGuard<'_, Membership> {
-        self.people.lock().expect("one thread")
+    fn membership(&self) -> MutexGuard<'_, Membership> {
+        self.membership.lock().expect("one thread")
     }
 
     /// Returns the number of the member with this ID, or 0 if the ID is unknown.
     pub fn number(&self, id: u64) -> u64 {
-        self.people().numbers.get(&id).copied().unwrap_or(0)
+        self.membership().numbers.get(&id).copied().unwrap_or(0)
     }
 
     /// Like [`Names::number`], but returns the type that the history uses.
@@ -102,37 +102,37 @@ impl Names {
 
     /// Returns the member that sent a response. Also records a cluster ID that differs from that of the first response.
     pub fn responder(&self, header: &ResponseHeader) -> MemberId {
-        let mut people = self.people();
-        if *people.cluster.get_or_insert(header.cluster_id) != header.cluster_id {
-            people.stray = Some(header.cluster_id);
+        let mut membership = self.membership();
+        if *membership.cluster.get_or_insert(header.cluster_id) != header.cluster_id {
+            membership.stray = Some(header.cluster_id);
         }
-        drop(people);
+        drop(membership);
         self.member(header.member_id)
     }
 
     /// If responses had different cluster IDs, returns the deviating ID and the ID in the first response.
     pub fn stray(&self) -> Option<(u64, u64)> {
-        let people = self.people();
-        people.stray.zip(people.cluster)
+        let membership = self.membership();
+        membership.stray.zip(membership.cluster)
     }
 
     /// Like [`Names::member`], but distinguishes the members that one machine has had.
     pub fn known_as(&self, id: u64) -> MemberId {
         let member = self.member(id);
-        let age = self.people().ids.get(&member.0).and_then(|ids| ids.iter().rev().position(|known| *known == id));
+        let age = self.membership().ids.get(&member.0).and_then(|ids| ids.iter().rev().position(|known| *known == id));
         member.former(age.unwrap_or(0) as u64)
     }
 
     /// Returns the ID of the member with this number, or 0 if the machine never had one.
     pub fn id(&self, number: u64) -> u64 {
-        self.people().ids.get(&number).and_then(|ids| ids.last().copied()).unwrap_or(0)
+        self.membership().ids.get(&number).and_then(|ids| ids.last().copied()).unwrap_or(0)
     }
 
     /// Records the current ID of the machine's member. Returns whether it replaces a different ID.
     pub fn learn(&self, number: u64, id: u64) -> bool {
-        let mut people = self.people();
-        people.numbers.insert(id, number);
-        let ids = people.ids.entry(number).or_default();
+        let mut membership = self.membership();
+        membership.numbers.insert(id, number);
+        let ids = membership.ids.entry(number).or_default();
         let is_new = ids.last() != Some(&id);
         ids.extend(is_new.then_some(id));
         is_new && 1 < ids.len()
@@ -140,43 +140,43 @@ impl Names {
 
     /// Records that the machine has joined the cluster.
     pub fn joined(&self, number: u64) {
-        self.people().present.insert(number);
+        self.membership().present.insert(number);
     }
 
     /// Records that the machine's removal was requested, whatever the outcome.
     pub fn removal_requested(&self, number: u64) {
-        self.people().removal_requested.insert(number);
+        self.membership().removal_requested.insert(number);
     }
 
     /// Returns whether the machine's removal was ever requested.
-    pub fn was_sent_away(&self, number: u64) -> bool {
-        self.people().removal_requested.contains(&number)
+    pub fn was_removal_requested(&self, number: u64) -> bool {
+        self.membership().removal_requested.contains(&number)
     }
 
     /// Records that the machine has left the cluster.
     pub fn left(&self, number: u64) {
-        self.people().present.remove(&number);
+        self.membership().present.remove(&number);
     }
 
     /// Records a configuration that a member has appended to its Raft log, and the machines that are learners in it.
     pub fn configured(&self, index: u64, term: u64, learners: BTreeSet<u64>, configuration: Configuration) {
-        self.people().appended.insert((index, term), (learners, configuration));
+        self.membership().appended.insert((index, term), (learners, configuration));
     }
 
     /// The newest configuration that a member has applied.
     pub fn configuration(&self) -> Configuration {
-        self.people().configuration.clone()
+        self.membership().configuration.clone()
     }
 
     /// Returns whether any Raft log has, or had, a configuration that is newer than the applied one.
     pub fn may_change(&self) -> bool {
-        let people = self.people();
-        people.appended.keys().any(|(index, _)| people.settled < *index)
+        let membership = self.membership();
+        membership.appended.keys().any(|(index, _)| membership.settled < *index)
     }
 
     /// Records whether the operator wants the machine to stay a learner.
     pub fn set_stays_learner(&self, number: u64, stays: bool) {
-        let learners = &mut self.people().stay_learners;
+        let learners = &mut self.membership().stay_learners;
         if stays {
             learners.insert(number);
         } else {
@@ -186,24 +186,24 @@ impl Names {
 
     /// Returns a machine that must stay a learner but is a voter in the applied configuration, if there is one.
     pub fn unwanted_voter(&self) -> Option<u64> {
-        let people = self.people();
-        let mut voters = people.configuration.voters.iter().filter_map(|id| people.numbers.get(&id.0));
-        voters.find(|number| people.stay_learners.contains(number)).copied()
+        let membership = self.membership();
+        let mut voters = membership.configuration.voters.iter().filter_map(|id| membership.numbers.get(&id.0));
+        voters.find(|number| membership.stay_learners.contains(number)).copied()
     }
 
     /// Records that a member has applied an entry. If the entry is a newer configuration, it becomes the current one.
     pub fn applied(&self, index: u64, term: u64) {
-        let mut people = self.people();
-        if people.settled < index
-            && let Some((learners, configuration)) = people.appended.remove(&(index, term))
+        let mut membership = self.membership();
+        if membership.settled < index
+            && let Some((learners, configuration)) = membership.appended.remove(&(index, term))
         {
-            (people.settled, people.learners, people.configuration) = (index, learners, configuration);
+            (membership.settled, membership.learners, membership.configuration) = (index, learners, configuration);
         }
     }
 
     /// Records whether the member is a learner.
     pub fn set_learner(&self, number: u64, learner: bool) {
-        let learners = &mut self.people().learners;
+        let learners = &mut self.membership().learners;
         if learner {
             learners.insert(number);
         } else {
@@ -213,18 +213,18 @@ impl Names {
 
     /// Returns whether the member is a learner.
     pub fn is_learner(&self, number: u64) -> bool {
-        self.people().learners.contains(&number)
+        self.membership().learners.contains(&number)
     }
 
     /// The numbers of all members, in order.
     pub fn present(&self) -> Vec<u64> {
-        self.people().present.iter().copied().collect()
+        self.membership().present.iter().copied().collect()
     }
 
     /// The numbers of all members that are not learners.
     pub fn voters(&self) -> Vec<u64> {
-        let people = self.people();
-        people.present.difference(&people.learners).copied().collect()
+        let membership = self.membership();
+        membership.present.difference(&membership.learners).copied().collect()
     }
 
     /// Records `op` as the writer of the values that `request` puts.

@@ -9,12 +9,12 @@ use evenkeel_scenario::ops::{
     CompareTarget, Guard, Keys, Read, Relation, RevisionSpec, ScriptedRequest, ScriptedWatch, Txn, WATCH_FOR,
 };
 
-use super::run_log::doubt_name;
+use super::run_log::unknown_reason_name;
 
 /// The maximum number of keys shown for a response.
-const KEYS_TOLD: usize = 4;
+const KEYS_SHOWN: usize = 4;
 /// The maximum number of characters shown for a value, which is enough to identify its writer.
-const VALUE_TOLD: usize = 12;
+const VALUE_CHARS_SHOWN: usize = 12;
 
 /// Formats a request.
 pub fn asked(request: &Request) -> String {
@@ -125,7 +125,7 @@ pub fn answered(outcome: &Outcome) -> String {
             Body::LeaseKeepAlive { ttl } | Body::LeaseTimeToLive { ttl, .. } => format!("ttl={ttl}"),
             Body::LeaseLeases { leases } => format!("{} leases", leases.len()),
         },
-        Outcome::Unknown(doubt) => doubt_name(*doubt).to_owned(),
+        Outcome::Unknown(cause) => unknown_reason_name(*cause).to_owned(),
         Outcome::DefinitelyNot(refusal) => format!("{refusal:?}").to_lowercase(),
     }
 }
@@ -147,15 +147,15 @@ fn deleted(reply: &DeleteReply) -> String {
 
 fn rows(reply: &RangeReply) -> String {
     let mut text = String::new();
-    for KeyValue { key, value, modified, .. } in reply.kvs.iter().take(KEYS_TOLD) {
+    for KeyValue { key, value, modified, .. } in reply.kvs.iter().take(KEYS_SHOWN) {
         let value = String::from_utf8_lossy(value);
-        let value: String = value.trim_end_matches('.').chars().take(VALUE_TOLD).collect();
+        let value: String = value.trim_end_matches('.').chars().take(VALUE_CHARS_SHOWN).collect();
         let blank = if text.is_empty() { "" } else { " " };
         write!(text, "{blank}{}={value}@r{}", Keys::one(key), modified.0).expect("writing to a String cannot fail");
     }
     match reply.count {
         0 => "nothing".to_owned(),
-        count if KEYS_TOLD < reply.kvs.len() || reply.kvs.is_empty() => format!("{text} ({count} keys)"),
+        count if KEYS_SHOWN < reply.kvs.len() || reply.kvs.is_empty() => format!("{text} ({count} keys)"),
         _ => text,
     }
     .trim()

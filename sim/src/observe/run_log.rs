@@ -329,7 +329,7 @@ impl RunLog {
         let mut inner = self.lock();
         let (result, revision) = match &outcome {
             Outcome::Ok(header, _) => ("ok", header.revision.0),
-            Outcome::Unknown(doubt) => (doubt_name(*doubt), 0),
+            Outcome::Unknown(cause) => (unknown_reason_name(*cause), 0),
             Outcome::DefinitelyNot(_) => ("refused", 0),
         };
         let answer = ops_text::answered(&outcome);
@@ -389,9 +389,9 @@ pub fn kind_of(request: &Request) -> &'static str {
 }
 
 /// Returns the name of an unknown outcome in the event log.
-pub fn doubt_name(doubt: evenkeel_check::history::UnknownReason) -> &'static str {
+pub fn unknown_reason_name(cause: evenkeel_check::history::UnknownReason) -> &'static str {
     use evenkeel_check::history::UnknownReason;
-    match doubt {
+    match cause {
         UnknownReason::Timeout => "timeout",
         UnknownReason::Unavailable => "unavailable",
         UnknownReason::ConnectionReset => "connection_reset",

@@ -39,8 +39,8 @@ impl Ack {
 
 /// Returns the kind of error that `errors(c)` reports. It distinguishes only what a client can tell from the status, so
 /// a stopping server and a broken connection are both `unavailable`.
-fn doubt_as_told(doubt: UnknownReason) -> &'static str {
-    match doubt {
+fn unknown_error_kind(cause: UnknownReason) -> &'static str {
+    match cause {
         UnknownReason::Timeout => "timeout",
         UnknownReason::Unavailable | UnknownReason::ConnectionReset | UnknownReason::Stopped => "unavailable",
         UnknownReason::LeaderChanged => "leader_changed",
@@ -51,7 +51,7 @@ fn doubt_as_told(doubt: UnknownReason) -> &'static str {
 
 /// Returns the kind of error that `errors(c)` reports for a rejection. A rejection that follows from the stored state,
 /// such as a compacted revision or a missing lease, is not an error.
-fn refusal_as_told(refusal: &Rejection) -> Option<&'static str> {
+fn rejection_error_kind(refusal: &Rejection) -> Option<&'static str> {
     match refusal {
         Rejection::Compacted | Rejection::FutureRevision | Rejection::LeaseNotFound | Rejection::LeaseExists => None,
         Rejection::Denied | Rejection::NotLoggedIn => None,
@@ -271,14 +271,14 @@ impl Stats {
                     figures.forget(ACKS_KEPT / 4);
                 }
             }
-            Outcome::Unknown(doubt) => figures.failed(now, doubt_as_told(*doubt)),
+            Outcome::Unknown(cause) => figures.failed(now, unknown_error_kind(*cause)),
             Outcome::DefinitelyNot(Rejection::Denied)
                 if called.is(QuorumRequest::Put) || called.is(QuorumRequest::Read) =>
             {
                 figures.denied[usize::from(called.read)] = Some(Ack { at: now, ..called });
             }
             Outcome::DefinitelyNot(refusal) => {
-                if let Some(kind) = refusal_as_told(refusal) {
+                if let Some(kind) = rejection_error_kind(refusal) {
                     figures.failed(now, kind);
                 }
             }

@@ -9,7 +9,7 @@ use evenkeel_check::observation::Observation;
 use evenkeel_check::{MemberId, Term};
 use evenkeel_raft::SoftState;
 use evenkeel_raft::ready::Role;
-use evenkeel_scenario::{Event as Happening, Value as Told};
+use evenkeel_scenario::{Event as Happening, Value as ExprValue};
 
 use super::names::Names;
 use super::run_log::RunLog;
@@ -38,7 +38,7 @@ pub struct Status {
     /// The reason why its server failed or did not start.
     pub fatal: Option<String>,
     /// A failure that it reported although no injected fault or step explains it. This fails the run.
-    pub doubt: Option<String>,
+    pub unexplained_failure: Option<String>,
     /// The release that it runs, such as `3.6`.
     pub release: Option<&'static str>,
     /// Its storage version.
@@ -71,9 +71,9 @@ impl StatusReporter {
         StatusReporter { number: MemberId(number), run_log, names, seen: Mutex::default() }
     }
 
-    /// Calls `look` with the last reported status.
-    pub fn with<T>(&self, look: impl FnOnce(&Status) -> T) -> T {
-        look(&self.seen.lock().expect("one thread"))
+    /// Calls `read` with the last reported status.
+    pub fn with<T>(&self, read: impl FnOnce(&Status) -> T) -> T {
+        read(&self.seen.lock().expect("one thread"))
     }
 
     /// Term, role and leader.
@@ -118,11 +118,11 @@ impl StatusReporter {
     /// Records that the server exited without being asked to. It serves no clients until it is restarted.
     pub(crate) fn exited(&self, code: u8) {
         self.run_log.observe(Observation::Stopped { member: self.number });
-        self.happened("exit", [("code", Told::Number(code.into()))]);
+        self.happened("exit", [("code", ExprValue::Number(code.into()))]);
     }
 
     /// Records an event at this member and returns the event's index.
-    pub(crate) fn happened<const N: usize>(&self, name: &str, fields: [(&str, Told); N]) -> usize {
+    pub(crate) fn happened<const N: usize>(&self, name: &str, fields: [(&str, ExprValue); N]) -> usize {
         self.run_log.note(Happening {
             name: name.to_owned(),
             at: self.run_log.nanos(),
@@ -134,10 +134,10 @@ impl StatusReporter {
     }
 
     /// Records a new term, role or leader, and derives elections and step-downs from the change.
-    pub(crate) fn stands(&self, standing: SoftState) {
+    pub(crate) fn standing_changed(&self, standing: SoftState) {
         let before = self.standing();
         self.change(|seen| seen.standing = standing);
-        self.run_log.coverage().stands(self.number.0, standing.role);
+        self.run_log.coverage().role_changed(self.number.0, standing.role);
         let member = self.number;
         self.run_log.log(
             "standing",
@@ -159,7 +159,8 @@ impl StatusReporter {
         if leads && (!led || before.term != standing.term) {
             self.run_log.observe(Observation::Elected { member, term: Term(standing.term.0) });
             let release = self.with(|seen| seen.release).unwrap_or_default();
-            let fields = [("term", Told::Number(standing.term.0 as f64)), ("release", Told::Text(release.into()))];
+            let fields =
+                [("term", ExprValue::Number(standing.term.0 as f64)), ("release", ExprValue::Text(release.into()))];
             self.happened("elected", fields);
         }
     }

@@ -13,7 +13,7 @@ use prost::Message as _;
 use serde_json::{Value as Json, json};
 
 use super::names::Names;
-use super::run_log::doubt_name;
+use super::run_log::unknown_reason_name;
 pub use evenkeel_check::history::words::bytes;
 
 /// Formats a request. Also returns the keys and ranges that it names, as `key` or `[from, to)`.
@@ -67,7 +67,9 @@ pub fn events(events: &[Event]) -> String {
 pub fn outcome(outcome: &Outcome) -> String {
     let (header, body) = match outcome {
         Outcome::Ok(header, body) => (header, body),
-        Outcome::Unknown(doubt) => return format!("nothing is known ({})", doubt_name(*doubt).replace('_', " ")),
+        Outcome::Unknown(cause) => {
+            return format!("nothing is known ({})", unknown_reason_name(*cause).replace('_', " "));
+        }
         Outcome::DefinitelyNot(refusal) => return format!("refused: {refusal:?}"),
     };
     let text = match body {
@@ -146,12 +148,12 @@ pub fn payload(data: &[u8], names: &Names) -> (String, Option<OpId>) {
 
 /// Formats Raft log entries. Also returns the IDs of the client operations that wrote them.
 pub fn entries(entries: &[evenkeel_raft::Entry], names: &Names) -> (String, Vec<u64>) {
-    let told = entries.iter().map(|entry| match &entry.payload {
+    let detail = entries.iter().map(|entry| match &entry.payload {
         Payload::Empty => (entry.index.0, entry.term.0, ("empty".to_owned(), None)),
         Payload::Data(data) => (entry.index.0, entry.term.0, payload(data, names)),
         Payload::Config(_) => (entry.index.0, entry.term.0, ("configuration".to_owned(), None)),
     });
-    written(told.collect())
+    written(detail.collect())
 }
 
 fn written(entries: Vec<(u64, u64, (String, Option<OpId>))>) -> (String, Vec<u64>) {
@@ -180,14 +182,14 @@ pub fn message(raw: &Bytes, names: &Names) -> Json {
         Ok(Envelope { body: Some(envelope::Body::Answer(it)), .. }) => ("answer", 0, it.error, Vec::new()),
         _ => ("query", 0, String::new(), Vec::new()),
     };
-    let mut told = json!({"say": say, "text": text});
+    let mut detail = json!({"say": say, "text": text});
     if term > 0 {
-        told["term"] = term.into();
+        detail["term"] = term.into();
     }
     if !ops.is_empty() {
-        told["ops"] = ops.into();
+        detail["ops"] = ops.into();
     }
-    told
+    detail
 }
 
 fn core(body: Raft, names: &Names) -> (&'static str, String, Vec<u64>) {
@@ -202,7 +204,7 @@ fn core(body: Raft, names: &Names) -> (&'static str, String, Vec<u64>) {
             (say, if it.granted { "yes" } else { "no" }.to_owned(), none)
         }
         Raft::AppendRequest(it) => {
-            let told = it.entries.iter().map(|entry| {
+            let detail = it.entries.iter().map(|entry| {
                 let text = match () {
                     () if entry.empty => ("empty".to_owned(), None),
                     () if entry.configuration.is_some() => ("configuration".to_owned(), None),
@@ -210,7 +212,7 @@ fn core(body: Raft, names: &Names) -> (&'static str, String, Vec<u64>) {
                 };
                 (entry.index, entry.term, text)
             });
-            let (text, ops) = written(told.collect());
+            let (text, ops) = written(detail.collect());
             let text = format!("after i{}@t{}: {text}; commit i{}", it.prev_index, it.prev_term, it.commit);
             let say = match () {
                 () if it.quiet => "commit",

@@ -51,9 +51,9 @@ pub fn report(run_log: &RunLog, names: &Names, event: &NetEvent<'_>) {
         ("bytes", Value::U64(bytes.len() as u64)),
     ];
     run_log.log_with(name, &fields, || {
-        let mut told = if name == "arrive" { json!({}) } else { trace_text::message(bytes, names) };
-        (told["id"], told["fate"]) = ((*id).into(), delivery.into());
-        told
+        let mut detail = if name == "arrive" { json!({}) } else { trace_text::message(bytes, names) };
+        (detail["id"], detail["fate"]) = ((*id).into(), delivery.into());
+        detail
     });
     if let NetEvent::Arrived { kind, taken: true, .. } = event {
         run_log.coverage().message(numbers.0, numbers.1, *kind);

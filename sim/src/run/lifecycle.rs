@@ -31,7 +31,7 @@ use crate::workload::users::Users;
 use crate::workload::{scripted, watcher};
 
 /// The interval at which expectations and checkers are evaluated.
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The interval at which members that exited on their own are restarted, once the cluster is required to work.
 const REVIVE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -131,7 +131,7 @@ struct Run {
     load: Vec<tokio::task::JoinHandle<()>>,
     monitors: Vec<Monitor>,
     /// When `quiesce` was first seen to have ended all faults.
-    calm_since: Option<Duration>,
+    quiesced_since: Option<Duration>,
     /// When the load ended.
     loaded: Option<Duration>,
 }
@@ -177,7 +177,7 @@ impl Run {
             connections: connections.clone(),
             urls,
             library: mutant_config::in_clients(&resolved.cluster, options(Some(ROOT))),
-            looks: cluster.machines().iter().map(|machine| machine.look.clone()).collect(),
+            observers: cluster.machines().iter().map(|machine| machine.observer.clone()).collect(),
             stop: stopped,
             finish: finished,
             quiet: Default::default(),
@@ -195,8 +195,8 @@ impl Run {
         let nemesis = Arc::new(nemesis);
         let monitors = resolved.default_expects().iter().chain(&resolved.expects).map(Monitor::new).collect();
         let load = Vec::new();
-        let (calm_since, loaded) = Default::default();
-        Run { resolved, run_log, cluster, nemesis, view, shared, stop, finish, load, monitors, calm_since, loaded }
+        let (quiesced_since, loaded) = Default::default();
+        Run { resolved, run_log, cluster, nemesis, view, shared, stop, finish, load, monitors, quiesced_since, loaded }
     }
 
     /// Runs the workload and the steps for the length of the scenario, or until the first failure.
@@ -243,9 +243,9 @@ impl Run {
         let mut revived = Duration::ZERO;
         let mut drawn = BTreeMap::new();
         loop {
-            self.run_log.time().sleep(LOOK_INTERVAL).await;
+            self.run_log.time().sleep(POLL_INTERVAL).await;
             self.tell_draws(&mut drawn);
-            if let Some(broken) = self.look() {
+            if let Some(broken) = self.poll() {
                 return Some(broken);
             }
             self.note_state();
@@ -266,7 +266,7 @@ impl Run {
                 }
             };
             if over && !ActiveCluster::IS_REAL {
-                return self.never_calm(now);
+                return self.never_quiesced(now);
             }
             if over || self.settled(now) {
                 return None;
@@ -276,17 +276,17 @@ impl Run {
 
     /// Reports an undecided run if the scenario has a `quiesce` step that never fired, because recovery was then not
     /// tested.
-    fn never_calm(&self, at: Duration) -> Option<RunFailure> {
-        let calms = |step: &&Step| matches!(step.action, Action::Quiesce(_));
-        let step = self.resolved.steps.iter().find(calms).filter(|_| !self.nemesis.is_quiesced())?;
+    fn never_quiesced(&self, at: Duration) -> Option<RunFailure> {
+        let quiesces = |step: &&Step| matches!(step.action, Action::Quiesce(_));
+        let step = self.resolved.steps.iter().find(quiesces).filter(|_| !self.nemesis.is_quiesced())?;
         let message = format!("the run ended before step {} started", step.id);
         Some(RunFailure { what: UNDECIDED.to_owned(), at, message })
     }
 
     fn note_state(&self) {
-        let stands = |machine: &ActiveMachine| {
+        let state = |machine: &ActiveMachine| {
             let up = machine.is_up();
-            machine.look.with(|seen| MemberState {
+            machine.observer.with(|seen| MemberState {
                 up,
                 role: seen.standing.role,
                 term: seen.standing.term.0,
@@ -295,7 +295,7 @@ impl Run {
                 release: seen.release,
             })
         };
-        self.run_log.coverage().state(self.cluster.members().map(stands));
+        self.run_log.coverage().state(self.cluster.members().map(state));
     }
 
     /// Whether the run may end early: it has been fault-free for the `settle` time, and no expectation or
@@ -305,7 +305,7 @@ impl Run {
         if !self.nemesis.is_quiesced() {
             return false;
         }
-        let since = *self.calm_since.get_or_insert(now);
+        let since = *self.quiesced_since.get_or_insert(now);
         let waits =
             self.monitors.iter().any(Monitor::waits) || self.nemesis.anybody_leaves() || self.nemesis.is_operated();
         since + settle.to_std() <= now && !waits
@@ -348,7 +348,7 @@ impl Run {
         None
     }
 
-    fn look(&mut self) -> Option<RunFailure> {
+    fn poll(&mut self) -> Option<RunFailure> {
         self.cluster.sample_syncs();
         if let Some(broken) = self.judged() {
             return Some(broken);
@@ -454,7 +454,7 @@ impl Run {
         let mut counters = BTreeMap::new();
         self.cluster.sample_syncs();
         for machine in self.cluster.machines() {
-            *counters.entry("syncs".to_owned()).or_default() += machine.look.with(|seen| seen.syncs.total());
+            *counters.entry("syncs".to_owned()).or_default() += machine.observer.with(|seen| seen.syncs.total());
         }
         counters
             .extend(self.run_log.points().visits().into_iter().map(|(name, count)| (format!("point {name}"), count)));

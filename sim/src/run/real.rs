@@ -23,7 +23,7 @@ pub const WORLD: World = World {
 };
 
 /// The number of recent events that are reported with a violation.
-const EVENTS_TOLD: usize = 20;
+const EVENTS_SHOWN: usize = 20;
 
 fn refuse(_: RunInput) -> RunEnd {
     let message =
@@ -73,7 +73,7 @@ pub fn run(input: RunInput, server: PathBuf) -> (RunEnd, Vec<Skipped>) {
             at_ns: broken.at.as_nanos() as u64,
             message: broken.message,
             events: log.lock().expect("the run has ended without a panic").last_lines(
-                EVENTS_TOLD,
+                EVENTS_SHOWN,
                 broken.at + Duration::from_millis(1),
                 |_| true,
             ),

@@ -217,7 +217,7 @@ fn keep(op: Op, expr: &Expr, missing: &Missing, why: &mut Option<String>) -> Opt
 
 /// Returns the settings that differ from their defaults and cannot be applied to a real server.
 fn settings(cluster: &Cluster) -> Vec<Skipped> {
-    const NOT_TOLD: &[(&str, &str)] = &[
+    const UNSUPPORTED_SETTINGS: &[(&str, &str)] = &[
         ("check_quorum", "a release build always has check-quorum enabled"),
         ("segment_bytes", "real runs use the server's built-in value"),
         ("snapshot_piece", "real runs use the server's built-in value"),
@@ -240,7 +240,7 @@ fn settings(cluster: &Cluster) -> Vec<Skipped> {
     let differs = |(name, value): &(&'static str, Option<String>)| normal.iter().all(|(n, v)| n != name || v != value);
     let told = cluster.literals().into_iter().filter(differs);
     told.filter_map(|(name, value)| {
-        let (_, why) = NOT_TOLD.iter().find(|(key, _)| *key == name)?;
+        let (_, why) = UNSUPPORTED_SETTINGS.iter().find(|(key, _)| *key == name)?;
         let what = format!("setting {name} = {}", value.unwrap_or_default());
         Some(Skipped { what, why: (*why).to_owned() })
     })

@@ -21,7 +21,7 @@ pub const WORLD: World = World {
 const OVERTIME_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// The number of recent events that are reported with a violation.
-const EVENTS_TOLD: usize = 20;
+const EVENTS_SHOWN: usize = 20;
 
 /// Frequent message kinds that rarely explain a failure, and are omitted from those events.
 const CHATTER: [&str; 3] = [" kind=raft.heartbeat", " kind=raft.read", " kind=peer.ask"];
@@ -43,7 +43,7 @@ fn run(input: RunInput) -> RunEnd {
             at_ns: broken.at.as_nanos() as u64,
             message: broken.message,
             events: log.lock().expect("the world has ended without a panic").last_lines(
-                EVENTS_TOLD,
+                EVENTS_SHOWN,
                 broken.at,
                 relevant,
             ),

@@ -56,7 +56,7 @@ pub struct Shared {
     /// The connection options of balanced clients.
     pub library: ConnectOptions,
     /// One observer per member, starting with n1.
-    pub looks: Vec<Arc<MemberObserver>>,
+    pub observers: Vec<Arc<MemberObserver>>,
     /// Set when clients must stop sending requests.
     pub stop: tokio::sync::watch::Receiver<bool>,
     /// Set when watches must end too.
@@ -383,7 +383,7 @@ impl Client {
             return outcome;
         }
         for _ in 0..RETRIES_MAX {
-            let gone = matches!(&outcome, Outcome::Unknown(doubt) if !matches!(doubt, UnknownReason::Timeout | UnknownReason::Other));
+            let gone = matches!(&outcome, Outcome::Unknown(cause) if !matches!(cause, UnknownReason::Timeout | UnknownReason::Other));
             if !gone || self.stopped() {
                 break;
             }

@@ -117,12 +117,12 @@ pub async fn keep(client: Client) {
 
 async fn live(client: &Client) {
     let knobs = &client.group.knobs;
-    let (wished, ttl) = (client.chosen_lease(), client.lease_ttl());
-    let (_, outcome) = client.call(client.member(), Request::LeaseGrant { lease: wished, ttl }).await;
+    let (requested, ttl) = (client.chosen_lease(), client.lease_ttl());
+    let (_, outcome) = client.call(client.member(), Request::LeaseGrant { lease: requested, ttl }).await;
     let (lease, ttl) = match outcome {
         Outcome::Ok(_, Body::LeaseGrant { lease, ttl }) => (lease, ttl),
         // Another client already holds this ID, so both clients use the lease.
-        Outcome::DefinitelyNot(Rejection::LeaseExists) => (wished, ttl),
+        Outcome::DefinitelyNot(Rejection::LeaseExists) => (requested, ttl),
         _ => return,
     };
     for _ in 0..1 + client.below("lease", 2) {

@@ -10,7 +10,7 @@ use super::client::Client;
 use crate::cluster::MemberObserver;
 
 /// The interval between checks of whether a name is bound.
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Client {
     /// Chooses the member for a request. Returns `MemberId::ANY` for a balanced client, whose library chooses.
@@ -46,7 +46,7 @@ impl Client {
     /// name after that. An unbound name then matches any voter.
     pub(super) async fn wait_until_bound(&self, selector: &Selector) {
         while !self.is_bound(selector) && !self.stopped() && self.shared.run_log.lock().healed().is_none() {
-            self.pause(LOOK_INTERVAL).await;
+            self.pause(POLL_INTERVAL).await;
         }
     }
 
@@ -101,8 +101,8 @@ impl Client {
     }
 
     fn leader(&self) -> Option<MemberId> {
-        let leads = |look: &&std::sync::Arc<MemberObserver>| look.standing().role == Role::Leader;
-        let leaders = self.shared.looks.iter().zip(1..).filter(|(look, _)| leads(look));
-        leaders.max_by_key(|(look, _)| look.standing().term).map(|(_, number)| MemberId(number))
+        let leads = |observer: &&std::sync::Arc<MemberObserver>| observer.standing().role == Role::Leader;
+        let leaders = self.shared.observers.iter().zip(1..).filter(|(observer, _)| leads(observer));
+        leaders.max_by_key(|(observer, _)| observer.standing().term).map(|(_, number)| MemberId(number))
     }
 }

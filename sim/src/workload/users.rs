@@ -134,7 +134,7 @@ impl Client {
         self.kept[0].fetch_sub(1, Ordering::Relaxed);
     }
 
-    fn tell(&self, told: AuthEvent) {
-        self.shared.run_log.observe(Observation::Users(Box::new(told)));
+    fn tell(&self, event: AuthEvent) {
+        self.shared.run_log.observe(Observation::Users(Box::new(event)));
     }
 }

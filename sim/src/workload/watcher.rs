@@ -50,7 +50,7 @@ const ALL: i64 = -1;
 /// How a stream ended.
 enum End {
     /// The client closed it.
-    Wanted,
+    Closed,
     /// Every watch on it was cancelled, for example because of a compaction.
     Cancelled,
     /// The stream failed or was silent for too long.
@@ -128,7 +128,7 @@ pub async fn audit(client: Client, member: MemberId) {
         }
         match end {
             End::Cancelled => request.start = follow.compacted.max(Revision(1)),
-            End::Wanted | End::Broken => (request.start, before) = (line.next, Some(line.key)),
+            End::Closed | End::Broken => (request.start, before) = (line.next, Some(line.key)),
         }
         client.shared.run_log.time().sleep(RESUME_PAUSE).await;
     }
@@ -161,7 +161,7 @@ pub async fn follow(
             client.shared.run_log.observe(Observation::WatchClosed { watch: line.key });
         }
         match end {
-            End::Wanted | End::Cancelled => break,
+            End::Closed | End::Cancelled => break,
             End::Broken if client.finished() || until <= client.shared.run_log.now() => break,
             End::Broken => {
                 let left = follow.lines.iter().filter(|line| !line.cancelled && !line.unwanted);
@@ -319,13 +319,13 @@ impl<'a> WatchStream<'a> {
         loop {
             let now = shared.run_log.now();
             if until <= now {
-                return End::Wanted;
+                return End::Closed;
             }
             let silence = if can_time_out { heard + SILENCE_MAX } else { until };
             let alarm = ping.min(silence).min(until);
             tokio::select! {
                 biased;
-                () = async { let _ = finish.wait_for(|finish| *finish).await.is_ok(); } => return End::Wanted,
+                () = async { let _ = finish.wait_for(|finish| *finish).await.is_ok(); } => return End::Closed,
                 message = incoming.message() => match message {
                     Ok(Some(message)) => {
                         heard = shared.run_log.now();

@@ -32,14 +32,14 @@ impl Keys {
         }
         let mut revisions = (low.0..=high.0).rev().map(Revision);
         let right = revisions.any(|revision| model.attached(self.lease, revision).eq(self.keys.iter()));
-        let told = || {
+        let message = || {
             format!(
                 "was reported with the keys {:?}, \
                  but it did not have exactly these keys at any revision in {low}..={high}",
                 self.keys
             )
         };
-        (!right).then(|| (self.lease, told()))
+        (!right).then(|| (self.lease, message()))
     }
 }
 

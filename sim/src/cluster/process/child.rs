@@ -35,7 +35,7 @@ pub struct Process {
     pid: Pid,
     ended: watch::Receiver<Option<End>>,
     /// Whether it was sent SIGKILL or SIGTERM.
-    told: AtomicBool,
+    signalled: AtomicBool,
 }
 
 impl Process {
@@ -50,22 +50,22 @@ impl Process {
         dies_with_its_parent(&mut command);
         let child = tokio::process::Command::from(command).spawn()?;
         let pid = child.id().and_then(|id| Pid::from_raw(id as i32)).expect("the child has not been reaped yet");
-        let (tell, ended) = watch::channel(None);
-        tokio::spawn(wait(child, log.to_owned(), tell));
-        Ok(Process { pid, ended, told: AtomicBool::default() })
+        let (sender, ended) = watch::channel(None);
+        tokio::spawn(wait(child, log.to_owned(), sender));
+        Ok(Process { pid, ended, signalled: AtomicBool::default() })
     }
 
     /// Sends a signal, unless the process has ended.
     pub fn signal(&self, signal: Signal) {
         if self.end().is_none() {
-            self.told.fetch_or(signal == Signal::KILL || signal == Signal::TERM, Ordering::Relaxed);
+            self.signalled.fetch_or(signal == Signal::KILL || signal == Signal::TERM, Ordering::Relaxed);
             let _ = kill_process(self.pid, signal);
         }
     }
 
     /// Returns whether the process was sent SIGKILL or SIGTERM.
     pub fn is_signalled(&self) -> bool {
-        self.told.load(Ordering::Relaxed)
+        self.signalled.load(Ordering::Relaxed)
     }
 
     /// How it ended, if it has.
@@ -79,13 +79,13 @@ impl Process {
     }
 }
 
-async fn wait(mut child: Child, log: std::path::PathBuf, tell: watch::Sender<Option<End>>) {
+async fn wait(mut child: Child, log: std::path::PathBuf, sender: watch::Sender<Option<End>>) {
     let ended = child.wait().await;
     let succeeded = ended.as_ref().is_ok_and(std::process::ExitStatus::success);
     let how = ended.map_or_else(|error| error.to_string(), |status| status.to_string());
     let tail = tail(&log).unwrap_or_default();
     let last = tail.lines().next_back().unwrap_or_default().to_owned();
-    let _ = tell.send(Some(End { how, last, panicked: tail.contains("panicked at"), succeeded }));
+    let _ = sender.send(Some(End { how, last, panicked: tail.contains("panicked at"), succeeded }));
 }
 
 fn tail(log: &Path) -> io::Result<String> {

@@ -51,7 +51,7 @@ pub struct ProcessHost {
     /// A spare port, for a member that advertises a second peer URL.
     spare: u16,
     directory: PathBuf,
-    life: Mutex<Option<Incarnation>>,
+    incarnation: Mutex<Option<Incarnation>>,
     /// The previous process, which may not have exited yet.
     before: Mutex<Option<Arc<Process>>>,
 }
@@ -100,16 +100,16 @@ impl Cluster for ProcessCluster {
         let names = Names::default();
         let agreement = Arc::<Agreement>::default();
         let machine = |number: u64| {
-            let look = MemberObserver::new(number, run_log.clone(), names.clone(), Arc::clone(&agreement));
+            let observer = MemberObserver::new(number, run_log.clone(), names.clone(), Arc::clone(&agreement));
             let host = ProcessHost {
                 client: ports::free(),
                 peer: ports::free(),
                 spare: ports::free(),
                 directory: directory.path().join(name(number)),
-                life: Mutex::default(),
+                incarnation: Mutex::default(),
                 before: Mutex::default(),
             };
-            Machine::new(number, settings, look, host)
+            Machine::new(number, settings, observer, host)
         };
         let machines: Vec<_> = (1..=settings.nodes + joiners).map(machine).collect();
         for machine in machines.iter().take(settings.nodes as usize) {
@@ -167,12 +167,12 @@ impl Cluster for ProcessCluster {
     fn start(&self, number: u64) {
         let machine = self.machine(number);
         assert!(!machine.is_up(), "n{number} is already running");
-        let life = Incarnation { process: Arc::default(), over: Arc::default() };
-        *machine.life.lock().expect("one thread") = Some(life.clone());
+        let incarnation = Incarnation { process: Arc::default(), over: Arc::default() };
+        *machine.incarnation.lock().expect("one thread") = Some(incarnation.clone());
         let before = machine.before.lock().expect("one thread").take();
         let (server, arguments) = (self.env.server.clone(), self.arguments(number));
         let log = self.directory.path().join(format!("{}.log", name(number)));
-        let (look, run_log, port) = (Arc::clone(&machine.look), self.run_log.clone(), machine.client);
+        let (observer, run_log, port) = (Arc::clone(&machine.observer), self.run_log.clone(), machine.client);
         let connection =
             Connection::pinned(&self.client_url(number), |name| self.client_options(name), self.run_log.time().clone());
         tokio::spawn(async move {
@@ -181,34 +181,34 @@ impl Cluster for ProcessCluster {
             }
             let process = match Process::start(&server, &arguments, &log) {
                 Ok(process) => Arc::new(process),
-                Err(error) => return look.refused(&format!("cannot start {}: {error}", server.display())),
+                Err(error) => return observer.refused(&format!("cannot start {}: {error}", server.display())),
             };
-            *life.process.lock().expect("one thread") = Some(Arc::clone(&process));
-            look.started();
+            *incarnation.process.lock().expect("one thread") = Some(Arc::clone(&process));
+            observer.started();
             run_log.happened("boot", Some(number));
             run_log.observe(Observation::Booted { member: MemberId(number), found: Booted::default() });
-            let (alive, over) = (Arc::clone(&process), Arc::clone(&life.over));
-            let lives = move || alive.end().is_none() && !over.load(std::sync::atomic::Ordering::Relaxed);
-            tokio::spawn(Arc::clone(&look).watch(connection, port, lives));
+            let (alive, over) = (Arc::clone(&process), Arc::clone(&incarnation.over));
+            let is_running = move || alive.end().is_none() && !over.load(std::sync::atomic::Ordering::Relaxed);
+            tokio::spawn(Arc::clone(&observer).watch(connection, port, is_running));
             let mut ended = process.ended();
             let Ok(end) = ended.wait_for(Option::is_some).await.map(|end| end.clone()) else { return };
-            life.over.store(true, std::sync::atomic::Ordering::Relaxed);
+            incarnation.over.store(true, std::sync::atomic::Ordering::Relaxed);
             if let Some(end) = end.filter(|_| !process.is_signalled()) {
                 if end.panicked {
                     run_log.happened("panic", Some(number));
                 }
                 match end.succeeded {
-                    true => look.exited(0),
-                    false => look.refused(&format!("{}: {}", end.how, end.last)),
+                    true => observer.exited(0),
+                    false => observer.refused(&format!("{}: {}", end.how, end.last)),
                 }
             }
         });
     }
 
     async fn stop(&self, number: u64) {
-        let life = self.machine(number).life.lock().expect("one thread").clone();
-        let Some(process) = life.and_then(|life| life.process()) else { return };
-        self.machine(number).look.stopping();
+        let incarnation = self.machine(number).incarnation.lock().expect("one thread").clone();
+        let Some(process) = incarnation.and_then(|incarnation| incarnation.process()) else { return };
+        self.machine(number).observer.stopping();
         // A leader transfers its leadership and exits before the next poll, so record the step-down here.
         if self.leader() == Some(number) {
             self.run_log.happened("step_down", Some(number));
@@ -221,14 +221,14 @@ impl Cluster for ProcessCluster {
 
     fn kill(&self, number: u64, _: Crash) {
         let machine = self.machine(number);
-        let Some(life) = machine.life.lock().expect("one thread").take() else { return };
+        let Some(incarnation) = machine.incarnation.lock().expect("one thread").take() else { return };
         // Ignore status responses still in flight. They would record a dead leader as elected again.
-        life.over.store(true, std::sync::atomic::Ordering::Relaxed);
-        if let Some(process) = life.process() {
+        incarnation.over.store(true, std::sync::atomic::Ordering::Relaxed);
+        if let Some(process) = incarnation.process() {
             process.signal(Signal::KILL);
             *machine.before.lock().expect("one thread") = Some(process);
         }
-        machine.look.stopped();
+        machine.observer.stopped();
         self.run_log.happened("fault.kill", Some(number));
     }
 
@@ -252,12 +252,12 @@ impl Cluster for ProcessCluster {
     /// checks that equal revisions have equal hashes.
     fn converged(&self) -> bool {
         let goal = self.agreement.committed(self.run_log.now().saturating_sub(CATCH_UP));
-        let mut terms = self.members().map(|machine| machine.look.standing().term);
+        let mut terms = self.members().map(|machine| machine.observer.standing().term);
         let first = terms.next();
         terms.all(|term| Some(term) == first)
             && self
                 .members()
-                .all(|machine| machine.is_up() && machine.look.with(|seen| seen.ready && goal <= seen.applied))
+                .all(|machine| machine.is_up() && machine.observer.with(|seen| seen.ready && goal <= seen.applied))
     }
 
     fn broken(&self) -> Option<(&'static str, String)> {
@@ -266,9 +266,9 @@ impl Cluster for ProcessCluster {
 
     async fn end(&self) {
         for machine in &self.machines {
-            let life = machine.life.lock().expect("one thread").take();
+            let incarnation = machine.incarnation.lock().expect("one thread").take();
             let before = machine.before.lock().expect("one thread").take();
-            for process in life.and_then(|life| life.process()).into_iter().chain(before) {
+            for process in incarnation.and_then(|incarnation| incarnation.process()).into_iter().chain(before) {
                 process.signal(Signal::KILL);
                 let _ = process.ended().wait_for(Option::is_some).await;
             }
@@ -319,11 +319,11 @@ impl Host for ProcessHost {
     type Observer = MemberObserver;
 
     fn is_up(&self) -> bool {
-        self.life.lock().expect("one thread").as_ref().is_some_and(|life| !life.is_over())
+        self.incarnation.lock().expect("one thread").as_ref().is_some_and(|incarnation| !incarnation.is_over())
     }
 
     fn is_meant_to_run(&self) -> bool {
-        self.life.lock().expect("one thread").is_some()
+        self.incarnation.lock().expect("one thread").is_some()
     }
 
     fn has_data(&self) -> bool {
@@ -346,8 +346,8 @@ impl Host for ProcessHost {
 
 impl ProcessHost {
     fn signal(&self, signal: Signal) {
-        let life = self.life.lock().expect("one thread").clone();
-        if let Some(process) = life.and_then(|life| life.process()) {
+        let incarnation = self.incarnation.lock().expect("one thread").clone();
+        if let Some(process) = incarnation.and_then(|incarnation| incarnation.process()) {
             process.signal(signal);
         }
     }

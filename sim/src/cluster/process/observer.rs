@@ -1,6 +1,6 @@
 //! Observes a real member by polling its status frequently, and its metrics and hash less often.
 //!
-//! An election is detected up to `LOOK_INTERVAL` late, and a state that begins and ends between two polls is missed.
+//! An election is detected up to `POLL_INTERVAL` late, and a state that begins and ends between two polls is missed.
 //! The observer also compares the members as far as a client can: a term has at most one leader, and equal revisions
 //! have equal hashes.
 
@@ -22,7 +22,7 @@ use crate::observe::run_log::RunLog;
 use crate::observe::status::StatusReporter;
 
 /// The interval between status requests.
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The interval between requests for the metrics and the hash of the revision history.
 const PAGE_INTERVAL: Duration = Duration::from_millis(500);
 /// The timeout of each request.
@@ -129,17 +129,17 @@ impl MemberObserver {
         self.change(|seen| seen.fatal = None);
     }
 
-    /// Polls the member for as long as `lives` returns true.
-    pub async fn watch(self: Arc<MemberObserver>, connection: Connection, port: u16, lives: impl Fn() -> bool) {
+    /// Polls the member for as long as `is_running` returns true.
+    pub async fn watch(self: Arc<MemberObserver>, connection: Connection, port: u16, is_running: impl Fn() -> bool) {
         let time = self.run_log.time().clone();
         let mut page_due = Duration::ZERO;
-        while lives() {
-            let next = time.now() + LOOK_INTERVAL;
+        while is_running() {
+            let next = time.now() + POLL_INTERVAL;
             let status = tokio::time::timeout(TIMEOUT, connection.status(pb::StatusRequest {})).await;
             if let Ok(Ok(status)) = status
-                && lives()
+                && is_running()
             {
-                self.tell(&status);
+                self.record_status(&status);
                 if page_due <= time.now() {
                     page_due = time.now() + PAGE_INTERVAL;
                     if let Some(version) = self.page(port).await {
@@ -152,7 +152,7 @@ impl MemberObserver {
         }
     }
 
-    fn tell(&self, status: &pb::StatusResponse) {
+    fn record_status(&self, status: &pb::StatusResponse) {
         let header = status.header.unwrap_or_default();
         let (id, number) = (header.member_id, self.number.0);
         self.names.learn(number, id);
@@ -187,7 +187,7 @@ impl MemberObserver {
             seen.ready = true;
         });
         if self.standing() != standing {
-            self.stands(standing);
+            self.standing_changed(standing);
         }
     }
 

@@ -64,7 +64,7 @@ pub struct SimHost {
     node: NodeHandle,
     /// The part of the server's configuration that is the same for every start.
     config: Config,
-    life: Mutex<Option<Incarnation>>,
+    incarnation: Mutex<Option<Incarnation>>,
     /// The time at which its last pause ended, or `None` while it is paused.
     resumed: Mutex<Option<Duration>>,
     /// Whether a step has changed its clock's rate, which makes the durations that it measures unpredictable.
@@ -200,13 +200,13 @@ impl Cluster for SimCluster {
             clock: Arc::new(machine.clock.clone()),
             seed,
             secrets: Arc::new(SimSecrets(self.draws.clone())),
-            observer: machine.look.clone(),
+            observer: machine.observer.clone(),
         };
         self.run_log.aside("starting", || json!({"node": number, "release": machine.release().minor()}));
         let (stop, stop_wanted) = oneshot::channel();
         let (has_ended, ended) = watch::channel(false);
         let config = start_config(machine);
-        let look = machine.look.clone();
+        let observer = machine.observer.clone();
         // Get a new handle, because tasks spawned on the handle of a killed machine never run.
         let node = Handle::current().get_node(machine.node.id()).expect("the machine exists");
         let net = self.net.clone();
@@ -221,8 +221,8 @@ impl Cluster for SimCluster {
                         }
                         outcome = server.wait() => {
                             match outcome.err().as_deref() {
-                                Some(REMOVED) => look.exited_after_removal(),
-                                Some(NOT_A_MEMBER) => look.says_it_is_no_member(net.member(station(number))),
+                                Some(REMOVED) => observer.exited_after_removal(),
+                                Some(NOT_A_MEMBER) => observer.exited_as_non_member(net.member(station(number))),
                                 _ => {}
                             }
                             true
@@ -233,29 +233,29 @@ impl Cluster for SimCluster {
                         net.unplug(station(number), End::Refused);
                     }
                 }
-                Err(ServeError::Refused(reason)) if reason == REMOVED => look.exited_after_removal(),
+                Err(ServeError::Refused(reason)) if reason == REMOVED => observer.exited_after_removal(),
                 Err(error) => {
                     match &error {
-                        ServeError::Data(reason) | ServeError::Damaged(reason) => look.reported_corruption(reason),
+                        ServeError::Data(reason) | ServeError::Damaged(reason) => observer.reported_corruption(reason),
                         ServeError::Refused(_) | ServeError::Config(_) | ServeError::Listen(_) => {}
                     }
-                    look.refused(&error.to_string());
+                    observer.refused(&error.to_string());
                 }
             }
             let _ = has_ended.send(true);
         });
-        *machine.life.lock().expect("one thread") = Some(Incarnation { stop: Some(stop), ended });
+        *machine.incarnation.lock().expect("one thread") = Some(Incarnation { stop: Some(stop), ended });
     }
 
     async fn stop(&self, number: u64) {
         let machine = self.machine(number);
         let (stop, mut ended) = {
-            let mut life = machine.life.lock().expect("one thread");
-            let Some(life) = life.as_mut() else { return };
-            (life.stop.take(), life.ended.clone())
+            let mut incarnation = machine.incarnation.lock().expect("one thread");
+            let Some(incarnation) = incarnation.as_mut() else { return };
+            (incarnation.stop.take(), incarnation.ended.clone())
         };
         self.run_log.aside("stopping", || json!({"node": number}));
-        machine.look.stopping();
+        machine.observer.stopping();
         if let Some(stop) = stop {
             let _ = stop.send(());
         }
@@ -270,13 +270,13 @@ impl Cluster for SimCluster {
 
     fn kill(&self, number: u64, crash: Crash) {
         let machine = self.machine(number);
-        if machine.life.lock().expect("one thread").take().is_none() {
+        if machine.incarnation.lock().expect("one thread").take().is_none() {
             return;
         }
         machine.disk.crash(crash);
         let end = if matches!(crash, Crash::PowerLoss(_)) { End::Silent } else { End::Refused };
         self.net.unplug(station(number), end);
-        machine.look.stopped();
+        machine.observer.stopped();
         let handle = Handle::current();
         handle.kill(machine.node.id());
         handle.restart(machine.node.id());
@@ -300,7 +300,7 @@ impl Cluster for SimCluster {
     }
 
     fn sample_syncs(&self) {
-        self.machines.iter().for_each(|machine| machine.look.sample_syncs());
+        self.machines.iter().for_each(|machine| machine.observer.sample_syncs());
     }
 
     fn wipe(&self, number: u64) {
@@ -317,7 +317,7 @@ impl Cluster for SimCluster {
         let (asked, mark) = *caught_up;
         let fresh = asked <= now && now <= asked + CAUGHT_UP_MAX;
         let seen: Vec<(u64, u64, u64)> = (self.members())
-            .map(|machine| machine.look.with(|seen| (seen.standing.term.0, seen.committed, seen.applied)))
+            .map(|machine| machine.observer.with(|seen| (seen.standing.term.0, seen.committed, seen.applied)))
             .collect();
         let one_term = seen.iter().all(|(term, ..)| *term == seen[0].0);
         let reached = seen.iter().all(|(.., applied)| mark <= *applied);
@@ -335,9 +335,10 @@ impl Cluster for SimCluster {
         if let Some(message) = self.wrong_refusal.lock().expect("one thread").clone() {
             return Some(("admission", message));
         }
-        let doubt =
-            |machine: &Machine<SimHost>| machine.look.with(|seen| seen.doubt.clone()).map(|why| (machine.number, why));
-        let (number, why) = self.machines.iter().find_map(doubt)?;
+        let unexplained_failure = |machine: &Machine<SimHost>| {
+            machine.observer.with(|seen| seen.unexplained_failure.clone()).map(|why| (machine.number, why))
+        };
+        let (number, why) = self.machines.iter().find_map(unexplained_failure)?;
         Some(("trust", format!("n{number} {why}")))
     }
 
@@ -372,7 +373,7 @@ impl SimCluster {
             is_steady
                 && !machine.has_drifted.load(Ordering::Relaxed)
                 && machine.is_up()
-                && machine.look.with(|seen| seen.ready && seen.ready_since <= steady_since)
+                && machine.observer.with(|seen| seen.ready && seen.ready_since <= steady_since)
         };
         let own = NodeId(self.names.id(leader));
         let counts = |id: &&NodeId| {
@@ -390,8 +391,8 @@ impl SimCluster {
 
     /// Removes the data directory if the previous process asked the operator to do so.
     fn discard_dropped(&self, machine: &Machine<SimHost>) {
-        let Some(id) = machine.look.with(|seen| seen.dropped) else { return };
-        machine.look.change(|seen| seen.dropped = None);
+        let Some(id) = machine.observer.with(|seen| seen.dropped) else { return };
+        machine.observer.change(|seen| seen.dropped = None);
         machine.disk.wipe();
         // Until the machine has a newer ID, the checkers still expect the data that it stored under this one.
         if self.names.id(machine.number) != id {
@@ -401,7 +402,7 @@ impl SimCluster {
 
     fn at_rest(&self) -> bool {
         let mut states = self.members().map(|machine| {
-            machine.look.with(|seen| (seen.standing.term, seen.committed, seen.applied, seen.state_hash))
+            machine.observer.with(|seen| (seen.standing.term, seen.committed, seen.applied, seen.state_hash))
         });
         let first = states.next().expect("a cluster has a member");
         first.1 == first.2 && states.all(|state| state == first)
@@ -412,11 +413,11 @@ impl Host for SimHost {
     type Observer = MemberObserver;
 
     fn is_up(&self) -> bool {
-        self.life.lock().expect("one thread").as_ref().is_some_and(|life| !*life.ended.borrow())
+        self.incarnation.lock().expect("one thread").as_ref().is_some_and(|incarnation| !*incarnation.ended.borrow())
     }
 
     fn is_meant_to_run(&self) -> bool {
-        self.life.lock().expect("one thread").is_some()
+        self.incarnation.lock().expect("one thread").is_some()
     }
 
     fn has_data(&self) -> bool {
@@ -454,7 +455,7 @@ fn new_machine(number: u64, settings: &Settings, run_log: &RunLog, draws: &Draws
     let offset = draws.with(|d| settings.clock.offset.draw(d, &format!("clock/n{number}/offset")));
     let drift = draws.with(|d| settings.clock.drift.draw(d, &format!("clock/n{number}/drift")));
     let clock = SimClock::new(offset.0);
-    let look = MemberObserver::new(number, run_log.clone(), names.clone(), disk.clone());
+    let observer = MemberObserver::new(number, run_log.clone(), names.clone(), disk.clone());
     let node = create_node(&name(number), number as u8);
     let host = SimHost {
         disk,
@@ -463,13 +464,13 @@ fn new_machine(number: u64, settings: &Settings, run_log: &RunLog, draws: &Draws
         disk_errors: settings.disk.error_rate.0,
         node,
         config: base_config(number, settings),
-        life: Mutex::default(),
+        incarnation: Mutex::default(),
         resumed: Mutex::new(Some(Duration::ZERO)),
         has_drifted: AtomicBool::new(false),
     };
     host.reset_drift();
     host.reset_disk();
-    Machine::new(number, settings, look, host)
+    Machine::new(number, settings, observer, host)
 }
 
 /// Returns the configuration of the machine's next process.

@@ -76,28 +76,30 @@ impl MemberObserver {
         self.undo_corruption();
         let counters = self.disk.counters();
         if is_out_of_space(reason) || counters.errors + counters.silent_faults == 0 {
-            let doubt = format!("does not trust what it has, and its disk never failed: {reason}");
-            self.change(|seen| _ = seen.doubt.get_or_insert(doubt));
+            let unexplained_failure = format!("does not trust what it has, and its disk never failed: {reason}");
+            self.change(|seen| _ = seen.unexplained_failure.get_or_insert(unexplained_failure));
         }
     }
 
     /// Handles the exit of a member that was removed. This is a violation unless a step requested the removal.
     pub fn exited_after_removal(&self) {
-        if !self.names.was_sent_away(self.number.0) {
+        if !self.names.was_removal_requested(self.number.0) {
             self.change(|seen| {
-                _ = seen.doubt.get_or_insert("ends as if it had been removed, and nobody asked for that".into())
+                _ = seen
+                    .unexplained_failure
+                    .get_or_insert("ends as if it had been removed, and nobody asked for that".into())
             });
         }
         self.exited(0);
     }
 
     /// Handles the exit of a member because the entry that added `id` was dropped.
-    pub fn says_it_is_no_member(&self, id: evenkeel_raft::NodeId) {
+    pub fn exited_as_non_member(&self, id: evenkeel_raft::NodeId) {
         let is_member = self.names.configuration().members().contains(&id);
         self.change(|seen| {
             seen.dropped = Some(id.0);
             if is_member {
-                seen.doubt.get_or_insert("ends as if it had never been added, and it is a member".into());
+                seen.unexplained_failure.get_or_insert("ends as if it had never been added, and it is a member".into());
             }
         });
         self.refused(evenkeel::cluster::NOT_A_MEMBER);
@@ -124,16 +126,18 @@ impl MemberObserver {
         drop(waiting);
         if !durable.is_empty() {
             self.run_log.aside("durable", || {
-                let mut told = json!({"node": self.number.0});
+                let mut detail = json!({"node": self.number.0});
                 for stored in &durable {
                     match stored {
                         Stored::HardState { term, vote } => {
-                            (told["term"], told["vote"]) = (term.0.into(), vote.map_or(0, |vote| vote.0).into());
+                            (detail["term"], detail["vote"]) = (term.0.into(), vote.map_or(0, |vote| vote.0).into());
                         }
-                        Stored::Entry { index, .. } | Stored::Snapshot { index, .. } => told["index"] = index.0.into(),
+                        Stored::Entry { index, .. } | Stored::Snapshot { index, .. } => {
+                            detail["index"] = index.0.into()
+                        }
                     }
                 }
-                told
+                detail
             });
         }
         for stored in durable {
@@ -152,8 +156,8 @@ impl MemberObserver {
                 self.run_log.observe(Observation::Replaced { member: MemberId(number) });
             }
         }
-        let told = convert(configuration, |id| self.names.known_as(id));
-        let learners = told.learners.iter().map(|member| member.0).collect();
+        let named = convert(configuration, |id| self.names.known_as(id));
+        let learners = named.learners.iter().map(|member| member.0).collect();
         self.names.configured(entry.index.0, entry.term.0, learners, configuration.clone());
         // This text is hashed. Repro files expect all former members of a machine to have the same name in it.
         let logged = convert(configuration, |id| self.names.known_as(id).min(self.names.member(id).before()));
@@ -167,7 +171,7 @@ impl MemberObserver {
             ],
         );
         let (index, term) = (Index(entry.index.0), Term(entry.term.0));
-        self.run_log.observe(Observation::Configured { index, term, configuration: told });
+        self.run_log.observe(Observation::Configured { index, term, configuration: named });
     }
 
     /// Reports a state that the member did not reach by applying entries. The state at index 0 is not compared, because

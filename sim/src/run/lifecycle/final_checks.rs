@@ -9,7 +9,7 @@ use evenkeel_check::linearizable::FinalRead;
 use evenkeel_check::suite::Finish;
 use evenkeel_check::{MemberId, Revision};
 
-use super::{LOOK_INTERVAL, REVIVE_INTERVAL, Run, RunFailure};
+use super::{POLL_INTERVAL, REVIVE_INTERVAL, Run, RunFailure};
 use crate::cluster::connection::Connection;
 use crate::cluster::{ActiveCluster, Cluster};
 use crate::nemesis::steps;
@@ -51,13 +51,13 @@ impl Run {
         }
         let give_up = self.run_log.now() + LAST_ANSWERS;
         while !self.load.iter().all(|task| task.is_finished()) && self.run_log.now() < give_up {
-            self.run_log.time().sleep(LOOK_INTERVAL).await;
+            self.run_log.time().sleep(POLL_INTERVAL).await;
         }
         // The final reads go to the voters, so membership changes must finish first.
         let give_up = self.run_log.now() + LAST_OPERATION;
         while self.nemesis.is_operated() && self.run_log.now() < give_up {
             self.nemesis.revive();
-            self.run_log.time().sleep(LOOK_INTERVAL).await;
+            self.run_log.time().sleep(POLL_INTERVAL).await;
         }
         self.quiet().await;
         let answers = self.last_reads().await;
@@ -108,14 +108,14 @@ impl Run {
 
     /// The newest revision that any member has applied.
     fn newest(&self) -> i64 {
-        self.cluster.members().map(|machine| machine.look.with(|seen| seen.revision)).max().unwrap_or_default()
+        self.cluster.members().map(|machine| machine.observer.with(|seen| seen.revision)).max().unwrap_or_default()
     }
 
     /// Waits, with a timeout, until an audit watch has delivered all events up to revision `newest`.
     async fn last_events(&self, newest: i64) {
         let give_up = self.run_log.now() + LAST_EVENTS_MAX;
         while self.shared.audited.load(Ordering::Relaxed) <= newest && self.run_log.now() < give_up {
-            self.run_log.time().sleep(LOOK_INTERVAL).await;
+            self.run_log.time().sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -186,7 +186,7 @@ impl Run {
             self.nemesis.revive();
             self.run_log.time().sleep(Duration::from_millis(200)).await;
         }
-        let reason = self.cluster.machine(number).look.with(|seen| seen.fatal.clone());
+        let reason = self.cluster.machine(number).observer.with(|seen| seen.fatal.clone());
         let why = reason.map_or_else(String::new, |reason| format!("; it exited: {reason}"));
         Err(format!("n{number} does not respond to a read after all faults have ended: {last}{why}"))
     }

@@ -9,7 +9,7 @@ use evenkeel_check::observation::{Applied, Booted, Cause, Observation, Stored};
 use evenkeel_check::{Index, LeaseId, Revision, Term};
 use evenkeel_mvcc::{EventKind, ValueRef};
 use evenkeel_raft::{Payload, SoftState};
-use evenkeel_scenario::Value as Told;
+use evenkeel_scenario::Value as ExprValue;
 use serde_json::json;
 
 use super::{MemberObserver, auth, folded};
@@ -18,7 +18,7 @@ use crate::observe::trace_text;
 use crate::record::trace::Value;
 
 /// The maximum number of one entry's writes that a trace shows.
-const WRITES_TOLD: usize = 6;
+const WRITES_SHOWN: usize = 6;
 /// The panic message of a handler that gets an event of another topic.
 const WRONG_TOPIC: &str = "`observe` passes each event to the handler of its topic";
 
@@ -108,7 +108,7 @@ impl MemberObserver {
     fn on_raft(&self, event: Event<'_>) {
         let member = self.number;
         match event {
-            Event::Standing(standing) => self.stands(standing),
+            Event::Standing(standing) => self.standing_changed(standing),
             Event::Appended { entries } => {
                 let now = self.run_log.now();
                 self.change(|seen| seen.appended.add(now, entries.len() as u64));
@@ -172,16 +172,16 @@ impl MemberObserver {
                     None => writes.as_deref().map_or(Cause::Unknown, |writes| self.names.cause(writes)),
                 };
                 self.run_log.log_with("applied", &fields, || {
-                    let writes = writes.as_deref().unwrap_or_default().iter().take(WRITES_TOLD);
+                    let writes = writes.as_deref().unwrap_or_default().iter().take(WRITES_SHOWN);
                     let write = |write: &Write| {
                         let value = write.live.as_ref().map(|live| trace_text::bytes(&live.value));
                         json!([trace_text::bytes(&write.key), value])
                     };
-                    let mut told = json!({"writes": writes.map(write).collect::<Vec<_>>()});
+                    let mut detail = json!({"writes": writes.map(write).collect::<Vec<_>>()});
                     if let Cause::Operation(op) = &cause {
-                        told["op"] = op.0.into();
+                        detail["op"] = op.0.into();
                     }
-                    told
+                    detail
                 });
                 let applied = Applied {
                     index: Index(index.0),
@@ -196,8 +196,8 @@ impl MemberObserver {
             Event::UsersChanged { index, revision, request } => {
                 if let Some(change) = auth::change(request) {
                     self.run_log.log("users_changed", &[node, ("what", Value::Text(&format!("{change:?}")))]);
-                    let told = access::AuthEvent::Changed(Index(index.0), Revision(revision), change);
-                    self.run_log.observe(Observation::Users(Box::new(told)));
+                    let changed = access::AuthEvent::Changed(Index(index.0), Revision(revision), change);
+                    self.run_log.observe(Observation::Users(Box::new(changed)));
                 }
             }
             Event::Compacting { revision, keep } => {
@@ -240,7 +240,7 @@ impl MemberObserver {
                 self.run_log.log_with("snapshot_installed", &fields, || json!({"revision": revision, "term": term.0}));
                 let (to, leader) = self.with(|seen| (seen.release, seen.standing.leader));
                 let from = leader.and_then(|leader| self.run_log.release_of(self.names.number(leader.0)));
-                let text = |release: Option<&str>| Told::Text(release.unwrap_or_default().to_owned());
+                let text = |release: Option<&str>| ExprValue::Text(release.unwrap_or_default().to_owned());
                 self.happened("snapshot", [("from", text(from)), ("to", text(to))]);
                 self.run_log.observe(Observation::SnapshotInstalled {
                     member,
