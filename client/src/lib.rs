@@ -14,6 +14,8 @@ mod connector;
 mod error;
 mod link;
 mod messages;
+#[cfg(feature = "mutants")]
+mod mutants;
 mod options;
 pub mod raw;
 #[cfg(not(madsim))]
@@ -28,13 +30,29 @@ pub use api::*;
 pub use connector::{Connector, Duplex};
 pub use error::{Error, Result};
 pub use messages::Messages;
-pub use options::ConnectOptions;
 #[cfg(feature = "mutants")]
-pub use options::Mutant;
+pub use mutants::Mutant;
+pub use options::ConnectOptions;
 pub use raw::watch::Watcher;
 #[cfg(not(madsim))]
 pub use tls::TlsOptions;
 pub use tonic::{Code, Status};
+
+/// Injects a mutant, like the server's macro of the same name: `mutant!(options, Name, when condition => action);`.
+/// Deleting the statement leaves the correct program, and without the feature `mutants` it expands to nothing.
+macro_rules! mutant {
+    ($options:expr, $name:ident $(, when $when:expr)? => let $variable:ident = $value:expr) => {
+        #[cfg(feature = "mutants")]
+        let $variable = if $($when &&)? $options.has($crate::Mutant::$name) { $value } else { $variable };
+    };
+    ($options:expr, $name:ident $(, when $when:expr)? => $action:expr) => {
+        #[cfg(feature = "mutants")]
+        if $($when &&)? $options.has($crate::Mutant::$name) {
+            $action;
+        }
+    };
+}
+use mutant;
 
 /// Locks a mutex and ignores poisoning. Destructors take locks, and a second panic there would abort the process.
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

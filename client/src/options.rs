@@ -7,19 +7,6 @@ use crate::connector::Connector;
 #[cfg(not(madsim))]
 use crate::tls::TlsOptions;
 
-/// A mutant: a bug that etcd clients have had, which tests can enable to verify that the simulator detects it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mutant {
-    /// All calls go to the first endpoint that accepts a connection, even if it returns errors.
-    StaysOnPartitionedMember,
-    /// Missing responses never mark an endpoint as unhealthy, and no pings are sent.
-    NeverLeavesBlackHole,
-    /// A watch does not require a leader, and stays on its member as long as the connection is open.
-    WatchHangsWithoutLeader,
-    /// A write with an unknown outcome is retried like a read.
-    RepeatsDoubtfulWrite,
-}
-
 /// The settings of a client.
 #[derive(Clone)]
 #[must_use]
@@ -40,7 +27,8 @@ pub struct ConnectOptions {
     pub(crate) seed: Option<u64>,
     #[cfg(not(madsim))]
     pub(crate) tls: Option<TlsOptions>,
-    mutants: Option<Arc<dyn Fn(Mutant) -> bool + Send + Sync>>,
+    #[cfg(feature = "mutants")]
+    pub(crate) mutants: Option<Arc<dyn Fn(crate::Mutant) -> bool + Send + Sync>>,
 }
 
 impl Default for ConnectOptions {
@@ -62,6 +50,7 @@ impl Default for ConnectOptions {
             seed: None,
             #[cfg(not(madsim))]
             tls: None,
+            #[cfg(feature = "mutants")]
             mutants: None,
         }
     }
@@ -149,16 +138,6 @@ impl ConnectOptions {
     /// seed from the operating system, or 0 in a simulation.
     pub fn with_seed(self, seed: u64) -> Self {
         Self { seed: Some(seed), ..self }
-    }
-
-    /// Enables mutants. The client calls `is_on` at each point where a mutant would change its behavior.
-    #[cfg(feature = "mutants")]
-    pub fn with_mutants(self, is_on: Arc<dyn Fn(Mutant) -> bool + Send + Sync>) -> Self {
-        Self { mutants: Some(is_on), ..self }
-    }
-
-    pub(crate) fn has(&self, mutant: Mutant) -> bool {
-        cfg!(feature = "mutants") && self.mutants.as_ref().is_some_and(|is_on| is_on(mutant))
     }
 }
 

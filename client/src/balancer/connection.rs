@@ -18,7 +18,8 @@ use super::Balancer;
 use crate::address::Address;
 use crate::call::Call;
 use crate::link::{Attempt, BUSY, Driver, Exchange, Health, Link, Phase, Shape};
-use crate::options::{ConnectOptions, Mutant};
+use crate::mutant;
+use crate::options::ConnectOptions;
 use crate::time::Clock;
 
 /// A guard that frees the endpoint for the next dial, however the task ends. It does not keep the client alive.
@@ -125,7 +126,9 @@ async fn check(link: &Arc<Link>) -> Health {
     match Exchange::begin(link, &attempt).await.err().filter(|error| error.is_transient() && error.message() != BUSY) {
         None => Health::Healthy,
         Some(error) if error.code() != Code::DeadlineExceeded => Health::Suspect,
-        Some(_) if link.options.has(Mutant::NeverLeavesBlackHole) => Health::Healthy,
-        Some(_) => Health::Unresponsive,
+        Some(_) => {
+            mutant!(link.options, NeverLeavesBlackHole => return Health::Healthy);
+            Health::Unresponsive
+        }
     }
 }

@@ -16,7 +16,8 @@ use tokio::sync::Notify;
 use crate::error::{Error, Result};
 use crate::link::{Health, Link};
 use crate::locked;
-use crate::options::{ConnectOptions, Mutant};
+use crate::mutant;
+use crate::options::ConnectOptions;
 use crate::time::{Clock, NEVER};
 
 pub(crate) struct Balancer {
@@ -111,6 +112,14 @@ impl Balancer {
         pause(&self.options, &mut locked(&self.round).chance, failures)
     }
 
+    fn choose(&self, round: &mut Round, wish: PickPolicy) -> Option<Arc<Link>> {
+        mutant!(self.options, StaysOnPartitionedMember, when !self.is_pinned => {
+            let first = round.endpoints.iter().find(|endpoint| endpoint.link.is_some() || endpoint.trouble.is_none());
+            return first?.link.clone();
+        });
+        round.choose(wish)
+    }
+
     /// Returns a connection for one attempt.
     pub async fn pick(self: &Arc<Self>, wish: PickPolicy, deadline: Duration) -> Result<Arc<Link>> {
         let mut began = None;
@@ -118,7 +127,7 @@ impl Balancer {
             let changed = self.changed.notified();
             let (dials, link, next_dial) = {
                 let mut round = locked(&self.round);
-                let link = round.choose(wish, !self.is_pinned && self.options.has(Mutant::StaysOnPartitionedMember));
+                let link = self.choose(&mut round, wish);
                 let began = *began.get_or_insert(round.serial);
                 let all_failed = round.endpoints.iter().all(|endpoint| began < endpoint.last_failed_dial);
                 if link.is_none() && (wish == PickPolicy::Now && all_failed || deadline <= self.clock.now()) {
@@ -207,11 +216,7 @@ impl Round {
         self.endpoints.iter().map(|endpoint| endpoint.url.clone()).collect()
     }
 
-    fn choose(&mut self, wish: PickPolicy, is_stuck: bool) -> Option<Arc<Link>> {
-        if is_stuck {
-            let first = self.endpoints.iter().find(|endpoint| endpoint.link.is_some() || endpoint.trouble.is_none());
-            return first?.link.clone();
-        }
+    fn choose(&mut self, wish: PickPolicy) -> Option<Arc<Link>> {
         let count = self.endpoints.len();
         let worst = if wish == PickPolicy::Any { Health::Suspect } else { Health::Unresponsive };
         let in_turn = (0..count).map(|step| (self.turn + step) % count);

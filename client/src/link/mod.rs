@@ -19,7 +19,8 @@ use state::{Locked, State};
 use tokio::sync::Notify;
 
 use crate::address::Address;
-use crate::options::{ConnectOptions, Mutant};
+use crate::mutant;
+use crate::options::ConnectOptions;
 use crate::time::Clock;
 
 /// The flow-control window of a stream: how much a member may send before the caller reads.
@@ -63,9 +64,11 @@ pub(crate) struct Link {
 
 impl Link {
     pub fn new(address: &Address<'_>, options: Arc<ConnectOptions>, clock: Clock) -> Link {
+        let ping_interval = options.ping_interval;
+        mutant!(options, NeverLeavesBlackHole, when ping_interval.is_some() => let ping_interval = None);
         let limits = evenkeel_http2::Limits {
             stream_window: WINDOW_BYTES as u32,
-            ping_interval: options.ping_interval.filter(|_| !options.has(Mutant::NeverLeavesBlackHole)),
+            ping_interval,
             ping_timeout: options.ping_timeout,
             ..Default::default()
         };
@@ -105,9 +108,8 @@ impl Link {
 
     /// Like `doubt`, for a response that did not arrive.
     fn miss(&self, health: Health) {
-        if !self.options.has(Mutant::NeverLeavesBlackHole) {
-            self.doubt(health);
-        }
+        mutant!(self.options, NeverLeavesBlackHole => return);
+        self.doubt(health);
     }
 
     /// Returns whether any open call could move to another member if this one were stuck.

@@ -14,7 +14,7 @@ use super::{Call, Channel, Receiver};
 use crate::balancer::PickPolicy;
 use crate::error::{Error, Result};
 use crate::link::{Attempt, Exchange, Shape};
-use crate::options::Mutant;
+use crate::mutant;
 
 /// A call avoids silent members for this multiple of the health check timeout (`check_timeout`). That is long enough
 /// for the other members to elect a leader.
@@ -75,9 +75,10 @@ impl Channel {
             *is_in_doubt |= error.may_have_happened();
             // The first failure most likely affects only that member, so the first retry has no backoff.
             let next = if failures == 0 { clock.now() } else { clock.after(balancer.pause(failures)) };
-            let is_safe =
-                || call.is_repeatable || !error.may_have_happened() || options.has(Mutant::RepeatsDoubtfulWrite);
-            if !(is_balanced && error.is_transient() && next < deadline && is_safe()) {
+            let can_retry = is_balanced && error.is_transient() && next < deadline;
+            let is_safe = call.is_repeatable || !error.may_have_happened();
+            mutant!(options, RepeatsDoubtfulWrite, when can_retry && !is_safe => let is_safe = true);
+            if !(can_retry && is_safe) {
                 return Err(error);
             }
             if 0 < failures {

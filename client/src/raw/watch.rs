@@ -20,7 +20,7 @@ use crate::error::{Error, Result};
 use crate::link::Shape;
 use crate::locked;
 use crate::messages::Messages;
-use crate::options::Mutant;
+use crate::mutant;
 
 const PATH: &str = "/etcdserverpb.Watch/Watch";
 /// The watch ID in the response to a progress request, which applies to the whole stream.
@@ -140,8 +140,8 @@ impl Channel {
     async fn create_watch(&self, create: &pb::WatchCreateRequest) -> Result<(Receiver, pb::WatchResponse)> {
         let request =
             pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create.clone())) }.encode_to_vec();
-        let hangs = self.balancer.options.has(Mutant::WatchHangsWithoutLeader);
-        let call = if hangs { Call::write(PATH) } else { Call::read(PATH).with_leader(true) };
+        let call = Call::read(PATH).with_leader(true);
+        mutant!(self.balancer.options, WatchHangsWithoutLeader => let call = Call::write(PATH));
         let mut logins = 0;
         loop {
             let (receiver, answer) = self.begin(&call, Shape::Bidirectional(&request)).await?;

@@ -1,5 +1,5 @@
-//! Store operations that only mutants use. The server calls them only when a mutant is enabled, which is impossible in
-//! a release build.
+//! Deliberately wrong store operations, for mutation tests. They are public, so they compile in every build, but a
+//! server without the feature `mutants` does not refer to them and the linker drops them.
 
 use crate::command::{Op, Txn};
 use crate::compaction_tally::Tally;
@@ -13,6 +13,8 @@ use core::ops::Bound;
 impl Store {
     /// Drops the tombstones at the compact revision, which a watcher that starts there must see (etcd issue 18089).
     /// Returns their number.
+    #[doc(hidden)]
+    #[cfg_attr(not(feature = "mutants"), deprecated(note = "only for mutation tests"))]
     pub fn drop_tombstones_of_floor(&mut self) -> usize {
         let floor = self.compacted;
         let is_due = |history: &History| {
@@ -40,6 +42,8 @@ impl Store {
     }
 
     /// Sets the current revision to that of the newest put (etcd issue 17780). Returns whether the revision decreased.
+    #[doc(hidden)]
+    #[cfg_attr(not(feature = "mutants"), deprecated(note = "only for mutation tests"))]
     pub fn overlook_tombstones(&mut self) -> bool {
         let all = self.keys.scan::<[u8], _>(None, Bound::Unbounded, |_| true);
         let puts = all.flat_map(|(_, history)| history.all().filter(|stored| stored.version.is_live()));
@@ -48,6 +52,7 @@ impl Store {
     }
 
     /// Overwrites the applied index and term without changing the state.
+    #[doc(hidden)]
     pub fn misname(&mut self, index: u64, term: u64) {
         self.applied = (index, term);
     }
@@ -55,12 +60,16 @@ impl Store {
 
 impl Txn {
     /// Returns whether the transaction contains both reads and other operations.
+    #[doc(hidden)]
+    #[cfg_attr(not(feature = "mutants"), deprecated(note = "only for mutation tests"))]
     pub fn reads_and_writes(&self) -> bool {
         let all = || self.success.iter().chain(&self.failure);
         all().any(|op| matches!(op, Op::Range(_))) && all().any(|op| !matches!(op, Op::Range(_)))
     }
 
     /// Removes all reads, and with them the errors that they would cause (etcd issue 18667).
+    #[doc(hidden)]
+    #[cfg_attr(not(feature = "mutants"), deprecated(note = "only for mutation tests"))]
     pub fn strip_reads(&mut self) {
         for ops in [&mut self.success, &mut self.failure] {
             ops.retain(|op| !matches!(op, Op::Range(_)));

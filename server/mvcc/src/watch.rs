@@ -28,6 +28,7 @@ use alloc::vec::Vec;
 mod batch;
 mod history;
 mod index;
+mod mutants;
 
 pub use batch::{Batch, BatchRevision, PullLimit};
 pub use history::Slice;
@@ -310,24 +311,6 @@ impl<O> Watchers<O> {
         }
         self.behind += ready.len();
         ready
-    }
-
-    /// For mutants: moves a watcher's cursor back. Returns whether the watcher was synced and no longer is.
-    pub fn rewind(&mut self, id: WatcherId, cursor: Revision) -> bool {
-        let head = self.log.head();
-        let Some(watcher) = self.watchers.get_mut(id.0) else { return false };
-        watcher.cursor = watcher.cursor.min(cursor.0);
-        let fell_behind = !watcher.behind && watcher.cursor <= head;
-        watcher.behind |= fell_behind;
-        self.behind += usize::from(fell_behind);
-        fell_behind
-    }
-
-    /// For mutants: moves a watcher's cursor past events that it has not seen.
-    pub fn skip(&mut self, id: WatcherId, cursor: Revision) {
-        if let Some(watcher) = self.watchers.get_mut(id.0) {
-            watcher.cursor = watcher.cursor.max(cursor.0);
-        }
     }
 
     /// Returns the parameters of a watcher.

@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 
 use crate::Raft;
 use crate::message::{Body, Round};
-use crate::mutant::Mutant;
+use crate::mutant;
 use crate::types::{Entry, Index, NodeId, Term};
 
 impl Raft {
@@ -42,11 +42,9 @@ impl Raft {
         if self.log.term_at(prev_index) != Some(prev_term) {
             return self.reject(leader, prev_index, prev_term);
         }
-        let mut conflict = entries.iter().position(|entry| self.log.term_at(entry.index) != Some(entry.term));
-        let cuts_more = !entries.is_empty() && conflict != Some(0) && last_new < self.log.last();
-        if self.config.mutants.bites(Mutant::TruncOnStaleAppend, || cuts_more) {
-            conflict = Some(0);
-        }
+        let conflict = entries.iter().position(|entry| self.log.term_at(entry.index) != Some(entry.term));
+        mutant!(self.config.mutants, TruncOnStaleAppend,
+            differs !entries.is_empty() && conflict != Some(0) && last_new < self.log.last() => let conflict = Some(0));
         if let Some(new) = conflict {
             let keep = entries[new].index.prev();
             if keep < self.committed {
@@ -54,9 +52,7 @@ impl Raft {
             }
             if keep < self.log.last() {
                 self.log.truncate(keep);
-                let in_flight = self.pending_writes.attests_after(keep);
-                let aba = self.config.mutants.bites(Mutant::AsyncAppendAba, || in_flight);
-                self.pending_writes.truncated(keep, !aba);
+                self.pending_writes.truncated(keep, self.config.mutants);
                 self.configurations.truncated(keep);
             }
             for entry in entries.drain(new..) {
@@ -93,11 +89,9 @@ impl Raft {
     /// Acknowledges the entries up to `matched` to the leader, once they are durable.
     pub(crate) fn accept(&mut self, leader: NodeId, matched: Index) {
         let body = Body::AppendAccepted { matched };
-        if self.config.mutants.bites(Mutant::AckBeforeFsync, || self.pending_writes.persisted() < matched) {
-            self.send(leader, body)
-        } else {
-            self.send_when_durable(leader, body)
-        }
+        mutant!(self.config.mutants, AckBeforeFsync,
+            differs self.pending_writes.persisted() < matched => return self.send(leader, body));
+        self.send_when_durable(leader, body);
     }
 
     pub(crate) fn heartbeat(&mut self, leader: NodeId, commit: Index, round: Round) {

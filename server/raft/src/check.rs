@@ -8,7 +8,7 @@
 //! up to the base, even before the disk has confirmed it.
 
 use crate::Raft;
-use crate::mutant::Mutant;
+use crate::mutant;
 use crate::role::RoleState;
 
 impl Raft {
@@ -20,8 +20,9 @@ impl Raft {
         assert!(self.committed <= last, "committed {} > last {last}", self.committed);
         self.pending_writes.check(&self.log);
         let durable = persisted.max(base);
-        let early = || self.config.mutants.on(Mutant::AckBeforeFsync) || self.config.mutants.on(Mutant::SingleNodeAck);
-        assert!(self.delivered <= durable || early(), "delivered {} > durable {durable}", self.delivered);
+        mutant!(self.config.mutants, AckBeforeFsync, when durable < self.delivered => let durable = self.delivered);
+        mutant!(self.config.mutants, SingleNodeAck, when durable < self.delivered => let durable = self.delivered);
+        assert!(self.delivered <= durable, "delivered {} > durable {durable}", self.delivered);
 
         let term = self.hard_state.term;
         assert!(self.log.last_term() <= term, "an entry of term {} in term {term}", self.log.last_term());

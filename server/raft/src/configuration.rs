@@ -30,7 +30,7 @@ use alloc::vec::Vec;
 use crate::Raft;
 use crate::election::Candidacy;
 use crate::message::Body;
-use crate::mutant::Mutant;
+use crate::mutant;
 use crate::progress::Progress;
 use crate::quorum;
 use crate::ready::Data;
@@ -197,15 +197,15 @@ impl Raft {
             return Err(ChangeError::Transferring);
         }
         let (index, newest) = self.configurations.newest();
-        let early = self.committed < leading.own_term_start;
+        let too_early = self.committed < leading.own_term_start;
         let in_progress = self.committed < *index || newest.is_joint();
-        if !self.config.mutants.bites(Mutant::ConfChangeUnapplied, || early || in_progress) {
-            if early {
-                return Err(ChangeError::TooEarly);
-            }
-            if in_progress {
-                return Err(ChangeError::InProgress);
-            }
+        mutant!(self.config.mutants, ConfChangeUnapplied,
+            differs too_early || in_progress => let (too_early, in_progress) = (false, false));
+        if too_early {
+            return Err(ChangeError::TooEarly);
+        }
+        if in_progress {
+            return Err(ChangeError::InProgress);
         }
         let configuration = newest.changed(changes)?;
         self.append_own(Payload::Config(Arc::new(ConfigEntry { configuration, data })));
@@ -255,10 +255,7 @@ impl Raft {
             return;
         }
         if newest.is_joint() {
-            let began_it = leading.own_term_start <= *index;
-            if self.config.mutants.bites(Mutant::LeaveNotReproposed, || !began_it) {
-                return;
-            }
+            mutant!(self.config.mutants, LeaveNotReproposed, differs *index < leading.own_term_start => return);
             let configuration = newest.leave_joint();
             self.append_own(Payload::Config(Arc::new(ConfigEntry { configuration, data: Data::default() })));
         } else if !newest.is_voter(self.config.id) {

@@ -22,7 +22,7 @@
 
 use crate::Raft;
 use crate::message::{Body, Message};
-use crate::mutant::Mutant;
+use crate::mutant;
 use crate::progress::Progress;
 use crate::quorum::{self, Tally};
 use crate::role::{RoleState, Votes};
@@ -77,8 +77,9 @@ impl Raft {
             }
             if let Some(transfer) = &mut leading.transfer {
                 transfer.ticks += 1;
-                let for_ever = self.config.mutants.on(Mutant::TransferForEver);
-                if self.config.election_ticks <= transfer.ticks && !for_ever {
+                let timed_out = self.config.election_ticks <= transfer.ticks;
+                mutant!(self.config.mutants, TransferForEver => let timed_out = false);
+                if timed_out {
                     leading.transfer = None;
                 }
             }
@@ -175,10 +176,9 @@ impl Raft {
     fn count_votes(&mut self) {
         let (RoleState::PreCandidate(votes) | RoleState::Candidate(votes)) = &self.stand else { return };
         let vote_of = |voter| votes.get(&voter).copied();
-        let mut tally = quorum::tally(self.configuration(), vote_of);
-        if self.config.mutants.on(Mutant::JointOneHalf) {
-            tally = quorum::tally(&self.configuration().leave_joint(), vote_of);
-        }
+        let tally = quorum::tally(self.configuration(), vote_of);
+        mutant!(self.config.mutants, JointOneHalf =>
+            let tally = quorum::tally(&self.configuration().leave_joint(), vote_of));
         match tally {
             Tally::Open => {}
             Tally::Lost => self.become_follower(self.hard_state.term),
@@ -206,8 +206,9 @@ impl Raft {
                 self.become_follower(own_term);
             }
             let body = Body::VoteResponse { pre_vote: true, granted };
-            let echo = self.config.mutants.bites(Mutant::PreVoteTermEcho, || granted);
-            self.messages.push((from, Message { term: if granted && !echo { term } else { own_term }, body }));
+            let response_term = if granted { term } else { own_term };
+            mutant!(self.config.mutants, PreVoteTermEcho, differs granted => let response_term = own_term);
+            self.messages.push((from, Message { term: response_term, body }));
             return;
         }
         if own_term < term {
@@ -235,10 +236,7 @@ impl Raft {
         self.hard_state.vote = Some(from);
         self.ticks.suspicion = 0; // An election is already in progress.
         self.restart_election_clock();
-        if self.config.mutants.on(Mutant::VoteNotDurable) {
-            self.send(from, body)
-        } else {
-            self.send_when_durable(from, body)
-        }
+        mutant!(self.config.mutants, VoteNotDurable => return self.send(from, body));
+        self.send_when_durable(from, body);
     }
 }

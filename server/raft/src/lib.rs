@@ -51,6 +51,8 @@ mod log;
 mod loss;
 pub mod message;
 pub mod mutant;
+#[cfg(feature = "mutants")]
+mod mutants;
 mod pending_writes;
 mod progress;
 pub mod quorum;
@@ -225,7 +227,9 @@ impl Raft {
     /// member then loses. The cost is that a slow disk delays the responses of its own member. The other members commit
     /// and apply without it.
     fn deliver(&mut self) -> Vec<Entry> {
-        let durable = if self.counts_unwritten() { self.log.last() } else { self.pending_writes.persisted() };
+        let durable = self.pending_writes.persisted();
+        mutant!(self.config.mutants, enabled AckBeforeFsync | SingleNodeAck,
+            when mutants::counts_unsynced(self) => let durable = self.log.last());
         let upto = self.committed.min(durable);
         let (entries, _) = self.log.slice(self.delivered.next(), upto, self.config.max_committed_batch_bytes);
         self.delivered = entries.last().map_or(self.delivered, |entry| entry.index);

@@ -15,7 +15,7 @@
 use alloc::vec::Vec;
 
 use crate::Raft;
-use crate::mutant::Mutant;
+use crate::mutant;
 use crate::role::RoleState;
 use crate::types::{Index, MissingEntries, NodeId, Position};
 
@@ -67,7 +67,8 @@ impl Raft {
     }
 
     pub(crate) fn vote_floor(&self) -> Option<Position> {
-        self.missing.filter(|_| !self.config.mutants.on(Mutant::VotesAfterLoss)).map(|missing| missing.last)
+        mutant!(self.config.mutants, VotesAfterLoss, when self.missing.is_some() => return None);
+        self.missing.map(|missing| missing.last)
     }
 
     /// Records that the leader has this member's acknowledgement up to `acknowledged`, but the log ends earlier.

@@ -1,5 +1,54 @@
 //! Mutants: deliberate bugs that show that the tests can detect them. Enabling one requires `--features mutants`.
 
+/// Injects a mutant. Deleting the statement leaves the correct program.
+///
+/// Unless the calling crate has its feature `mutants` enabled, the statement generates no code. It then only names the
+/// set of mutants, so that a parameter or field that carries the set does not count as unused.
+///
+/// | Statement | Effect if the mutant `Name` is in `set` |
+/// |---|---|
+/// | `mutant!(set, Name => action);` | Runs `action`, which is often a `return` |
+/// | `mutant!(set, Name => let x = value);` | Shadows the variable `x`, or a tuple of variables |
+/// | `mutant!(set, Name, when a => action);` | Acts, and counts as reached, only if `a` is true |
+/// | `mutant!(set, Name, differs b => action);` | Counts as reached, but acts only if `b` is true |
+/// | `mutant!(set, enabled Name => action);` | Counts nothing, because `action` calls [`Mutants::bites`] itself |
+///
+/// `when` can precede `differs`, and can follow `enabled`. Several names after `enabled` are separated by `|`.
+/// `mutant!(let x = value);` saves a value for a later `mutant!` statement.
+#[macro_export]
+macro_rules! mutant {
+    (@act $set:expr, $is_active:expr, let $variable:tt = $value:expr) => {
+        let _ = &$set;
+        #[cfg(feature = "mutants")]
+        let $variable = if $is_active { $value } else { $variable };
+    };
+    (@act $set:expr, $is_active:expr, $action:expr) => {
+        let _ = &$set;
+        #[cfg(feature = "mutants")]
+        if $is_active {
+            $action;
+        }
+    };
+    (let $variable:ident = $value:expr) => {
+        #[cfg(feature = "mutants")]
+        let $variable = $value;
+    };
+    ($set:expr, enabled $($name:ident)|+ $(, when $when:expr)? => $($action:tt)+) => {
+        $crate::mutant!(
+            @act $set,
+            [$($crate::Mutant::$name),+].into_iter().any(|mutant| $set.has(mutant)) $(&& $when)?,
+            $($action)+
+        );
+    };
+    ($set:expr, $name:ident $(, when $when:expr)? $(, differs $differs:expr)? => $($action:tt)+) => {
+        $crate::mutant!(
+            @act $set,
+            $set.has($crate::Mutant::$name) $(&& $when)? && $set.bites($crate::Mutant::$name, || true $(&& $differs)?),
+            $($action)+
+        );
+    };
+}
+
 /// A deliberate bug for mutation testing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]

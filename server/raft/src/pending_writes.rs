@@ -31,6 +31,8 @@ use core::mem;
 
 use crate::log::Log;
 use crate::message::{Body, Message};
+use crate::mutant;
+use crate::mutant::Mutants;
 use crate::ready::{Write, WriteSeq};
 use crate::types::{HardState, Index, NodeId, SnapshotMeta, Term};
 
@@ -95,19 +97,14 @@ impl PendingWrites {
         self.persisted
     }
 
-    /// Returns whether a pending write covers entries after `keep`.
-    pub(crate) fn attests_after(&self, keep: Index) -> bool {
-        self.in_flight.iter().any(|hand_over| keep < hand_over.covers)
-    }
-
-    /// Records that the log was truncated after `keep`. Only a mutant passes `clamp = false`.
-    pub(crate) fn truncated(&mut self, keep: Index, clamp: bool) {
+    /// Records that the log was truncated after `keep`.
+    pub(crate) fn truncated(&mut self, keep: Index, mutants: Mutants) {
         self.handed = self.handed.min(keep);
-        if clamp {
-            self.clamp(keep);
-        } else {
+        mutant!(mutants, AsyncAppendAba, differs self.in_flight.iter().any(|write| keep < write.covers) => {
             self.persisted = self.persisted.min(keep);
-        }
+            return;
+        });
+        self.clamp(keep);
     }
 
     /// Returns the snapshot that has replaced the log, until it is submitted in a write.

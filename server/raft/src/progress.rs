@@ -15,7 +15,8 @@ use alloc::collections::VecDeque;
 use core::mem;
 
 use crate::message::Round;
-use crate::mutant::{Mutant, Mutants};
+use crate::mutant;
+use crate::mutant::Mutants;
 use crate::types::Index;
 
 /// The number of heartbeat intervals in which a follower must reject acknowledged entries before they count as lost.
@@ -218,8 +219,8 @@ impl Window {
 
     pub(crate) fn clear(&mut self) {
         self.messages.clear();
-        let kept = self.mutants.bites(Mutant::WindowKeepsBytes, || 0 < self.bytes);
-        self.bytes = if kept { self.bytes } else { 0 };
+        mutant!(self.mutants, WindowKeepsBytes, differs 0 < self.bytes => return);
+        self.bytes = 0;
     }
 }
 

@@ -31,13 +31,6 @@ pub fn agreed<T: Ord + Copy + Default>(configuration: &Configuration, value_of: 
     if configuration.is_joint() { incoming.min(agreed_half(&configuration.outgoing, &value_of)) } else { incoming }
 }
 
-/// For a mutant: counts learners too, but requires only as many members as a majority of the voters.
-pub(crate) fn agreed_with_learners<T: Ord>(configuration: &Configuration, value_of: impl Fn(NodeId) -> T) -> T {
-    let mut values: Vec<T> = configuration.members().into_iter().map(value_of).collect();
-    values.sort_unstable();
-    values.swap_remove(values.len() - majority(configuration.voters.len()))
-}
-
 fn agreed_half<T: Ord + Copy + Default>(voters: &BTreeSet<NodeId>, value_of: impl Fn(NodeId) -> T) -> T {
     let mut values: Vec<T> = voters.iter().map(|&voter| value_of(voter)).collect();
     values.sort_unstable();

@@ -20,7 +20,7 @@ use core::mem;
 
 use crate::Raft;
 use crate::message::{Body, ReadContext, Round};
-use crate::mutant::Mutant;
+use crate::mutant;
 use crate::quorum;
 use crate::ready::ReadState;
 use crate::role::{FollowerState, RoleState};
@@ -70,9 +70,7 @@ impl Raft {
     }
 
     fn queue_read(&mut self, origin: Option<NodeId>, context: ReadContext) {
-        if self.config.mutants.on(Mutant::ReadWithoutConfirm) {
-            return self.answer_read(origin, context, self.committed);
-        }
+        mutant!(self.config.mutants, ReadWithoutConfirm => return self.answer_read(origin, context, self.committed));
         let RoleState::Leader(leading) = &mut self.stand else { return };
         if leading.waiting.len() >= self.config.max_waiting_reads {
             if origin.is_none() {
@@ -81,15 +79,16 @@ impl Raft {
             return;
         }
         let term_begun = leading.own_term_start <= self.committed;
-        let early = self.config.mutants.bites(Mutant::ReadIndexNoTermCommit, || !term_begun);
-        let index = (early || term_begun).then_some(self.committed);
+        let index = term_begun.then_some(self.committed);
+        mutant!(self.config.mutants, ReadIndexNoTermCommit, differs !term_begun => let index = Some(self.committed));
         let is_here = |voter| voter == self.config.id || Some(voter) == origin;
         let round = if quorum::is_quorum(&self.configurations.newest().1, is_here) {
             Round(0)
         } else {
             leading.round_wanted = true;
-            let begun = self.config.mutants.on(Mutant::ReadIndexReuse);
-            Round(leading.round.0 + u64::from(!begun))
+            let next_round = Round(leading.round.0 + 1);
+            mutant!(self.config.mutants, ReadIndexReuse => let next_round = leading.round);
+            next_round
         };
         leading.waiting.push_back(WaitingRead { context, origin, round, index });
         self.answer_reads();

@@ -11,9 +11,10 @@ use alloc::collections::{BTreeMap, VecDeque};
 
 use crate::Raft;
 use crate::message::{Body, Message, Round};
-use crate::mutant::Mutant;
+use crate::mutant;
+#[cfg(feature = "mutants")]
+use crate::mutants;
 use crate::progress::{Progress, ReplicationState};
-use crate::quorum;
 use crate::read::WaitingRead;
 use crate::ready::{Data, ProposeError};
 use crate::role::RoleState;
@@ -80,7 +81,7 @@ impl Raft {
     pub(crate) fn append_own(&mut self, payload: Payload) {
         let RoleState::Leader(leading) = &mut self.stand else { unreachable!("only a leader creates entries") };
         leading.uncommitted_bytes += payload.size_bytes();
-        leading.round_wanted |= self.config.mutants.on(Mutant::BenignExtraHeartbeat);
+        mutant!(self.config.mutants, BenignExtraHeartbeat => leading.round_wanted = true);
         let entry = Entry { term: self.hard_state.term, index: self.log.last().next(), payload };
         let reconfigures = matches!(entry.payload, Payload::Config(_));
         self.configurations.appended(&entry);
@@ -88,56 +89,38 @@ impl Raft {
         if reconfigures {
             self.reconfigure();
         }
-        if self.counts_unwritten() {
-            self.advance_commit();
-        }
+        mutant!(self.config.mutants, enabled AckBeforeFsync | SingleNodeAck,
+            when mutants::counts_unsynced(self) => self.advance_commit());
     }
 
-    /// For mutants: returns whether this member counts and delivers its own entries before they are durable.
-    pub(crate) fn counts_unwritten(&self) -> bool {
-        let unwritten = self.pending_writes.persisted() < self.log.last();
-        let voters = &self.configuration().voters;
-        self.config.mutants.bites(Mutant::AckBeforeFsync, || unwritten)
-            || voters.len() == 1
-                && voters.contains(&self.config.id)
-                && self.config.mutants.bites(Mutant::SingleNodeAck, || unwritten)
-    }
-
-    /// Advances the commit index to the newest entry that a quorum has stored.
+    /// Advances the commit index to the newest entry that a quorum has stored, if that entry is of this leader's term.
     pub(crate) fn advance_commit(&mut self) {
-        let own = if self.counts_unwritten() { self.log.last() } else { self.pending_writes.persisted() };
+        let durable = self.pending_writes.persisted();
+        mutant!(self.config.mutants, enabled AckBeforeFsync | SingleNodeAck,
+            when mutants::counts_unsynced(self) => let durable = self.log.last());
         let RoleState::Leader(leading) = &mut self.stand else { return };
         let id = self.config.id;
         let matched = |voter: NodeId| match leading.progress.get(&voter) {
             Some(progress) => progress.matched,
-            None if voter == id => own,
+            None if voter == id => durable,
             // This voter was removed, so its progress is no longer tracked.
             None => Index(0),
         };
-        let mut held = self.configurations.quorum_index(self.committed, matched);
-        if self.config.mutants.on(Mutant::JointOneHalf) {
-            held = quorum::agreed(&self.configurations.newest().1.leave_joint(), matched);
-        }
-        if self.config.mutants.on(Mutant::LearnerCounts) {
-            let mut counted = self.configurations.newest().1.clone();
-            counted.voters.append(&mut counted.learners);
-            held = quorum::agreed(&counted, matched);
-        }
-        let newest = &self.configurations.newest().1;
-        if self.config.mutants.has(Mutant::LearnerAnswers) && !newest.is_joint() {
-            let answered = quorum::agreed_with_learners(newest, matched);
-            held = if self.config.mutants.bites(Mutant::LearnerAnswers, || held < answered) { answered } else { held };
-        }
-        assert!(held <= self.log.last(), "a quorum holds {held}, beyond the last index {}", self.log.last());
-        let of_own_term = leading.own_term_start <= held;
-        if held <= self.committed || !(of_own_term || self.config.mutants.on(Mutant::CommitOldTerm)) {
+        let index = self.configurations.quorum_index(self.committed, matched);
+        mutant!(self.config.mutants, enabled JointOneHalf | LearnerCounts | LearnerAnswers =>
+            let index = mutants::quorum_index(self.config.mutants, &self.configurations.newest().1, index, matched));
+        assert!(index <= self.log.last(), "a quorum holds {index}, beyond the last index {}", self.log.last());
+        if index <= self.committed {
             return;
         }
-        leading.uncommitted_bytes -= self.log.size_bytes(self.committed.next(), held);
-        self.committed = held;
-        if of_own_term {
-            self.index_reads();
+        let is_of_older_term = index < leading.own_term_start;
+        mutant!(self.config.mutants, CommitOldTerm, when is_of_older_term => return mutants::commit(self, index));
+        if is_of_older_term {
+            return;
         }
+        leading.uncommitted_bytes -= self.log.size_bytes(self.committed.next(), index);
+        self.committed = index;
+        self.index_reads();
         self.configuration_committed();
     }
 
@@ -238,7 +221,8 @@ impl Raft {
         let Some(progress) = self.progress_of(from) else { return };
         if Index(0) == prev_index || progress.matched < prev_index {
             progress.rejected(prev_index, hint);
-        } else if !mutants.on(Mutant::LostEntriesIgnored) {
+        } else {
+            mutant!(mutants, LostEntriesIgnored => return);
             progress.denied(hint);
         }
     }

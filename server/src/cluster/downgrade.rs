@@ -6,7 +6,7 @@
 
 use evenkeel_auth::Caller;
 use evenkeel_proto::{etcdserverpb as pb, membershippb};
-use evenkeel_raft::Mutant;
+use evenkeel_raft::mutant;
 
 use super::version::Versions;
 use crate::error::RequestError;
@@ -45,7 +45,9 @@ impl Versions {
         self.authorise(caller).await?;
         let cluster = self.shared.published().cluster_version().ok_or(RequestError::ClusterVersionUnavailable)?;
         let below = Release::turned_on_by(Some(cluster)).below().map(Release::version);
-        if below != Some(target) && !self.context.config.mutants.on(Mutant::DowngradeUnchecked) {
+        let is_valid = below == Some(target);
+        mutant!(self.context.config.mutants, DowngradeUnchecked, when !is_valid => let is_valid = true);
+        if !is_valid {
             return Err(RequestError::InvalidDowngradeTargetVersion);
         }
         if self.shared.downgrade().is_some() {

@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use evenkeel_proto::peer::{Query, QueryAnswer};
-use evenkeel_raft::{Index, Mutant, NodeId, Raft, quorum};
+use evenkeel_raft::{Index, NodeId, Raft, mutant, quorum};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
@@ -114,7 +114,8 @@ impl Task {
                         return removal::removed(&context);
                     }
                     self.responded(&url, is_long, response);
-                    if self.was_dropped(context.since(began)) && !config.mutants.on(Mutant::StaysAfterDroppedAdd) {
+                    if self.was_dropped(context.since(began)) {
+                        mutant!(config.mutants, StaysAfterDroppedAdd => continue);
                         tracing::error!(member = format!("{own:x}"), "{NOT_A_MEMBER}");
                         context.lifecycle.stop(Err(NOT_A_MEMBER.to_owned()));
                         return;

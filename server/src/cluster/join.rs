@@ -33,7 +33,7 @@ use std::time::Duration;
 use evenkeel_proto::peer::query::Question;
 use evenkeel_proto::peer::{Query, QueryAnswer, Replace, WhoIsThere};
 use evenkeel_proto::store as pb;
-use evenkeel_raft::Mutant;
+use evenkeel_raft::mutant;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
@@ -149,9 +149,7 @@ pub enum Others {
 /// Checks that this member may bootstrap. It may if no peer responds, if the peers' logs are all empty, or if enough
 /// voters of the running cluster confirm that it has never started.
 pub async fn may_bootstrap(config: &Config, env: &Env, ids: Ids) -> Result<Others, ServeError> {
-    if config.mutants.on(Mutant::WipedDiskAccepted) {
-        return Ok(Others::Silent);
-    }
+    mutant!(config.mutants, WipedDiskAccepted => return Ok(Others::Silent));
     let question = Query { cluster_id: ids.cluster, from: ids.member, question: Some(who_is_there()) };
     let ask = async |url: &String| query::ask_within(env, url, &question, BOOTSTRAP_TIMEOUT).await.ok();
     for round in 0..ROUNDS {

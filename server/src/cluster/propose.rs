@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use evenkeel_auth::Caller;
 use evenkeel_proto::peer::MembershipChanged;
-use evenkeel_raft::{ChangeError, Index, MemberChange, Mutant, Term};
+use evenkeel_raft::{ChangeError, Index, MemberChange, Term, mutant};
 use prost::Message;
 use tokio::sync::{oneshot, watch};
 
@@ -192,10 +192,9 @@ impl Membership {
         deadline: Duration,
     ) -> Result<(Index, Vec<MemberChange>), RequestError> {
         loop {
-            let mut health = self.consensus.health().await?;
-            if self.context.config.mutants.on(Mutant::PromoteUnready) {
-                health.persisted = Index(0); // Makes every learner appear to have caught up.
-            }
+            let health = self.consensus.health().await?;
+            mutant!(self.context.config.mutants, PromoteUnready =>
+                let health = crate::consensus::input::Health { persisted: Index(0), ..health });
             if health.term != term || self.consensus.leader_term() != Some(term) {
                 return Err(RequestError::NotLeader);
             }

@@ -11,7 +11,7 @@ use evenkeel_proto::peer::query::Question;
 use evenkeel_proto::peer::{Query, QueryAnswer, Replace};
 use evenkeel_proto::{membershippb, store as pb};
 use evenkeel_raft::ready::Role;
-use evenkeel_raft::{Index, Mutant, Payload, Position, Raft};
+use evenkeel_raft::{Index, Payload, Position, Raft, mutant};
 use prost::Message;
 use tokio::sync::oneshot;
 
@@ -227,12 +227,14 @@ async fn replace(membership: &Arc<Membership>, urls: &[String], expected: u64) -
         return Ok(false);
     }
     let id = member_id(&urls, "", Some(membership.context.env.clock.wall()));
+    let promote_when_ready = info.is_meant_to_vote();
+    mutant!(membership.context.config.mutants, ReplacedLearnerVotes,
+        when !promote_when_ready => let promote_when_ready = true);
     let new = pb::Member {
         id,
         peer_urls: urls,
         is_learner: true,
-        promote_when_ready: info.is_meant_to_vote()
-            || membership.context.config.mutants.on(Mutant::ReplacedLearnerVotes),
+        promote_when_ready,
         // This is only for queries that arrive before the entry is applied. Applying the entry computes it again.
         replaces: if info.is_learner { info.replaces.unwrap_or(0) } else { *old },
         ..pb::Member::default()

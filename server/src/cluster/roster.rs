@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use evenkeel_proto::store as pb;
 use evenkeel_raft::ready::Role;
-use evenkeel_raft::{Index, Mutant, NodeId, Payload, Raft};
+use evenkeel_raft::{Index, NodeId, Payload, Raft, mutant};
 use prost::Message;
 
 use super::{Change, MembershipChange};
@@ -268,7 +268,8 @@ impl Roster {
         let (now, config) = (context.now(), &context.config);
         let heard_for = |id: NodeId| {
             let heard = self.contacts.since(id, now)?;
-            let connected = self.connected.get(&id).filter(|_| !config.mutants.on(Mutant::ElectionResetsContact));
+            let connected = self.connected.get(&id);
+            mutant!(config.mutants, ElectionResetsContact, when connected.is_some() => let connected = None);
             Some((id, now.saturating_sub(connected.map_or(heard, |connected| heard.min(*connected)))))
         };
         let heard_for: BTreeMap<_, _> = self.peers.iter().filter_map(|peer| heard_for(peer.id)).collect();

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use evenkeel_proto::store as pb;
-use evenkeel_raft::{Index, MemberChange, Mutant, NodeId};
+use evenkeel_raft::{Index, MemberChange, NodeId, mutant};
 
 use super::Change;
 use crate::consensus::input::Health;
@@ -52,10 +52,10 @@ pub fn check(cluster: &Cluster, health: &Health, limits: Limits, change: &Change
         return Err(RequestError::NotEnoughStartedMembers);
     }
     // The request was made from an outdated view of the member, or by an older build that promotes every successor.
-    if let Change::Replace(pb::Replacement { old, new: Some(new) }) = change
-        && new.promote_when_ready != cluster.members[old].is_meant_to_vote()
-        && !health.mutants.on(Mutant::ReplacedLearnerVotes)
-    {
+    let changes_role = matches!(change, Change::Replace(pb::Replacement { old, new: Some(new) })
+        if new.promote_when_ready != cluster.members[old].is_meant_to_vote());
+    mutant!(health.mutants, ReplacedLearnerVotes, when changes_role => let changes_role = false);
+    if changes_role {
         return Err(RequestError::MemberNotLearner);
     }
     // Successors are exempt from the limit, so that an existing learner cannot block the replacement of a lost voter.
@@ -141,7 +141,8 @@ fn may_add(cluster: &Cluster, seen: (&Health, Limits), member: &pb::Member) -> R
     }
     // The connected voters must be a quorum even if the new member votes and is down. etcd asks the same for a learner.
     let voters_after = all + 1;
-    let needed = if seen.0.mutants.on(Mutant::AddNeedsAllVoters) { all } else { voters_after / 2 + 1 };
+    let needed = voters_after / 2 + 1;
+    mutant!(seen.0.mutants, AddNeedsAllVoters => let needed = all);
     if all == 1 || needed <= connected(cluster, seen) { Ok(()) } else { Err(RequestError::Unhealthy) }
 }
 

@@ -14,7 +14,7 @@ use std::io;
 use std::sync::Arc;
 
 use evenkeel_proto::peer::Query;
-use evenkeel_raft::Mutant;
+use evenkeel_raft::mutant;
 use evenkeel_storage::OpenMode;
 use futures_util::future::join_all;
 
@@ -47,9 +47,10 @@ pub fn is_applied(cluster: &Cluster, id: u64) -> bool {
 
 /// Durably records that a member runs under `id`. `is_listed` says whether this member's log has that ID.
 pub async fn record(context: &Arc<Context>, shared: &Arc<Shared>, id: u64, is_listed: bool) -> io::Result<()> {
-    if is_applied(shared.state().cluster(), id) || context.config.mutants.on(Mutant::StartNotRecorded) {
+    if is_applied(shared.state().cluster(), id) {
         return Ok(());
     }
+    mutant!(context.config.mutants, StartNotRecorded => return Ok(()));
     let (disk, known) = (&context.env.disk, recorded(context).await?);
     if !known.contains(&id) {
         if !is_listed && FILES_MAX <= known.len() {

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use evenkeel_auth::{Caller, Proof};
 use evenkeel_proto::etcdserverpb as pb;
-use evenkeel_raft::{Data, Mutant, NodeId, SoftState};
+use evenkeel_raft::{Data, NodeId, SoftState, mutant};
 use prost::Message as _;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{oneshot, watch};
@@ -188,9 +188,8 @@ impl Consensus {
     }
 
     async fn barrier(&self, for_leases: bool) -> Result<(), RequestError> {
-        if self.context.config.mutants.on(Mutant::ReadThroughLog) {
-            return Box::pin(self.propose(pb::InternalRaftRequest::default())).await.map(|_| ());
-        }
+        mutant!(self.context.config.mutants, ReadThroughLog =>
+            return Box::pin(self.propose(pb::InternalRaftRequest::default())).await.map(|_| ()));
         failpoint!(self.context, "read.before_index");
         let newest = &self.readers[usize::from(for_leases)];
         let reader = match newest.join() {

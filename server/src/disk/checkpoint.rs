@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use evenkeel_raft::{Index, Mutant, Mutants, Term};
+use evenkeel_raft::{Index, Mutants, Term, mutant};
 use evenkeel_storage::checkpoint::{CheckpointError, Sealed, newest as newest_file, prune, remove_temporary_files};
 use evenkeel_storage::wal::Identity;
 use evenkeel_storage::{CheckpointHeader, CheckpointWriter, Disk, LogStart};
@@ -51,14 +51,12 @@ pub async fn newest(disk: &dyn Disk, identity: Identity, mutants: Mutants) -> Re
         }
     }
     let storage = rebuild.storage().map_err(|e| e.to_string())?;
-    let mut state = rebuild.finish().map_err(|e| e.to_string())?;
+    let state = rebuild.finish().map_err(|e| e.to_string())?;
     if state.store.applied() != (start.index.0, start.term.0) {
         return Err(format!("the checkpoint at index {} contains the state of a different index or term", start.index));
     }
-    if mutants.bites(Mutant::CheckpointHalfJoint, || state.cluster().configuration.is_joint()) {
-        state.change_cluster(|cluster| cluster.configuration.outgoing.clear());
-    }
-    mutants.bites(Mutant::RevDecrease, || state.store.overlook_tombstones());
+    mutant!(mutants, enabled CheckpointHalfJoint | RevDecrease =>
+        let state = super::mutants::alter_loaded_state(state, mutants));
     Ok(Some(Loaded { state, start, storage }))
 }
 
@@ -152,29 +150,6 @@ async fn seal(
     Ok((sealed?, start))
 }
 
-/// Implements the `DefragSkipsCi` mutant: rewrites the newest checkpoint with the current state but the old log index.
-pub(crate) async fn rewrite(stored: &Checkpoints) -> Result<(), String> {
-    let _newest = stored.newest.lock().await;
-    let identity = Identity { cluster_id: stored.context.ids.cluster, member_id: stored.context.ids.member };
-    let found = newest_file(&*stored.context.env.disk, identity).await.map_err(|e| e.to_string())?;
-    let Some(start) = found.reader.map(|reader| reader.header().start) else { return Ok(()) };
-    let (mut state, _) = stored.shared.checkpoint_state();
-    if stored
-        .context
-        .config
-        .mutants
-        .bites(Mutant::DefragSkipsCi, || state.store.applied() != (start.index.0, start.term.0))
-    {
-        state.store.misname(start.index.0, start.term.0);
-        let level = stored.storage().level().max(state.cluster().level());
-        let sealed = seal_at(&stored.context.env.disk, stored.context.ids, &state, start, level)
-            .await
-            .map_err(|e| e.to_string())?;
-        sealed.publish().await.map_err(|e| e.to_string())?;
-    }
-    Ok(())
-}
-
 /// Records a published checkpoint and removes the older ones.
 async fn published(
     stored: &Checkpoints,
@@ -187,7 +162,7 @@ async fn published(
     prune(&*stored.context.env.disk, &[start.index]).await
 }
 
-async fn seal_at(
+pub(super) async fn seal_at(
     disk: &Arc<dyn Disk>,
     ids: Ids,
     state: &State,

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use evenkeel_raft::{Index, Mutant};
+use evenkeel_raft::{Index, mutant};
 use evenkeel_storage::LogStart;
 use tokio::task::JoinHandle;
 
@@ -159,7 +159,7 @@ impl Count {
 }
 
 async fn take(stored: Arc<Checkpoints>, log: WeakLog, mut state: BlockingDrop<State>, mut unused: BTreeSet<u32>) {
-    misname(&stored, &mut state).await;
+    mutant!(stored.context.config.mutants, enabled CiAhead => super::mutants::label_ahead(&stored, &mut state).await);
     loop {
         let (index, mut was_swept) = save(&stored, &log, state, unused).await;
         // While the WAL is almost out of space, keep checkpointing: the next entry may be a compaction that frees
@@ -221,17 +221,6 @@ async fn save(
         Err(error) => stored.context.fail(format!("a checkpoint could not be written: {error}")),
     }
     (Index(state.store.applied().0), state.store.is_swept())
-}
-
-/// Implements the `CiAhead` mutant: labels the checkpoint with a later applied index than that of its contents.
-async fn misname(stored: &Checkpoints, state: &mut State) {
-    if stored.context.config.mutants.has(Mutant::CiAhead) {
-        let _ = stored.context.env.disk.sync_dir("").await;
-        let (index, term) = stored.shared.view().applied();
-        if stored.context.config.mutants.bites(Mutant::CiAhead, || (index, term) != state.store.applied()) {
-            state.store.misname(index, term);
-        }
-    }
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use evenkeel_mvcc::{Store, ValueRef};
-use evenkeel_raft::{Mutant, Term};
+use evenkeel_raft::{Term, mutant};
 use evenkeel_storage::{Purpose, SegmentUse, ValueError};
 
 use super::log::{Log, WeakLog};
@@ -61,10 +61,11 @@ pub async fn run(stored: Arc<Checkpoints>, log: WeakLog) {
     loop {
         let speedup = if std::mem::take(&mut has_backlog) { BACKLOG_SPEEDUP } else { 1 };
         let Ok(()) = stored.context.sleep(stored.context.config.limits.collect_look / speedup).await else { return };
-        if 0 < skip || stored.context.config.mutants.on(Mutant::NoCollection) {
+        if 0 < skip {
             skip = u32::saturating_sub(skip, 1);
             continue;
         }
+        mutant!(stored.context.config.mutants, NoCollection => continue);
         let Some(log) = log.upgrade() else { return };
         let round = Round { stored: &stored, log, pace: &pace, unreadable: &unreadable };
         tokio::select! {
@@ -156,9 +157,10 @@ impl Round<'_> {
             turn(count).await;
         }
         moved += self.relocate(batch, batch_bytes).await?;
-        if self.stored.context.config.mutants.on(Mutant::CollectWithoutCheckpoint) {
-            self.log.downgrade().release(values.log_start(newest, Term(0)), values.unused_segments()).await;
-        }
+        mutant!(config.mutants, CollectWithoutCheckpoint => {
+            let start = values.log_start(newest, evenkeel_raft::Term(0));
+            self.log.downgrade().release(start, values.unused_segments()).await;
+        });
         let is_at_limit = config.limits.collect_segments <= victims.len() && !is_full(self.stored);
         Ok(Found::Moved { values: moved, bytes, is_at_limit })
     }

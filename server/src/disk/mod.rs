@@ -13,5 +13,7 @@ pub mod checkpointer;
 pub mod gc;
 pub mod log;
 pub mod migrate;
+#[cfg(feature = "mutants")]
+pub(crate) mod mutants;
 pub mod records;
 pub mod stored;

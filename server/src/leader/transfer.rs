@@ -9,7 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_raft::{Mutant, NodeId, Raft, SoftState};
+use evenkeel_raft::{NodeId, Raft, SoftState, mutant};
 use tokio::sync::oneshot;
 
 use crate::consensus::Consensus;
@@ -72,7 +72,8 @@ impl LeaderTransfer {
     /// Transfers leadership before shutdown, if this member is the leader and a transferee is available. A transfer
     /// that times out is retried with the best transferee at that time.
     pub async fn transfer_before_stop(&self) {
-        while self.consensus.leader_term().is_some() && !self.context.config.mutants.on(Mutant::NoHandover) {
+        while self.consensus.leader_term().is_some() {
+            mutant!(self.context.config.mutants, NoHandover => break);
             match self.transfer(None).await {
                 Ok(()) => {}
                 Err(error @ RequestError::TimeoutLeaderTransfer) => {

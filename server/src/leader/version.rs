@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use evenkeel_proto::{etcdserverpb as pb, membershippb};
-use evenkeel_raft::Mutant;
+use evenkeel_raft::mutant;
 
 use super::LeaderTasks;
 use super::leader_term::LeaderTerm;
@@ -47,10 +47,9 @@ pub async fn agree(leader_tasks: Arc<LeaderTasks>, leader_term: LeaderTerm) {
         changes.borrow_and_update();
         let decided = match open(&leader_tasks) {
             true => {
-                let mut releases = leader_tasks.versions.releases().await;
-                if leader_tasks.context.config.mutants.on(Mutant::VersionWithoutAll) {
-                    releases.retain(|_, release| release.is_some());
-                }
+                let releases = leader_tasks.versions.releases().await;
+                mutant!(leader_tasks.context.config.mutants, VersionWithoutAll =>
+                    let releases = releases.into_iter().filter(|(_, release)| release.is_some()).collect());
                 decide(
                     leader_tasks.shared.published().cluster_version(),
                     leader_tasks.shared.downgrade(),

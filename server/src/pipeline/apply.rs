@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use evenkeel_mvcc::{Command, Store};
 use evenkeel_proto::etcdserverpb as pb;
-use evenkeel_raft::{ConfigEntry, Entry, Index, Mutant, Payload, Term};
+use evenkeel_raft::{ConfigEntry, Entry, Index, Payload, Term, mutant};
 use evenkeel_storage::{LogStart, Purpose, ValueError, ValueLocation};
 use tokio::sync::mpsc;
 
@@ -142,9 +142,7 @@ impl Applier {
 
     async fn apply_all(&mut self, entries: Vec<Entry>) -> Result<(), String> {
         failpoint!(self.context, "apply.before_batch");
-        if self.context.config.mutants.on(Mutant::BenignYield) {
-            tokio::task::yield_now().await;
-        }
+        mutant!(self.context.config.mutants, BenignYield => tokio::task::yield_now().await);
         let last = entries.last().map(|e| e.index);
         let bytes = size_bytes(&entries) as u64;
         let shared = self.shared.clone();
@@ -274,24 +272,19 @@ impl Applier {
             self.shared.values().remember(&at, value);
             at
         });
-        if let Some(Command::Txn(txn)) = &mut arrived.command
-            && !arrived.is_awaited
-            && self.context.config.mutants.bites(Mutant::TxnStrip, || txn.reads_and_writes())
-        {
-            txn.strip_reads();
-        }
+        mutant!(self.context.config.mutants, enabled TxnStrip,
+            when !arrived.is_awaited => super::mutants::strip_reads(&mut arrived.command, self.context.config.mutants));
         Ok(())
     }
 
     /// Applies one request. If a required value is not in memory, this fails and leaves the state unchanged.
     fn apply_one(&self, arrived: &Arrived, memory: &Memory<'_>) -> Result<Answer, Absent> {
         let &Arrived { index, term, id, is_awaited, ref request, ref command, began } = arrived;
-        let planted =
-            entry::MutantInputs { mutants: self.context.config.mutants, release: self.context.config.release };
+        let inputs = entry::MutantInputs { mutants: self.context.config.mutants, release: self.context.config.release };
         let mut changes = None;
         let change = |state: &mut State| -> Result<_, Absent> {
             let uncompacted = request.compaction.map(|_| state.store.clone());
-            let answer = match entry::apply(state, (index, term), request, command.as_ref(), memory, planted)? {
+            let answer = match entry::apply(state, (index, term), request, command.as_ref(), memory, inputs)? {
                 Effect::Refused(refusal) => Err(refusal),
                 Effect::Store(command, outcome) => {
                     if let Some(before) = uncompacted.filter(|_| outcome.result.is_ok()) {
@@ -386,8 +379,10 @@ impl Applier {
                 self.context.metrics.lease_ttl.observe(*ttl_seconds as f64);
             }
         }
-        let misread = matches!(command, Command::Put(_)) && self.context.config.mutants.on(Mutant::Canary);
-        Reply { result: outcome.result, revision: outcome.revision.0 - i64::from(misread), pin }
+        let revision = outcome.revision.0;
+        mutant!(self.context.config.mutants, Canary,
+            when matches!(command, Command::Put(_)) => let revision = revision - 1);
+        Reply { result: outcome.result, revision, pin }
     }
 }
 

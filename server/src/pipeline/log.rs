@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use evenkeel_raft::ready::{Write, WriteSeq};
-use evenkeel_raft::{Entry, Index, Mutant, Term};
+use evenkeel_raft::{Entry, Index, Term, mutant};
 use evenkeel_storage::{Batch, Committed, Release, ValueLocation, Wal, WalError};
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -135,9 +135,9 @@ impl LogTask {
                 let mut writes = vec![write];
                 let mut bytes = size_bytes(&writes[0].entries);
                 // The mutant acts only if exactly one write is queued. With more, a slow disk would never catch up.
-                let one_waits = || self.works.len() == 1;
-                let small = self.context.config.mutants.bites(Mutant::BenignSmallBatches, one_waits);
-                while !small && writes.len() < group_commit && bytes < group_commit_bytes {
+                mutant!(self.context.config.mutants, BenignSmallBatches,
+                    differs self.works.len() == 1 => let group_commit = 1);
+                while writes.len() < group_commit && bytes < group_commit_bytes {
                     match self.held.next().or_else(|| self.works.try_recv().ok()) {
                         Some(LogWork::Write { write, received: None }) => {
                             bytes += size_bytes(&write.entries);
@@ -206,16 +206,18 @@ impl LogTask {
         Ok(())
     }
 
+    async fn write_and_sync(&mut self, batch: Batch<'_>) -> Result<Committed, WalError> {
+        mutant!(self.context.config.mutants, SingleNodeAck =>
+            return super::mutants::publish_before_sync(&mut self.wal, &self.places, batch).await);
+        self.wal.commit(batch).await
+    }
+
     /// Makes a batch durable, and reports its locations and size to the apply task, the observer and the metrics.
     async fn store(&mut self, batch: Batch<'_>) -> Result<(), WalError> {
+        failpoint!(self.context, "wal.before_write");
+        let began = self.context.env.clock.monotonic();
+        let committed = self.write_and_sync(batch).await?;
         let env = &self.context.env;
-        failpoint!(env, "wal.before_write");
-        let began = env.clock.monotonic();
-        let early = self.context.config.mutants.on(Mutant::SingleNodeAck);
-        let committed = match early {
-            true => write_planted(&mut self.wal, &self.places, batch).await?,
-            false => self.wal.commit(batch).await?,
-        };
         let metrics = &self.context.metrics;
         metrics.wal_synced(env.clock.monotonic().saturating_sub(began), committed.bytes_written);
         for placed in &committed.batches {
@@ -229,9 +231,8 @@ impl LogTask {
             });
         }
         failpoint!(env, "wal.synced");
-        if !early {
-            self.places.put(batch.entries.iter().map(|e| e.index), &committed.places);
-        }
+        mutant!(self.context.config.mutants, enabled SingleNodeAck => return Ok(()));
+        self.places.put(batch.entries.iter().map(|e| e.index), &committed.places);
         Ok(())
     }
 
@@ -255,11 +256,8 @@ impl LogTask {
             }
             failpoint!(self.context, "snapshot.term_written");
         }
-        let swapped = self.context.config.mutants.on(Mutant::SnapWalOrder);
-        if swapped {
-            let batch = Batch { snapshot: Some(marker), ..Batch::default() };
-            self.wal.commit(batch).await?;
-        }
+        mutant!(self.context.config.mutants, SnapWalOrder =>
+            self.wal.commit(Batch { snapshot: Some(marker), ..Batch::default() }).await?);
         failpoint!(self.context, "snapshot.before_install");
         let start = match checkpoint::write(&self.stored, &received.state).await {
             Ok(start) => start,
@@ -274,7 +272,8 @@ impl LogTask {
             return Err(Halt::Failed("a received snapshot could not be applied".into()));
         }
         failpoint!(self.context, "snapshot.queued_for_apply");
-        self.marker = (!swapped).then_some(marker);
+        self.marker = Some(marker);
+        mutant!(self.context.config.mutants, enabled SnapWalOrder => self.marker = None);
         self.commit(vec![write]).await
     }
 
@@ -299,13 +298,4 @@ impl LogTask {
         let _ = reply.send((committed.carry_places, pin));
         Ok(())
     }
-}
-
-/// Implements the `SingleNodeAck` mutant: publishes the locations before the fsync, so that a sole voter applies
-/// entries that are not durable.
-async fn write_planted(wal: &mut Wal, places: &PayloadLocations, batch: Batch<'_>) -> Result<Committed, WalError> {
-    let committed = wal.write_planted(batch).await?;
-    places.put(batch.entries.iter().map(|e| e.index), &committed.places);
-    wal.sync_planted().await?;
-    Ok(committed)
 }

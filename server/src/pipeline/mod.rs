@@ -12,6 +12,8 @@ mod driver;
 mod first_ticks;
 mod locations;
 mod log;
+#[cfg(feature = "mutants")]
+mod mutants;
 mod parking;
 mod reads;
 mod retention;

@@ -6,7 +6,7 @@ use evenkeel_auth::Caller;
 use evenkeel_mvcc::Revision;
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_proto::etcdserverpb::maintenance_server::Maintenance;
-use evenkeel_raft::{Mutant, NodeId};
+use evenkeel_raft::{NodeId, mutant};
 use pb::alarm_request::AlarmAction;
 use pb::downgrade_request::DowngradeAction;
 use tonic::{Request, Response, Status};
@@ -19,8 +19,8 @@ use super::middleware::rpc;
 use super::middleware::rpc::{Gate, Method, ResponseStream};
 use crate::cluster::version::Versions;
 use crate::consensus::Consensus;
+use crate::disk::records;
 use crate::disk::stored::Checkpoints;
-use crate::disk::{checkpoint, records};
 use crate::error::RequestError;
 use crate::leader::transfer::LeaderTransfer;
 use crate::member::Context;
@@ -228,11 +228,8 @@ impl Maintenance for MaintenanceService {
     ) -> Result<Response<pb::DefragmentResponse>, Status> {
         let method = Method::unary(SERVICE, "Defragment").judged(AuthConsistency::Locally);
         rpc::unary(&self.gate, method, request, |_| async {
-            if self.context.config.mutants.has(Mutant::DefragSkipsCi)
-                && let Err(error) = checkpoint::rewrite(&self.stored).await
-            {
-                tracing::warn!(error, "the newest checkpoint could not be rewritten");
-            }
+            mutant!(self.context.config.mutants, enabled DefragSkipsCi =>
+                crate::disk::mutants::defragment(&self.stored).await);
             Ok(pb::DefragmentResponse::default())
         })
         .await

@@ -5,7 +5,7 @@
 
 use evenkeel_mvcc::{Command, Outcome};
 use evenkeel_proto::etcdserverpb as pb;
-use evenkeel_raft::{Index, Mutant, Mutants, Term};
+use evenkeel_raft::{Index, Mutants, Term, mutant};
 
 use super::lookup::{Absent, Memory};
 use super::{State, auth, feature_gates, quota};
@@ -41,10 +41,13 @@ pub fn apply<'a>(
     request: &pb::InternalRaftRequest,
     command: Option<&'a Command>,
     memory: &Memory<'_>,
-    MutantInputs { mutants, release }: MutantInputs,
+    inputs: MutantInputs,
 ) -> Result<Effect<'a>, Absent> {
-    let level = |state: &State| if mutants.on(Mutant::GateByRelease) { release } else { state.cluster().level() };
-    if let Some(refusal) = forbidden(state, request, mutants).or_else(|| alarmed(state, request)) {
+    let level = |state: &State| {
+        mutant!(inputs.mutants, GateByRelease => return inputs.release);
+        state.cluster().level()
+    };
+    if let Some(refusal) = forbidden(state, request, inputs.mutants).or_else(|| alarmed(state, request)) {
         state.store.note_applied(index.0, term.0);
         return Ok(Effect::Refused(refusal));
     }
@@ -57,7 +60,7 @@ pub fn apply<'a>(
     let outcome = state.store.apply(index.0, term.0, command, memory)?;
     if matches!(command, Command::Compact { .. }) && outcome.result.is_ok() {
         feature_gates::compacted(state, level(state));
-        mutants.bites(Mutant::CompactDropsTombstone, || 0 < state.store.drop_tombstones_of_floor());
+        mutant!(inputs.mutants, CompactDropsTombstone, differs 0 < state.store.drop_tombstones_of_floor() => {});
     }
     Ok(Effect::Store(command, outcome))
 }
@@ -86,7 +89,9 @@ pub fn may_take_long(request: &pb::InternalRaftRequest) -> bool {
 /// proposing member.
 fn forbidden(state: &State, request: &pb::InternalRaftRequest, mutants: Mutants) -> Option<RequestError> {
     state.auth()?;
-    state.authorise(&auth::caller(request), request).err().filter(|_| !mutants.on(Mutant::AuthNotAtApply))
+    let refusal = state.authorise(&auth::caller(request), request).err()?;
+    mutant!(mutants, AuthNotAtApply => return None);
+    Some(refusal)
 }
 
 /// Applies requests that change users and roles. They have no effect until the data format supports users.

@@ -50,9 +50,9 @@ async fn apply(
     })?;
     let mut command = from_wire::command(&request, |value| from_wire::value_ref(place, &payload, value));
     let mut memory = Memory::new(values, Purpose::PassOn);
-    let planted = MutantInputs { mutants: Mutants::NONE, release: Release::NEWEST };
+    let inputs = MutantInputs { mutants: Mutants::NONE, release: Release::NEWEST };
     loop {
-        let applied = entry::apply(state, (entry.index, entry.term), &request, command.as_ref(), &memory, planted);
+        let applied = entry::apply(state, (entry.index, entry.term), &request, command.as_ref(), &memory, inputs);
         let Err(absent) = applied else { return Ok(()) };
         let read = match &mut command {
             Some(Command::Txn(txn)) => lookup::prepare(&state.store, txn, absent, &mut memory).await,

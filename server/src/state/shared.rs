@@ -10,7 +10,7 @@ use std::time::Duration;
 use evenkeel_auth::Caller;
 use evenkeel_mvcc::{Revision, Store, ValueRef, VersionRow};
 use evenkeel_proto::etcdserverpb as pb;
-use evenkeel_raft::{Index, Mutant};
+use evenkeel_raft::{Index, mutant};
 use evenkeel_storage::{ValueError, ValueLocation, ValueLog};
 use tokio::sync::watch;
 
@@ -320,15 +320,14 @@ impl Writer {
         self.0.values.replaced(&current.store);
         _old = self.0.drop_off_thread(std::mem::replace(&mut *current, state));
         self.0.hashes.forget();
-        let before = self.0.published.auth();
+        mutant!(let previous_auth = self.0.published.auth());
         self.0.published.update(&current);
         self.0.swept.send_replace(current.store.compacted());
         // Always republish the users, because those of a corrupt state may have had the same auth revision.
         self.0.published.set_auth(current.auth().cloned());
         self.0.recent.begin(&current);
-        if self.0.context.config.mutants.bites(Mutant::AuthCacheStale, || before.as_ref() != current.auth()) {
-            self.0.published.set_auth(before);
-        }
+        mutant!(self.0.context.config.mutants, AuthCacheStale,
+            differs previous_auth.as_ref() != current.auth() => self.0.published.set_auth(previous_auth));
         follow(&current.store);
         self.0.values.log().unused_segments()
     }

@@ -19,7 +19,7 @@ use std::task::{Context, Poll};
 use evenkeel_mvcc::{
     Batch, Missed, Pull, PullLimit, Revision, RevisionEvents, Slots, Store, WatchSpec, WatcherId, Watchers,
 };
-use evenkeel_raft::{Mutant, Mutants};
+use evenkeel_raft::{Mutants, mutant};
 use futures_util::task::AtomicWaker;
 use tokio::sync::Semaphore;
 
@@ -30,6 +30,8 @@ use crate::env::{Clock, block_in_place};
 use crate::util::lock;
 
 pub mod feed;
+#[cfg(feature = "mutants")]
+mod mutants;
 
 /// Work on more watchers than this runs in `block_in_place`, so that it does not delay other tasks.
 const MANY: usize = 16_384;
@@ -205,11 +207,10 @@ impl Hub {
     /// Resets the hub after a Raft snapshot has replaced the store.
     pub fn reset(&self, store: &Store, mutants: Mutants) {
         let mut inner = self.inner();
-        let seen = inner.watchers.head();
-        let mut ready = inner.watchers.reset(store);
-        if mutants.has(Mutant::WatchTimeTravel) || mutants.has(Mutant::FutureWatch) {
-            ready.extend(inner.misremember(seen, store, mutants));
-        }
+        mutant!(let seen = inner.watchers.head());
+        let ready = inner.watchers.reset(store);
+        mutant!(mutants, enabled WatchTimeTravel | FutureWatch =>
+            let ready = [ready, inner.rewind_watchers(seen, store, mutants)].concat());
         inner.wake(ready);
     }
 
@@ -332,21 +333,6 @@ impl Hub {
 }
 
 impl Inner {
-    /// Implements the mutants in which a Raft snapshot rewinds a watcher, or starts it before its start revision.
-    fn misremember(&mut self, seen: Revision, store: &Store, mutants: Mutants) -> Vec<WatcherId> {
-        let ids: Vec<WatcherId> = self.watchers.ids().collect();
-        let mut fell_behind = Vec::new();
-        for id in ids {
-            let start = self.watchers.spec(id).map_or(0, |spec| spec.start_revision);
-            let back = if start <= seen.0 { Revision(start) } else { Revision(store.revision().0 + 1) };
-            let planted = if start <= seen.0 { Mutant::WatchTimeTravel } else { Mutant::FutureWatch };
-            if start > 0 && mutants.bites(planted, || self.watchers.rewind(id, back)) {
-                fell_behind.push(id);
-            }
-        }
-        fell_behind
-    }
-
     fn wake(&mut self, ready: Vec<WatcherId>) {
         for watcher in ready {
             let id = self.watchers.owner(watcher).expect("a ready watcher exists").stream;
@@ -402,11 +388,12 @@ impl Inner {
                     pulled.push((watcher, Delivery::Batch(batch)));
                 }
                 Ok(Pull::UpToDate { .. }) => {}
-                Ok(Pull::Compacted { compact_revision }) if mutants.on(Mutant::WatchStarvedLoss) => {
-                    self.watchers.skip(watcher, compact_revision);
-                    stream.ready.push_back(watcher);
-                }
                 Ok(Pull::Compacted { compact_revision }) => {
+                    mutant!(mutants, WatchStarvedLoss => {
+                        self.watchers.skip(watcher, compact_revision);
+                        stream.ready.push_back(watcher);
+                        continue;
+                    });
                     self.watchers.cancel(watcher);
                     stream.watchers.remove(&watcher);
                     pulled.push((watcher, Delivery::Compacted { compact_revision }));

@@ -16,7 +16,7 @@ use std::time::Duration;
 use evenkeel_auth::Caller;
 use evenkeel_mvcc::{Batch, Interval, Revision, WatchSpec, WatcherId};
 use evenkeel_proto::etcdserverpb as pb;
-use evenkeel_raft::Mutant;
+use evenkeel_raft::mutant;
 use futures_core::future::BoxFuture;
 use pb::watch_create_request::FilterType;
 use pb::watch_request::RequestUnion;
@@ -226,12 +226,10 @@ impl WatchStream {
     }
 
     fn progress_wanted(&mut self) {
-        let behind = self.hub.progress_all(self.hub_stream) == Progress::Behind;
-        if self.context.config.mutants.bites(Mutant::ProgressUnsynced, || behind) {
-            self.progress(NO_WATCH, self.hub.head());
-        } else {
-            self.progress_asked = true;
-        }
+        mutant!(self.context.config.mutants, ProgressUnsynced,
+            differs self.hub.progress_all(self.hub_stream) == Progress::Behind =>
+            return self.progress(NO_WATCH, self.hub.head()));
+        self.progress_asked = true;
     }
 
     fn create(&mut self, request: pb::WatchCreateRequest, caller: &Caller) {
@@ -240,10 +238,10 @@ impl WatchStream {
             Ok(_) if wanted_id != CHOOSE_ID && self.by_id.contains_key(&wanted_id) => {
                 return self.refuse(REASON_DUPLICATE_ID);
             }
-            Ok(spec) if self.context.config.mutants.on(Mutant::WatchFromNow) => WatchSpec { start_revision: 0, ..spec },
             Ok(spec) => spec,
             Err(reason) => return self.refuse(reason),
         };
+        mutant!(self.context.config.mutants, WatchFromNow => let spec = WatchSpec { start_revision: 0, ..spec });
         let (prev_kv, fragment, progress) = (spec.prev_kv, spec.fragment, spec.progress_notify.then_some(true));
         let keys = match request.key.len() + request.range_end.len() {
             ..=USUAL_KEY_BYTES => Some(Reservation::default()),
@@ -355,9 +353,9 @@ impl WatchStream {
 
     async fn events(&mut self, watcher: WatcherId, batch: Batch, last: &mut Option<Made>) -> Result<(), RequestError> {
         let watching = self.watching.get_mut(&watcher).expect("the hub knows the stream's watchers only");
-        if let Err(error) = watching.right.holds(self.shared.published())
-            && !self.context.config.mutants.on(Mutant::WatchOutlivesRight)
-        {
+        let permitted = watching.right.holds(self.shared.published());
+        mutant!(self.context.config.mutants, WatchOutlivesRight, when permitted.is_err() => let permitted = Ok(()));
+        if let Err(error) = permitted {
             if error != RequestError::PermissionDenied {
                 return Err(RequestError::AuthTurnedOn);
             }
@@ -449,10 +447,7 @@ impl WatchStream {
                 quiet.push((watching.id, watching.watcher));
             }
         }
-        let told = !quiet.is_empty();
-        if self.context.config.mutants.bites(Mutant::NoPeriodicProgress, || told) {
-            return;
-        }
+        mutant!(self.context.config.mutants, NoPeriodicProgress, differs !quiet.is_empty() => return);
         for (id, watcher) in quiet {
             if let Some(revision) = self.hub.progress(watcher) {
                 self.progress(id, revision);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use evenkeel_mvcc::{ByRevision, Revision, Store, ValueRef, VersionKind, VersionRow};
-use evenkeel_raft::Mutant;
+use evenkeel_raft::mutant;
 use evenkeel_storage::bbolt::{Layout, Writer};
 use evenkeel_storage::{Hold, Purpose};
 use prost::Message;
@@ -135,14 +135,9 @@ impl Backup {
                     && let Some(row) = versions.take()
                 {
                     bytes += ROW_BYTES + row.key.len() + value(&row).len as usize;
-                    if !self
-                        .context
-                        .config
-                        .mutants
-                        .bites(Mutant::BackupWithoutDeletions, || row.kind == VersionKind::Tombstone)
-                    {
-                        rows.push(row);
-                    }
+                    mutant!(self.context.config.mutants, BackupWithoutDeletions,
+                        differs row.kind == VersionKind::Tombstone => continue);
+                    rows.push(row);
                 }
                 self.put(&rows).await?;
             }
@@ -163,9 +158,9 @@ impl Backup {
     /// Moves the pin to the newest index unless there was a compaction. The new hold covers everything the old one did.
     fn move_pin(&mut self) {
         let newest = self.shared.held_view();
-        if newest.0.compacted() == self.pinned.0.compacted()
-            || self.context.config.mutants.on(Mutant::BackupPassedByCompaction)
-        {
+        let was_compacted = newest.0.compacted() != self.pinned.0.compacted();
+        mutant!(self.context.config.mutants, BackupPassedByCompaction, when was_compacted => let was_compacted = false);
+        if !was_compacted {
             // The two copies can differ greatly after a client has stalled. This count omits versions swept in the
             // meantime.
             let changes = newest.0.version_count().abs_diff(self.pinned.0.version_count());

@@ -12,6 +12,10 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use evenkeel_mvcc::{Command, Lease, LeaseCheckpoint, LeaseId, Store};
+use evenkeel_raft::{Mutants, mutant};
+
+#[cfg(feature = "mutants")]
+mod mutants;
 
 /// The deadline of each lease. Empty unless this member is the leader.
 #[derive(Default)]
@@ -22,15 +26,16 @@ pub struct Deadlines {
 /// The lease timing parameters for one leader term.
 #[derive(Clone, Copy, Debug)]
 pub struct LeaseTiming {
-    /// Extra time that makes up for the period without a leader. `None` is for a mutant, and expires all leases at
-    /// once.
-    pub grace: Option<Duration>,
-    /// The maximum number of leases that expire per second after a leader change. `None` is for a mutant.
-    pub ending_per_second: Option<usize>,
+    /// Extra time that makes up for the period without a leader.
+    pub grace: Duration,
+    /// The maximum number of leases that expire per second after a leader change.
+    pub ending_per_second: usize,
     /// The interval between checkpoints of a lease that is not renewed, or `None` if lease checkpoints are disabled.
     pub checkpoint_interval: Option<Duration>,
     /// The maximum time for which a pending on-time renewal delays a lease's expiry.
     pub hold: Duration,
+    /// The enabled mutants (test builds only).
+    pub mutants: Mutants,
 }
 
 struct Timetable {
@@ -251,17 +256,6 @@ impl Deadlines {
         }
     }
 
-    /// Implements the `RenewalKeepsRemaining` mutant: renews a lease without clearing its checkpoint.
-    pub(super) fn renew_planted(&self, id: LeaseId, now: Duration) {
-        let mut leader_term = self.lock();
-        let Some(leader_term) = leader_term.as_mut() else { return };
-        if let Some(timed) = leader_term.leases.get_mut(&id) {
-            timed.renewed = now;
-            let deadline = now + timed.ttl;
-            leader_term.move_deadline(id, deadline);
-        }
-    }
-
     /// The remaining TTL in seconds. It is 0 for an expired lease that is not revoked yet, and `None` for an unknown
     /// one.
     pub fn remaining(&self, id: LeaseId, now: Duration) -> Option<i64> {
@@ -355,13 +349,7 @@ impl Timetable {
     fn begin(&mut self, store: &Store, now: Duration) {
         assert!(self.leases.is_empty(), "the table must be empty before the leader has caught up");
         self.caught_up = true;
-        let mut deadlines: Vec<(Duration, LeaseId)> =
-            store.leases().map(|(id, lease)| (self.first_deadline(lease, now), id)).collect();
-        deadlines.sort_unstable();
-        if let Some(per_second) = self.terms.ending_per_second {
-            spread(&mut deadlines, per_second);
-        }
-        for (deadline, id) in deadlines {
+        for (deadline, id) in self.first_deadlines(store, now) {
             self.insert(id, store.lease(id).expect("the ID was just read from the store"), deadline, now);
         }
         for (id, early) in std::mem::take(&mut self.early) {
@@ -407,12 +395,21 @@ impl Timetable {
         }
     }
 
+    /// Returns the deadlines with which a new leader starts, in order.
+    fn first_deadlines(&self, store: &Store, now: Duration) -> Vec<(Duration, LeaseId)> {
+        let mut deadlines: Vec<_> = store.leases().map(|(id, lease)| (self.first_deadline(lease, now), id)).collect();
+        deadlines.sort_unstable();
+        mutant!(self.terms.mutants, LeasesAllAtOnce => return deadlines);
+        spread(&mut deadlines, self.terms.ending_per_second);
+        deadlines
+    }
+
     fn first_deadline(&self, lease: &Lease, now: Duration) -> Duration {
-        let Some(grace) = self.terms.grace else { return now };
+        mutant!(self.terms.mutants, LeaseNoGrace => return now);
         let whole = seconds(lease.ttl_seconds);
         let counts = self.use_remaining && lease.remaining_seconds != 0;
         let left = if counts { seconds(lease.remaining_seconds).min(whole) } else { whole };
-        now + left + grace
+        now + left + self.terms.grace
     }
 }
 

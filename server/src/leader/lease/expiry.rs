@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use evenkeel_mvcc::LeaseCheckpoint;
 use evenkeel_proto::etcdserverpb as pb;
-use evenkeel_raft::Mutant;
+use evenkeel_raft::mutant;
 
 use super::Leases;
 use super::deadlines::Due;
@@ -51,26 +51,26 @@ async fn revoke_due(leases: &Leases, leader_term: &LeaderTerm) {
     if leases.context.space.refuses_writes() || leases.context.damage.differs() {
         return; // They are revoked later, once there is disk space or a healthy leader.
     }
-    let unlimited = leases.context.config.mutants.on(Mutant::LeasesAllAtOnce);
     let Limits { revoked_per_look, revoking, .. } = leases.context.config.limits;
-    let (per_look, at_once) = if unlimited { (usize::MAX, usize::MAX) } else { (revoked_per_look, revoking) };
-    let Some(due) = leases.deadlines.due(leases.now(), per_look) else { return };
-    // The mutant skips both checks below, and lets any leader accept the proposal.
-    let believes = leases.context.config.mutants.on(Mutant::OldLeaderRevokes);
+    mutant!(leases.context.config.mutants, LeasesAllAtOnce =>
+        let (revoked_per_look, revoking) = (usize::MAX, usize::MAX));
+    let Some(due) = leases.deadlines.due(leases.now(), revoked_per_look) else { return };
+    mutant!(leases.context.config.mutants, OldLeaderRevokes =>
+        return super::mutants::revoke_unchecked(leases, &due, revoking).await);
     // Another leader may be renewing these leases by now, so confirm leadership after finding them expired.
-    if !believes && leader_term.confirm().await.is_err() {
+    if leader_term.confirm().await.is_err() {
         return;
     }
     failpoint!(leases.context, "lease.before_revoke");
-    for chunk in due.chunks(at_once) {
-        let known = chunk.iter().filter(|due| believes || leases.deadlines.is_due(**due, leases.now()));
-        let only_in_term = (!believes).then_some(leader_term.term());
+    for chunk in due.chunks(revoking) {
+        let known = chunk.iter().filter(|due| leases.deadlines.is_due(**due, leases.now()));
+        let only_in_term = Some(leader_term.term());
         let revocations = futures_util::future::join_all(known.map(|due| revoke(leases, *due, only_in_term)));
         let outcomes = tokio::select! {
             biased;
             outcomes = revocations => outcomes,
             // A proposal that a deposed leader has not committed may never complete.
-            () = leader_term.ended(), if !believes => return,
+            () = leader_term.ended() => return,
             () = leases.context.lifecycle.stopped() => return,
         };
         failpoint!(leases.context, "lease.revoked");
@@ -80,7 +80,7 @@ async fn revoke_due(leases: &Leases, leader_term: &LeaderTerm) {
     }
 }
 
-async fn revoke(leases: &Leases, due: Due, only_in_term: Option<u64>) -> Result<Reply, RequestError> {
+pub(super) async fn revoke(leases: &Leases, due: Due, only_in_term: Option<u64>) -> Result<Reply, RequestError> {
     leases.context.observe(Event::LeaseExpired { lease: due.id.0 });
     let request = pb::InternalRaftRequest {
         lease_revoke: Some(pb::LeaseRevokeRequest { id: due.id.0 }),

@@ -22,7 +22,7 @@ use std::time::Duration;
 use evenkeel_auth::Caller;
 use evenkeel_mvcc::{LeaseCheckpoint, LeaseId};
 use evenkeel_proto::etcdserverpb as pb;
-use evenkeel_raft::{Index, Mutant};
+use evenkeel_raft::{Index, mutant};
 use tokio::sync::watch;
 
 use super::leader_term::LeaderTerm;
@@ -36,6 +36,8 @@ use crate::state::shared::Shared;
 
 pub mod deadlines;
 pub mod expiry;
+#[cfg(feature = "mutants")]
+mod mutants;
 
 use deadlines::{Deadlines, LeaseTiming, Renewal, Renewing};
 
@@ -63,25 +65,23 @@ impl Leases {
         &self.deadlines
     }
 
-    /// The current time on the lease clock, which is monotonic unless the `LeaseByWallClock` mutant is enabled.
+    /// The current time on the lease clock, which is monotonic.
     pub fn now(&self) -> Duration {
-        if self.context.config.mutants.on(Mutant::LeaseByWallClock) {
-            self.context.env.clock.wall()
-        } else {
-            self.context.now()
-        }
+        mutant!(self.context.config.mutants, LeaseByWallClock => return self.context.env.clock.wall());
+        self.context.now()
     }
 
     /// Resets the deadlines when this member becomes the leader.
     pub(super) fn leader_term_began(&self, leader_term: &LeaderTerm) {
-        let no_grace = self.context.config.mutants.on(Mutant::LeaseNoGrace);
-        let grace = if no_grace { None } else { Some(self.context.config.election_timeout) };
-        // Stay below the revocation rate, so that a backlog leaves capacity for leases that expire on schedule.
-        let most = 3 * expiry::revoked_per_second(&self.context.config.limits) / 4;
-        let ending_per_second = (!self.context.config.mutants.on(Mutant::LeasesAllAtOnce)).then_some(most);
-        let (checkpoint_interval, hold) =
-            (self.context.config.lease_checkpoint_interval, self.context.request_timeout());
-        let terms = LeaseTiming { grace, ending_per_second, checkpoint_interval, hold };
+        let config = &self.context.config;
+        let terms = LeaseTiming {
+            grace: config.election_timeout,
+            // Stay below the revocation rate, so that a backlog leaves capacity for leases that expire on schedule.
+            ending_per_second: 3 * expiry::revoked_per_second(&config.limits) / 4,
+            checkpoint_interval: config.lease_checkpoint_interval,
+            hold: self.context.request_timeout(),
+            mutants: config.mutants,
+        };
         self.deadlines.leader_term_began(leader_term.term(), terms);
     }
 
@@ -126,17 +126,19 @@ impl Leases {
                 Renewal::Changed | Renewal::BeingCheckpointed => {
                     self.context.timer(self.context.config.heartbeat_interval).await;
                 }
-                Renewal::Checkpointed if self.context.config.mutants.on(Mutant::RenewalKeepsRemaining) => {
-                    self.deadlines.renew_planted(id, self.now());
-                    return Ok(ttl_seconds);
+                Renewal::Checkpointed => {
+                    mutant!(self.context.config.mutants, RenewalKeepsRemaining => {
+                        self.deadlines.renew_keeping_checkpoint(id, self.now());
+                        return Ok(ttl_seconds);
+                    });
+                    self.take_back_checkpoint(id, granted_at, leader_term).await?;
                 }
-                Renewal::Checkpointed => self.take_back_checkpoint(id, granted_at, leader_term).await?,
             }
-            // The mutant skips the second check that the lease exists.
-            if self.context.config.mutants.has(Mutant::RenewAfterRevoke) {
-                self.context.config.mutants.bites(Mutant::RenewAfterRevoke, || self.shared.view().lease(id).is_none());
+            mutant!(self.context.config.mutants, enabled RenewAfterRevoke => {
+                let is_revoked = || self.shared.view().lease(id).is_none();
+                self.context.config.mutants.bites(evenkeel_raft::Mutant::RenewAfterRevoke, is_revoked);
                 return Ok(ttl_seconds);
-            }
+            });
         }
     }
 

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_proto::peer as pb;
-use evenkeel_raft::{Mutant, NodeId, Term};
+use evenkeel_raft::{NodeId, Term, mutant};
 use evenkeel_storage::checkpoint::BlockDecoder;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
@@ -111,9 +111,10 @@ impl Receiver {
             return false;
         }
         if let Some(current) = &self.current {
-            if chunk.term < current.term || self.context.config.mutants.on(Mutant::SnapshotNoTakeover) {
+            if chunk.term < current.term {
                 return false;
             }
+            mutant!(self.context.config.mutants, SnapshotNoTakeover => return false);
             self.over.push_back((current.from, current.transfer));
             if OVER_MAX < self.over.len() {
                 self.over.pop_front();

@@ -23,7 +23,7 @@ use bytes::BytesMut;
 use evenkeel_mvcc::ValueRef;
 use evenkeel_proto::peer as pb;
 use evenkeel_raft::types::SnapshotMeta;
-use evenkeel_raft::{Index, Mutant, NodeId, Term};
+use evenkeel_raft::{Index, NodeId, Term, mutant};
 use evenkeel_storage::checkpoint::BlockEncoder;
 use evenkeel_storage::{Hold, Purpose};
 use tokio::sync::mpsc;
@@ -171,7 +171,8 @@ impl Sender {
     async fn run(mut self, state: State, hold: Hold) {
         let (to, index, state) = (self.to, self.meta.index, self.transfers.shared.drop_off_thread(state));
         failpoint!(self.context, "snapshot.before_send");
-        let hold = (!self.context.config.mutants.on(Mutant::SnapshotNoHold)).then_some(hold);
+        let hold = Some(hold);
+        mutant!(self.context.config.mutants, SnapshotNoHold => let hold = hold.filter(|_| false));
         let counted = self.context.metrics.snapshots_sent.begin(to.0, self.context.now());
         let outcome = self.send(&state).await.map(|()| counted.whole(self.context.now()));
         drop((state, hold));
@@ -210,8 +211,9 @@ impl Sender {
         let piece_bytes = config.snapshot_piece_bytes.clamp(1, most);
         let shared = self.transfers.shared.clone();
         // Encode at the cluster version, not at this member's, because the receiver may run an older release.
-        let own = config.mutants.on(Mutant::SnapshotAtOwnLevel);
-        let records = records::of(state, if own { config.release } else { state.cluster().level() });
+        let level = state.cluster().level();
+        mutant!(config.mutants, SnapshotAtOwnLevel => let level = config.release);
+        let records = records::of(state, level);
         let mut stream = Stream::new(records, self.meta.index, piece_bytes);
         loop {
             while self.window.has_room()
@@ -261,10 +263,9 @@ impl Sender {
         }
     }
 
+    #[cfg_attr(not(feature = "mutants"), expect(unused_variables, reason = "only a mutant reads `again`"))]
     async fn send_piece(&mut self, term: Term, piece: Chunk, again: bool) -> Result<(), String> {
-        if again && self.context.config.mutants.on(Mutant::SnapshotRestart) {
-            return Err("a chunk was lost".into());
-        }
+        mutant!(self.context.config.mutants, SnapshotRestart, when again => return Err("a chunk was lost".into()));
         let rate = self.context.config.snapshot_transfer_rate;
         let turn = self.transfers.pace.book(piece.data.len(), rate, self.context.now());
         while self.context.now() < turn {

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use evenkeel_mvcc::Revision;
-use evenkeel_raft::Mutant;
+use evenkeel_raft::mutant;
 use evenkeel_storage::ValueLocation;
 
 use crate::disk::log::Log;
@@ -78,9 +78,7 @@ impl ArrivedValues {
     }
 
     fn remember(&self, arrived: &[&Arrived], places: &[ValueLocation]) {
-        if self.context.config.mutants.on(Mutant::SnapshotStoredAnew) {
-            return;
-        }
+        mutant!(self.context.config.mutants, SnapshotStoredAnew => return);
         let placed: Vec<(&Arrived, ValueLocation)> = (arrived.iter().copied().zip(places.iter().copied()))
             .filter(|(one, _)| REMEMBERED_BYTES <= one.value.len)
             .collect();

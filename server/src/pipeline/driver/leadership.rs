@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use evenkeel_raft::ready::{Input as RaftInput, Role};
-use evenkeel_raft::{Index, Mutant, NodeId, Term};
+use evenkeel_raft::{Index, NodeId, Term, mutant};
 use tokio::sync::oneshot;
 
 use super::Driver;
@@ -68,8 +68,8 @@ impl Driver {
         for (data, whose) in self.parking.take() {
             match whose {
                 Parked::Own { id, only_in_term } if self.consensus.awaits(id) => {
-                    let forgets = self.context.config.mutants.on(Mutant::ParkedForgetsTerm);
-                    self.propose(data, only_in_term.filter(|_| !forgets), id);
+                    mutant!(self.context.config.mutants, ParkedForgetsTerm => let only_in_term = None);
+                    self.propose(data, only_in_term, id);
                 }
                 Parked::Own { .. } => {}
                 Parked::Forwarded(term) if self.raft.soft_state().term == term => {
@@ -105,9 +105,8 @@ impl Driver {
     pub(super) fn gone(&mut self, peer: NodeId) {
         self.raft.step(RaftInput::Unreachable { peer });
         self.roster.lost(peer);
-        if !self.context.config.mutants.on(Mutant::NoSuspicion) {
-            self.raft.step(RaftInput::Suspect { peer });
-            self.peer_rpcs.lost(peer);
-        }
+        mutant!(self.context.config.mutants, NoSuspicion => return);
+        self.raft.step(RaftInput::Suspect { peer });
+        self.peer_rpcs.lost(peer);
     }
 }

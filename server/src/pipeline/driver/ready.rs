@@ -1,8 +1,8 @@
 //! Processes the Raft core's `Ready` output, with one function per field, in the order that the core defines.
 
-use evenkeel_raft::ready::{Input as RaftInput, Ready, Role, Write, WriteSeq};
+use evenkeel_raft::ready::{Input as RaftInput, Ready, Role, Write};
 use evenkeel_raft::types::SnapshotMeta;
-use evenkeel_raft::{Configuration, Mutant, NodeId};
+use evenkeel_raft::{Configuration, NodeId, mutant};
 use tokio::sync::mpsc::error::TrySendError;
 
 use super::Driver;
@@ -76,9 +76,7 @@ impl Driver {
         if standing.leader.is_some() {
             self.unpark();
             self.reads.leader_known();
-            if self.context.config.mutants.on(Mutant::RetryInDoubt) {
-                self.propose_again(standing.term);
-            }
+            mutant!(self.context.config.mutants, RetryInDoubt => self.propose_again(standing.term));
         }
     }
 
@@ -99,9 +97,10 @@ impl Driver {
         self.silent_since.get_or_insert_with(|| self.context.now());
         self.log.write(write, received).await?;
         failpoint!(self.context, "node.queued_for_wal");
-        if self.context.config.mutants.on(Mutant::SyncInDriver) {
-            self.wait_for_disk(seq).await;
-        }
+        mutant!(self.context.config.mutants, SyncInDriver => {
+            drop(self.persisted.wait_for(|durable| seq <= *durable).await);
+            self.completed();
+        });
         Ok(())
     }
 
@@ -125,12 +124,6 @@ impl Driver {
         Ok(received)
     }
 
-    /// Implements the `SyncInDriver` mutant: blocks the driver until the write is durable.
-    async fn wait_for_disk(&mut self, seq: WriteSeq) {
-        let _ = self.persisted.wait_for(|upto| seq <= *upto).await.is_ok();
-        self.completed();
-    }
-
     /// Passes work to the apply task in order and without blocking, buffering it if the queue is full.
     pub(super) fn hand_to_apply(&mut self, work: ApplyWork) {
         let left = if self.unapplied.is_empty() {
@@ -146,18 +139,14 @@ impl Driver {
     }
 
     pub(super) fn send_snapshot(&mut self, peer: NodeId) {
-        let mutants = self.context.config.mutants;
-        if mutants.on(Mutant::NoSnapshots) {
-            return;
-        }
+        mutant!(self.context.config.mutants, NoSnapshots => return);
         if self.context.damage.differs() {
             // Do not spread a corrupt state. The next leader sends its own snapshot.
             return self.raft.step(RaftInput::SnapshotDone { peer });
         }
         let index = self.transfers.begin(peer, self.raft.first_index());
-        if !mutants.on(Mutant::SnapshotNoRetention) {
-            self.retention.began(peer, index);
-        }
+        mutant!(self.context.config.mutants, SnapshotNoRetention => return);
+        self.retention.began(peer, index);
     }
 
     /// Drops received snapshots that the core has moved past and will never install.

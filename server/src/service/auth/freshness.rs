@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use evenkeel_proto::peer::{Query, UsersVersion};
-use evenkeel_raft::{Index, Mutant, NodeId, Payload, Raft};
+use evenkeel_raft::{Index, NodeId, Payload, Raft, mutant};
 use futures_util::future::join_all;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 use tokio::sync::watch;
@@ -75,8 +75,9 @@ impl Freshness {
 
     /// Whether a call must wait for [`Freshness::confirm`].
     pub fn is_in_doubt(&self) -> bool {
-        (self.needs_leader() || self.was_outdated.load(Ordering::Acquire))
-            && !self.context.config.mutants.on(Mutant::StaleAuthServes)
+        let is_in_doubt = self.needs_leader() || self.was_outdated.load(Ordering::Acquire);
+        mutant!(self.context.config.mutants, StaleAuthServes, when is_in_doubt => return false);
+        is_in_doubt
     }
 
     /// Succeeds if this member's users and roles may be used to authorize a call that has just arrived.

@@ -14,7 +14,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use evenkeel_auth::{Auth, Caller, Change, Keys, Leases, Proof};
 use evenkeel_mvcc::LeaseId;
 use evenkeel_proto::etcdserverpb as pb;
-use evenkeel_raft::Mutant;
+use evenkeel_raft::mutant;
 
 use super::State;
 use super::shared::Shared;
@@ -64,8 +64,8 @@ pub fn authorise_as_leader(
     request: &impl Needs,
 ) -> Result<(), RequestError> {
     let Some(auth) = shared.published().auth() else { return Ok(()) };
-    let verdict = auth.authorise(caller, &request.needs(), shared);
-    if context.config.mutants.on(Mutant::StaleAuthServes) { Ok(()) } else { Ok(verdict?) }
+    mutant!(context.config.mutants, StaleAuthServes => return Ok(()));
+    Ok(auth.authorise(caller, &request.needs(), shared)?)
 }
 
 /// Returns the users and roles after applying `request`, or `None` if it is not an auth request.

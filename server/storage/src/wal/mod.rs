@@ -29,6 +29,7 @@ mod error;
 mod fence;
 pub(crate) mod format;
 mod loss;
+mod mutants;
 mod recovery;
 mod release;
 mod replay;
@@ -193,8 +194,9 @@ pub struct Wal {
     hard_state: HardState,
     last: (Index, Term),
     health: Health,
-    /// If true, batches are written without a sync. Only the mutant [`Wal::write_planted`] sets it.
-    unsynced: bool,
+    /// If true, the `SingleNodeAck` mutant writes batches without a sync.
+    #[cfg(feature = "mutants")]
+    skips_sync: bool,
     end_file: end::EndFile,
     /// Entries that were lost. The value applies only until the log reaches them again: see [`Wal::missing_entries`].
     missing: Option<MissingEntries>,

@@ -108,7 +108,8 @@ impl Wal {
             hard_state: HardState::default(),
             last: (Index(0), Term(0)),
             health: Health::Good,
-            unsynced: false,
+            #[cfg(feature = "mutants")]
+            skips_sync: false,
             end_file: EndFile::default(),
             missing: None,
             has_fence: false,

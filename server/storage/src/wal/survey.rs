@@ -8,7 +8,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use evenkeel_raft::{Entry, HardState, Index, MissingEntries, Mutant, Position, Term};
+use evenkeel_raft::{Entry, HardState, Index, MissingEntries, Position, Term, mutant};
 
 use super::end::{EndRecord, newer_vote};
 use super::loss::Loss;
@@ -76,9 +76,11 @@ impl Wal {
             has_trailer: false,
             has_partial_batch: false,
         };
-        let unreadable = match survey.read_segments().await {
+        let read = survey.read_segments().await;
+        mutant!(options.mutants, MidlogAsTorn,
+            when matches!(read, Err(WalError::Damaged { .. })) => let read = Ok(()));
+        let unreadable = match read {
             Ok(()) => None,
-            Err(WalError::Damaged { .. }) if options.mutants.on(Mutant::MidlogAsTorn) => None,
             Err(error @ (WalError::Damaged { .. } | WalError::MissingSegment { .. })) => Some(error),
             Err(error) => return Err(error),
         };
@@ -188,11 +190,10 @@ impl Survey {
         self.has_partial_batch = self.reader.header_here().await?;
         self.last_logged = (self.log.last(), self.log.last_term());
         self.superseded = self.log.settle(self.start)?;
-        let mut trailer = EndRecord::decode(&self.reader.last_sector().await?, identity, seed);
-        let mut end_file = EndRecord::read(&*self.disk, identity).await?;
-        if self.options.mutants.on(Mutant::TailCorruptionAsTorn) || self.options.mutants.on(Mutant::MidlogAsTorn) {
-            (trailer, end_file) = (None, None);
-        }
+        let trailer = EndRecord::decode(&self.reader.last_sector().await?, identity, seed);
+        let end_file = EndRecord::read(&*self.disk, identity).await?;
+        mutant!(self.options.mutants, TailCorruptionAsTorn => let (trailer, end_file) = (None, None));
+        mutant!(self.options.mutants, MidlogAsTorn => let (trailer, end_file) = (None, None));
         (self.has_end_file, self.has_trailer) = (end_file.is_some(), trailer.is_some());
         self.loss = Loss::find(end, self.last().index.next(), (trailer, end_file), unreadable);
         self.hard_state = self.log.hard_state;

@@ -8,9 +8,11 @@
 //! An error in a write to preallocated space is fatal, even if it reports a full disk. A copy-on-write file system
 //! (btrfs, ZFS) can return that error, and the contents of the file are then unknown.
 
+use std::io;
 use std::sync::Arc;
 
-use evenkeel_raft::{Entry, Index, Mutant, Payload, Term};
+use bytes::Bytes;
+use evenkeel_raft::{Entry, Index, Payload, Term, mutant};
 
 use super::end::{EndRecord, trailer_bytes};
 use super::format::{BATCH_HEADER, BatchBuilder, Record, SECTOR, SegmentHeader, sector_up};
@@ -134,20 +136,6 @@ impl Wal {
         self.free_spare().await
     }
 
-    /// Part of the mutant [`Mutant::SingleNodeAck`]. Like [`Wal::commit`], but the batch is durable only after
-    /// [`Wal::sync_planted`].
-    pub async fn write_planted(&mut self, batch: Batch<'_>) -> Result<Committed, WalError> {
-        self.unsynced = true;
-        let committed = self.commit(batch).await;
-        self.unsynced = false;
-        committed
-    }
-
-    /// Part of a mutant: see [`Wal::write_planted`].
-    pub async fn sync_planted(&mut self) -> Result<(), WalError> {
-        self.current.file.sync().await.map_err(WalError::io(&self.current.name, "syncing"))
-    }
-
     async fn write_records<'a>(
         &mut self,
         records: impl Iterator<Item = Record<'a>>,
@@ -206,24 +194,13 @@ impl Wal {
         let len = bytes.len() as u32;
         // Missing entries that this batch restores still count as missing until the batch is durable.
         let record = EndRecord { changes_membership, missing: self.missing, ..self.end_record() };
-        let current = &mut self.current;
-        let (offset, end) = (u64::from(current.end), u64::from(current.end) + u64::from(len));
+        let current = &self.current;
+        let end = u64::from(current.end) + u64::from(len);
         let place = ValueLocation { segment: current.segment, offset: current.end, len };
         assert!(u64::from(len) <= current.free_bytes(), "a batch ending at {end} does not fit into its segment");
-        let mut written = if self.unsynced {
-            current.file.write_at(offset, bytes).await
-        } else if self.is_only_member {
-            current.file.write_at_and_sync(offset, bytes).await
-        } else {
-            // Write the batch first, so that a process crash never leaves a trailer without its batch.
-            let batch = current.file.write_at(offset, bytes);
-            let trailer = current.write_trailer(&EndRecord { in_flight: end as u32, ..record }, self.options.identity);
-            let synced = trailer.expect("a segment with room for a batch has a trailer").await;
-            batch.await.and(synced)
-        };
-        if written.is_err() && self.options.mutants.on(Mutant::FsyncRetry) {
-            written = current.file.sync().await;
-        }
+        let written = self.write_and_sync(bytes, EndRecord { in_flight: end as u32, ..record }).await;
+        let current = &mut self.current;
+        mutant!(self.options.mutants, FsyncRetry, when written.is_err() => let written = current.file.sync().await);
         written.map_err(WalError::io(&current.name, "writing"))?;
         current.end = end as u32;
         current.chain = chain;
@@ -233,11 +210,24 @@ impl Wal {
         Ok(place)
     }
 
+    /// Writes a batch at the end of the current segment, and waits until it is durable.
+    async fn write_and_sync(&mut self, bytes: Bytes, record: EndRecord) -> io::Result<()> {
+        let offset = u64::from(self.current.end);
+        mutant!(self.options.mutants, enabled SingleNodeAck,
+            when self.skips_sync => return self.current.file.write_at(offset, bytes).await);
+        if self.is_only_member {
+            return self.current.file.write_at_and_sync(offset, bytes).await;
+        }
+        // Write the batch first, so that a process crash never leaves a trailer without its batch.
+        let batch = self.current.file.write_at(offset, bytes);
+        let trailer = self.current.write_trailer(&record, self.options.identity);
+        let synced = trailer.expect("a segment with room for a batch has a trailer").await;
+        batch.await.and(synced)
+    }
+
     /// Switches to a new segment that has space for a batch of `batch_bytes`.
     async fn next_segment(&mut self, batch_bytes: u64) -> Result<(), WalError> {
-        if self.unsynced {
-            self.sync_planted().await?;
-        }
+        mutant!(self.options.mutants, enabled SingleNodeAck, when self.skips_sync => self.sync_planted().await?);
         let file_bytes = file_bytes_for(batch_bytes, self.options.segment_bytes.into());
         let spare = self.spares.take(&*self.disk, file_bytes).await?;
         let before = &self.current;

@@ -7,8 +7,13 @@ use super::*;
 const TERM: u64 = 3;
 const GRACE: Duration = Duration::from_secs(1);
 const INTERVAL: Duration = Duration::from_secs(10);
-const TERMS: LeaseTiming =
-    LeaseTiming { grace: Some(GRACE), ending_per_second: Some(750), checkpoint_interval: Some(INTERVAL), hold: HOLD };
+const TERMS: LeaseTiming = LeaseTiming {
+    grace: GRACE,
+    ending_per_second: 750,
+    checkpoint_interval: Some(INTERVAL),
+    hold: HOLD,
+    mutants: Mutants::NONE,
+};
 const HOLD: Duration = Duration::from_secs(7);
 
 struct NoValues;
