@@ -49,186 +49,147 @@ macro_rules! mutant {
     };
 }
 
-/// A deliberate bug for mutation testing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[repr(u8)]
-pub enum Mutant {
-    /// A follower acknowledges entries, and a leader counts its own, before they are durable.
-    AckBeforeFsync,
-    /// A member grants a vote before the vote is durable.
-    VoteNotDurable,
-    /// A leader serves reads without confirming that it still leads.
-    ReadWithoutConfirm,
-    /// A leader commits entries of earlier terms by counting replicas.
-    CommitOldTerm,
-    /// A read is confirmed by responses to a heartbeat round that began before the read arrived.
-    ReadIndexReuse,
-    /// A leader serves reads before an entry of its own term is committed.
-    ReadIndexNoTermCommit,
-    /// A leader changes the configuration before it has committed an entry of its own term, or while an earlier change
-    /// is uncommitted. (Campaigning with an unapplied change is not a bug here, because a configuration takes effect
-    /// when it is appended.)
-    ConfChangeUnapplied,
-    /// A follower truncates its log after an append's `prev_index`, even if the entries match.
-    TruncOnStaleAppend,
-    /// Truncating the log does not adjust pending writes, so their completions confirm entries that were removed.
-    AsyncAppendAba,
-    /// A granted pre-vote carries the voter's own term.
-    PreVoteTermEcho,
-    /// A single voter commits and applies entries before they are on its disk (etcd issue 14370).
-    SingleNodeAck,
-    /// The driver blocks on its own disk before it does anything else.
-    SyncInDriver,
-    /// No snapshot is sent to a member that lacks entries.
-    NoSnapshots,
-    /// A Raft snapshot transfer restarts from the beginning when a chunk is lost.
-    SnapshotRestart,
-    /// The receiver of a Raft snapshot keeps its current transfer after the leader has changed.
-    SnapshotNoTakeover,
-    /// WAL segments are freed while a Raft snapshot is still being read from them.
-    SnapshotNoHold,
-    /// The Raft log is compacted although the receiver of a snapshot will need the entries.
-    SnapshotNoRetention,
-    /// Values received in an incomplete Raft snapshot are stored again when the next snapshot contains them.
-    SnapshotStoredAnew,
-    /// The cluster version is raised without waiting for members that do not respond.
-    VersionWithoutAll,
-    /// The effect of an entry depends on the release of the member that applies it.
-    GateByRelease,
-    /// A Raft snapshot is encoded for the sender's release instead of the cluster version.
-    SnapshotAtOwnLevel,
-    /// WAL segments that are mostly garbage are never collected.
-    NoCollection,
-    /// Garbage collection frees segments before a checkpoint records the new locations of their values.
-    CollectWithoutCheckpoint,
-    /// Linearizable reads go through the log.
-    ReadThroughLog,
-    /// A watch starts at the current revision and ignores the requested start revision.
-    WatchFromNow,
-    /// A new leader gives leases no grace period.
-    LeaseNoGrace,
-    /// Lease deadlines follow the wall clock.
-    LeaseByWallClock,
-    /// A leader revokes expired leases without confirming that it still leads, and its proposal is forwarded to the
-    /// current leader (etcd issue 15247).
-    OldLeaderRevokes,
-    /// Expired leases are revoked without a rate limit, and a new leader does not spread their deadlines.
-    LeasesAllAtOnce,
-    /// A keep-alive that had to wait does not check again that the lease exists (etcd issue 20615). Here a keep-alive
-    /// waits for the revocation of an expired lease, or for a lease checkpoint to be cleared.
-    RenewAfterRevoke,
-    /// After a Raft snapshot, a synced watcher restarts from the revision at which it was created (etcd issue 15271).
-    /// Here the cursor of such a watcher is not updated for events that it does not match, so the mutant moves the
-    /// cursor back.
-    WatchTimeTravel,
-    /// A Raft snapshot lowers a watch's future start revision to the next revision (etcd issue 20221).
-    FutureWatch,
-    /// A leader shuts down without transferring leadership.
-    NoHandover,
-    /// Followers wait for the election timeout even when they know that the leader's process is gone.
-    NoSuspicion,
-    /// A proposal sent to an earlier leader is proposed again to each new leader, whether or not it was lost.
-    RetryInDoubt,
-    /// A request that is valid in only one term, and that waits for a leadership transfer, is sent to the next leader.
-    ParkedForgetsTerm,
-    /// Idle watches get no periodic progress notifications, only those that they request.
-    NoPeriodicProgress,
-    /// A learner counts like a voter when entries are committed.
-    LearnerCounts,
-    /// A joint configuration uses only its new voters for commits and elections.
-    JointOneHalf,
-    /// Only the leader that entered a joint configuration leaves it.
-    LeaveNotReproposed,
-    /// A learner is promoted however far behind it is.
-    PromoteUnready,
-    /// The target version of a downgrade is not validated.
-    DowngradeUnchecked,
-    /// A leadership transfer never times out.
-    TransferForEver,
-    /// A member with an empty disk rejoins under its old ID.
-    WipedDiskAccepted,
-    /// A checkpoint gets the index that is applied when its records become durable, instead of the index of the state
-    /// that it holds (etcd issue 13766, where the consistent index ran ahead). Here the index and the state are pinned
-    /// together, and a checkpoint that disagrees with its own records is rejected, so the mutant changes the index in
-    /// the records too.
-    CiAhead,
-    /// A watcher whose cursor was compacted silently continues with the remaining events (etcd issue 17529). Here the
-    /// stream pulls cancellations instead of queuing them, so none can be lost, and the mutant omits the cancellation.
-    WatchStarvedLoss,
-    /// A requested progress notification is sent immediately, ahead of pending events (etcd issue 15220).
-    ProgressUnsynced,
-    /// Compaction at a revision drops that revision's own tombstones (etcd 18089).
-    CompactDropsTombstone,
-    /// A restart uses the revision of the newest put as the current revision (etcd issue 17780). Here the revision has
-    /// its own record and the newest tombstone survives every compaction, so the largest stored revision is always the
-    /// current one. The mutant therefore ignores tombstones.
-    RevDecrease,
-    /// Members on which no client is waiting skip the reads in a transaction, and so miss their errors (etcd issue
-    /// 18667).
-    TxnStrip,
-    /// Defragmentation stores the state but not its applied index (etcd issue 14685). Here there is nothing to
-    /// defragment, so the mutant overwrites the newest checkpoint with the current state.
-    DefragSkipsCi,
-    /// A failed fsync is retried, and its success is trusted.
-    FsyncRetry,
-    /// Recovery truncates the WAL at the first unreadable batch, even in the middle of the WAL.
-    MidlogAsTorn,
-    /// The WAL records a snapshot as installed before its checkpoint exists (etcd issue 10219). Here only the rename of
-    /// the checkpoint decides, and the mutant swaps the two steps.
-    SnapWalOrder,
-    /// Harmless: a group commit omits the one pending write that is queued behind it.
-    BenignSmallBatches,
-    /// Harmless: leaders begin a heartbeat round with every append.
-    BenignExtraHeartbeat,
-    /// Harmless: the apply task yields to other tasks.
-    BenignYield,
-    /// Every put response reports the revision before its own. Any working test setup must detect this.
-    Canary,
-    /// A keep-alive does not clear the lease's checkpointed remaining TTL, so the next leader expires the lease too
-    /// early.
-    RenewalKeepsRemaining,
-    /// Clearing a follower's in-flight window does not reset its byte count.
-    WindowKeepsBytes,
-    /// A checkpoint drops the outgoing half of a joint configuration, and a member starts from it.
-    CheckpointHalfJoint,
-    /// A learner's acknowledgement counts towards the quorum, without increasing the quorum's size.
-    LearnerAnswers,
-    /// A write is authorized by the member that receives it, but not again when it is applied.
-    AuthNotAtApply,
-    /// A watcher keeps receiving events after its user has lost the permission to read them.
-    WatchOutlivesRight,
-    /// A backup continues with a newer state although a compaction has removed versions that it needs.
-    BackupPassedByCompaction,
-    /// A backup has no tombstones.
-    BackupWithoutDeletions,
-    /// After a Raft snapshot, a member still authorizes requests with its previous users and roles (etcd issue 14571).
-    AuthCacheStale,
-    /// A client stays connected to a member that is partitioned from the cluster.
-    ClientStaysOnPartitioned,
-    /// A client keeps using an address that never responds.
-    ClientKeepsBlackHole,
-    /// A client's watch stays on a member without a leader.
-    ClientWatchHangs,
-    /// A client retries a write that may already have been applied.
-    ClientRepeatsWrite,
-    /// A member that cannot apply the log authorizes requests by its outdated view of the users.
-    StaleAuthServes,
-    /// Corruption at the end of the WAL is treated as a torn write.
-    TailCorruptionAsTorn,
-    /// A member that may have lost acknowledged entries votes and campaigns as if it had lost none.
-    VotesAfterLoss,
-    /// A leader ignores that a follower has lost entries which it had acknowledged.
-    LostEntriesIgnored,
-    /// A member that joined through an entry that was dropped keeps running under the ID from that entry.
-    StaysAfterDroppedAdd,
-    /// The replacement for a learner is promoted to a voter.
-    ReplacedLearnerVotes,
-    /// The start of a member is not recorded, so an empty disk can take its ID until its name is committed.
-    StartNotRecorded,
-    /// A member is added only while every voter is connected.
-    AddNeedsAllVoters,
-    /// A new leader counts its followers as connected only from their first responses.
-    ElectionResetsContact,
+/// Defines [`Mutant`] from rows of a variant, a name and a description.
+macro_rules! mutant_table {
+    ($($variant:ident, $name:literal, $description:literal;)+) => {
+        /// A deliberate bug for mutation testing.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[repr(u8)]
+        pub enum Mutant {
+            $(
+                #[doc = concat!("`", $name, "`: ", $description, ".")]
+                $variant,
+            )+
+        }
+
+        impl Mutant {
+            /// All mutants, in order.
+            pub const ALL: &[Mutant] = &[$(Mutant::$variant),+];
+
+            /// Returns the name that scenarios use for this mutant.
+            pub const fn name(self) -> &'static str {
+                match self {
+                    $(Mutant::$variant => $name,)+
+                }
+            }
+
+            /// Returns what this mutant does wrong.
+            pub const fn description(self) -> &'static str {
+                match self {
+                    $(Mutant::$variant => $description,)+
+                }
+            }
+        }
+    };
+}
+
+mutant_table! {
+    AckBeforeFsync, "ack-before-fsync",
+        "entries are acknowledged, counted toward a commit and applied before they are durable";
+    VoteNotDurable, "vote-not-durable", "a member sends its vote before the vote is durable";
+    ReadWithoutConfirm, "read-without-confirm", "a leader serves reads without confirming its leadership";
+    CommitOldTerm, "commit-old-term", "a leader commits entries of earlier terms by counting replicas";
+    ReadIndexReuse, "readindex-reuse",
+        "responses to a heartbeat round that started before a read are used to confirm that read";
+    ReadIndexNoTermCommit, "readindex-no-term-commit",
+        "a leader serves reads before it has committed an entry of its own term";
+    ConfChangeUnapplied, "confchange-unapplied",
+        "a leader changes the membership before a commit in its own term, or while another change is in progress";
+    TruncOnStaleAppend, "trunc-on-stale-append", "a stale append message truncates entries that match it";
+    AsyncAppendAba, "async-append-aba",
+        "a completed disk write marks entries as durable although they were truncated in the meantime";
+    PreVoteTermEcho, "prevote-term-echo", "a granted pre-vote contains the voter's own term";
+    SingleNodeAck, "single-node-ack", "the only voter of a cluster responds before the entry is durable";
+    SyncInDriver, "sync-in-driver", "the Raft driver blocks until its own disk write has completed";
+    NoSnapshots, "no-snapshots", "a member that is too far behind is never sent a Raft snapshot";
+    SnapshotRestart, "snapshot-restart", "a Raft snapshot transfer starts over when one chunk is lost";
+    SnapshotNoTakeover, "snapshot-no-takeover",
+        "a follower keeps waiting for a partly received Raft snapshot after the leader has changed";
+    SnapshotNoHold, "snapshot-no-hold", "segments are freed while a Raft snapshot is still being read from them";
+    SnapshotNoRetention, "snapshot-no-retention",
+        "the leader discards entries that the receiver of a Raft snapshot will need";
+    SnapshotStoredAnew, "snapshot-values-stored-twice",
+        "values from an interrupted Raft snapshot are stored again when the next snapshot contains them";
+    VersionWithoutAll, "version-without-all", "the cluster version rises although some members have not responded";
+    GateByRelease, "gate-by-release", "the effect of an entry depends on the release of the member that applies it";
+    SnapshotAtOwnLevel, "snapshot-at-sender-version",
+        "a Raft snapshot uses the sender's version instead of the cluster version";
+    NoCollection, "no-garbage-collection", "WAL segments that are mostly garbage are never collected";
+    CollectWithoutCheckpoint, "collect-without-checkpoint",
+        "garbage collection frees segments before a checkpoint records the new locations of their values";
+    ReadThroughLog, "read-through-log", "linearizable reads are written to the Raft log";
+    WatchFromNow, "watch-from-now", "a watch ignores its start revision and starts at the current one";
+    LeaseNoGrace, "lease-no-grace", "a new leader treats existing leases as expired";
+    LeaseByWallClock, "lease-by-wall-clock", "lease deadlines use the wall clock";
+    OldLeaderRevokes, "old-leader-revokes", "a deposed leader forwards its lease revocations to the new leader";
+    LeasesAllAtOnce, "leases-all-at-once",
+        "expired leases are revoked without a rate limit, and a new leader does not spread out their deadlines";
+    RenewAfterRevoke, "renew-after-revoke", "a delayed keep-alive does not check that the lease still exists";
+    WatchTimeTravel, "watch-time-travel", "after a Raft snapshot, watchers receive events that they have already seen";
+    FutureWatch, "future-watch", "a Raft snapshot lowers the start revision of a watch on a future revision";
+    NoHandover, "no-leadership-transfer", "a leader shuts down without transferring its leadership";
+    NoSuspicion, "no-fast-failover", "followers wait for the full election timeout after the leader's process has died";
+    RetryInDoubt, "retry-in-doubt",
+        "a proposal that was sent to an earlier leader is proposed again, even if it was not lost";
+    ParkedForgetsTerm, "parked-forgets-term",
+        "a proposal that is valid in only one term waits for a leadership transfer and is sent to the next leader";
+    NoPeriodicProgress, "no-periodic-progress", "idle watches receive no periodic progress notifications";
+    LearnerCounts, "learner-counts", "a learner counts as a voter when entries are committed";
+    JointOneHalf, "joint-one-half", "a joint configuration requires a majority of the new voters only";
+    LeaveNotReproposed, "leave-not-reproposed", "only the leader that entered a joint configuration leaves it";
+    PromoteUnready, "promote-unready", "a learner is promoted regardless of how far behind it is";
+    DowngradeUnchecked, "downgrade-unchecked", "the target version of a downgrade is not validated";
+    TransferForEver, "transfer-never-times-out", "a leadership transfer that does not complete never times out";
+    WipedDiskAccepted, "wiped-disk-accepted", "a member with an empty disk rejoins under its old ID";
+    CiAhead, "ci-ahead", "a checkpoint is labeled with the index of an entry that it does not contain yet";
+    WatchStarvedLoss, "watch-starved-loss",
+        "a watcher whose next revision was compacted continues with the remaining history";
+    ProgressUnsynced, "progress-unsynced", "a requested progress notification overtakes pending events";
+    CompactDropsTombstone, "compact-drops-tombstone", "compaction at a revision drops the tombstones of that revision";
+    RevDecrease, "rev-decrease", "a restart ignores tombstones when it recovers the current revision";
+    TxnStrip, "txn-strip",
+        "members on which no client is waiting skip the reads in a transaction, and miss their errors";
+    DefragSkipsCi, "defrag-skips-ci", "defragmentation stores the state without its log index";
+    FsyncRetry, "fsync-retry", "a failed fsync is retried, and the successful retry is trusted";
+    MidlogAsTorn, "midlog-as-torn", "corruption in the middle of the WAL is truncated like a torn write";
+    SnapWalOrder, "snap-wal-order", "the WAL records a Raft snapshot as installed before its checkpoint exists";
+    BenignSmallBatches, "benign-small-batches", "a group commit omits the one pending write that is queued behind it";
+    BenignExtraHeartbeat, "benign-extra-heartbeat", "every proposal starts a heartbeat round";
+    BenignYield, "benign-yield", "the apply task yields to other tasks";
+    Canary, "canary", "every put response reports the revision before its own";
+    RenewalKeepsRemaining, "renewal-keeps-remaining",
+        "a keep-alive does not clear the checkpointed remaining TTL, so the next leader expires the lease too early";
+    WindowKeepsBytes, "window-keeps-bytes",
+        "the count of bytes in flight to a follower is not reset when its window is cleared";
+    CheckpointHalfJoint, "checkpoint-half-joint",
+        "a checkpoint omits the old voters of a joint configuration, and a member restarts from it";
+    LearnerAnswers, "learner-ack-in-quorum",
+        "a learner's response counts toward a quorum whose size is computed from the voters alone";
+    AuthNotAtApply, "auth-not-at-apply", "a write is not authorized again when it is applied";
+    WatchOutlivesRight, "watch-outlives-permission", "a watch continues after its user has lost read permission";
+    BackupPassedByCompaction, "backup-ignores-compaction",
+        "a backup continues with a state that was compacted in the meantime";
+    BackupWithoutDeletions, "backup-without-deletions", "a backup omits tombstones";
+    AuthCacheStale, "auth-cache-stale",
+        "after a Raft snapshot, requests are authorized with the previous users and roles";
+    ClientStaysOnPartitioned, "client-stays-on-partitioned",
+        "a client keeps using a member that is partitioned from its peers";
+    ClientKeepsBlackHole, "client-keeps-black-hole",
+        "a client keeps sending requests to an address that never responds";
+    ClientWatchHangs, "client-watch-hangs", "a client keeps its watch on a member that has no leader";
+    ClientRepeatsWrite, "client-repeats-write", "a client retries a write that may already have been applied";
+    StaleAuthServes, "stale-auth-serves",
+        "a member that cannot apply entries authorizes requests with outdated users and roles";
+    TailCorruptionAsTorn, "tail-corruption-as-torn", "corruption at the end of the WAL is treated as a torn write";
+    VotesAfterLoss, "votes-after-loss", "a member that may have lost acknowledged entries votes as if it had lost none";
+    LostEntriesIgnored, "lost-entries-ignored", "a leader ignores that a follower has lost acknowledged entries";
+    StaysAfterDroppedAdd, "stays-after-dropped-add",
+        "a new member keeps running although the entry that added it was dropped";
+    ReplacedLearnerVotes, "replaced-learner-votes", "the replacement for a learner is promoted to voter";
+    StartNotRecorded, "start-not-recorded", "an empty disk can take the ID of a member whose name is not committed yet";
+    AddNeedsAllVoters, "add-needs-all-voters", "a member can be added only while every voter is connected";
+    ElectionResetsContact, "election-resets-contact",
+        "a new leader counts its followers as connected only from their first responses";
 }
 
 /// The set of mutants enabled in one member. Without the `mutants` feature, this type has no size.

@@ -8,9 +8,8 @@
 //! The catalog also has harmless changes ([`Origin::Benign`]), which must never cause a failure, and a canary, which
 //! every run must detect.
 //!
-//! To add a mutant, add a documented variant of `Mutant` (`server/raft/src/mutant.rs`), one readable `if mutants.on(…)`
-//! where it acts, a row here, and a row in `scenarios/README.md`. A mutant in the client library also needs a row in
-//! `catalog/mutant_config.rs`.
+//! The names and descriptions come from the table in `server/raft/src/mutant.rs`. `docs/testing/searching.md` explains
+//! how to add a mutant.
 
 use std::collections::BTreeMap;
 
@@ -47,16 +46,20 @@ pub struct MutantInfo {
     pub origin: Origin,
 }
 
-const fn known(name: &'static str, mutant: Mutant, source: &'static str, about: &'static str) -> MutantInfo {
-    MutantInfo { name, mutant, about, origin: Origin::Known { source, relative: "" } }
+const fn info(mutant: Mutant, origin: Origin) -> MutantInfo {
+    MutantInfo { name: mutant.name(), mutant, about: mutant.description(), origin }
 }
 
-const fn own(name: &'static str, mutant: Mutant, about: &'static str) -> MutantInfo {
-    MutantInfo { name, mutant, about, origin: Origin::Own }
+const fn known(mutant: Mutant, source: &'static str) -> MutantInfo {
+    info(mutant, Origin::Known { source, relative: "" })
 }
 
-const fn benign(name: &'static str, mutant: Mutant, about: &'static str) -> MutantInfo {
-    MutantInfo { name, mutant, about, origin: Origin::Benign }
+const fn own(mutant: Mutant) -> MutantInfo {
+    info(mutant, Origin::Own)
+}
+
+const fn benign(mutant: Mutant) -> MutantInfo {
+    info(mutant, Origin::Benign)
 }
 
 impl MutantInfo {
@@ -70,363 +73,119 @@ impl MutantInfo {
 
 /// All mutants. The known bugs come first, with the most valuable ones at the top.
 pub const CATALOG: &[MutantInfo] = &[
-    known(
-        "ci-ahead",
-        Mutant::CiAhead,
-        "etcd 13766",
-        "a checkpoint is labeled with the index of an entry that it does not contain yet",
-    )
-    .instead("index and state are pinned together and compared on load, so the mutant relabels the state too"),
-    known(
-        "vote-not-durable",
-        Mutant::VoteNotDurable,
-        "redpanda 14",
-        "a member sends its vote before the vote is durable",
-    ),
-    known(
-        "ack-before-fsync",
-        Mutant::AckBeforeFsync,
-        "etcd 14143",
-        "entries are acknowledged, counted toward a commit and applied before they are durable",
-    ),
-    known(
-        "commit-old-term",
-        Mutant::CommitOldTerm,
-        "Raft, figure 8",
-        "a leader commits entries of earlier terms by counting replicas",
-    ),
-    known(
-        "readindex-reuse",
-        Mutant::ReadIndexReuse,
-        "etcd 20418",
-        "responses to a heartbeat round that started before a read are used to confirm that read",
-    )
-    .instead("numbered rounds confirm reads, not request contexts, so the mutant counts an earlier round"),
-    known(
-        "readindex-no-term-commit",
-        Mutant::ReadIndexNoTermCommit,
-        "etcd 7331",
-        "a leader serves reads before it has committed an entry of its own term",
-    ),
-    known(
-        "confchange-unapplied",
-        Mutant::ConfChangeUnapplied,
-        "etcd 12133, Ongaro 2015",
-        "a leader changes the membership before a commit in its own term, or while another change is in progress",
-    )
-    .instead("a change takes effect when it is appended, so campaigning with an unapplied change is harmless"),
-    known(
-        "watch-time-travel",
-        Mutant::WatchTimeTravel,
-        "etcd 15271",
-        "after a Raft snapshot, watchers receive events that they have already seen",
-    )
-    .instead("cursors of synced watchers are not updated per event, so the mutant resets them to their start"),
-    known(
-        "watch-starved-loss",
-        Mutant::WatchStarvedLoss,
-        "etcd 17529",
-        "a watcher whose next revision was compacted continues with the remaining history",
-    )
-    .instead("a cancellation is pulled instead of queued and cannot be lost, so the mutant omits it"),
-    known(
-        "progress-unsynced",
-        Mutant::ProgressUnsynced,
-        "etcd 15220",
-        "a requested progress notification overtakes pending events",
-    ),
-    known(
-        "compact-drops-tombstone",
-        Mutant::CompactDropsTombstone,
-        "etcd 18089",
-        "compaction at a revision drops the tombstones of that revision",
-    ),
-    known(
-        "rev-decrease",
-        Mutant::RevDecrease,
-        "etcd 17780",
-        "a restart ignores tombstones when it recovers the current revision",
-    )
-    .instead("the revision is stored and the newest tombstone survives compaction, so the mutant skips tombstones"),
-    known(
-        "single-node-ack",
-        Mutant::SingleNodeAck,
-        "etcd 14370",
-        "the only voter of a cluster responds before the entry is durable",
-    ),
-    known(
-        "txn-strip",
-        Mutant::TxnStrip,
-        "etcd 18667",
-        "members on which no client is waiting skip the reads in a transaction, and miss their errors",
-    ),
-    known(
-        "defrag-skips-ci",
-        Mutant::DefragSkipsCi,
-        "etcd 14685",
-        "defragmentation stores the state without its log index",
-    )
-    .instead("there is nothing to defragment, so the mutant writes the current state to the newest checkpoint"),
-    known(
-        "old-leader-revokes",
-        Mutant::OldLeaderRevokes,
-        "etcd 15247",
-        "a deposed leader forwards its lease revocations to the new leader",
-    ),
-    known(
-        "renew-after-revoke",
-        Mutant::RenewAfterRevoke,
-        "etcd 20615",
-        "a delayed keep-alive does not check that the lease still exists",
-    ),
-    known(
-        "future-watch",
-        Mutant::FutureWatch,
-        "etcd 20221",
-        "a Raft snapshot lowers the start revision of a watch on a future revision",
-    ),
-    known(
-        "trunc-on-stale-append",
-        Mutant::TruncOnStaleAppend,
-        "textbook",
-        "a stale append message truncates entries that match it",
-    ),
-    known(
-        "async-append-aba",
-        Mutant::AsyncAppendAba,
-        "etcd raft 897e1cf",
-        "a completed disk write marks entries as durable although they were truncated in the meantime",
-    ),
-    known(
-        "prevote-term-echo",
-        Mutant::PreVoteTermEcho,
-        "etcd raft d4471b2",
-        "a granted pre-vote contains the voter's own term",
-    ),
-    known(
-        "fsync-retry",
-        Mutant::FsyncRetry,
-        "PostgreSQL 2018",
-        "a failed fsync is retried, and the successful retry is trusted",
-    ),
-    known(
-        "midlog-as-torn",
-        Mutant::MidlogAsTorn,
-        "FAST 2018",
-        "corruption in the middle of the WAL is truncated like a torn write",
-    ),
-    known(
-        "snap-wal-order",
-        Mutant::SnapWalOrder,
-        "etcd 10219",
-        "the WAL records a Raft snapshot as installed before its checkpoint exists",
-    )
-    .instead("renaming the checkpoint installs the snapshot, so the mutant writes the WAL marker first"),
-    known(
-        "auth-cache-stale",
-        Mutant::AuthCacheStale,
-        "etcd 14571",
-        "after a Raft snapshot, requests are authorized with the previous users and roles",
-    )
-    .instead("entries are authorized by the state itself, so the mutant keeps the copy that the services use"),
-    known(
-        "client-stays-on-partitioned",
-        Mutant::ClientStaysOnPartitioned,
-        "etcd client 3.2",
-        "a client keeps using a member that is partitioned from its peers",
-    ),
-    known(
-        "client-keeps-black-hole",
-        Mutant::ClientKeepsBlackHole,
-        "etcd client 3.3",
-        "a client keeps sending requests to an address that never responds",
-    ),
-    known(
-        "client-watch-hangs",
-        Mutant::ClientWatchHangs,
-        "etcd client 3.4",
-        "a client keeps its watch on a member that has no leader",
-    ),
-    known(
-        "client-repeats-write",
-        Mutant::ClientRepeatsWrite,
-        "textbook",
-        "a client retries a write that may already have been applied",
-    ),
-    own("auth-not-at-apply", Mutant::AuthNotAtApply, "a write is not authorized again when it is applied"),
-    own(
-        "watch-outlives-right",
-        Mutant::WatchOutlivesRight,
-        "a watch continues after its user has lost read permission",
-    ),
-    own(
-        "backup-passed-by-compaction",
-        Mutant::BackupPassedByCompaction,
-        "a backup continues with a state that was compacted in the meantime",
-    ),
-    own("backup-without-deletions", Mutant::BackupWithoutDeletions, "a backup omits tombstones"),
-    own("read-without-confirm", Mutant::ReadWithoutConfirm, "a leader serves reads without confirming its leadership"),
-    own("learner-counts", Mutant::LearnerCounts, "a learner counts as a voter when entries are committed"),
-    own(
-        "learner-answers",
-        Mutant::LearnerAnswers,
-        "a learner's response counts toward a quorum whose size is computed from the voters alone",
-    ),
-    own("joint-one-half", Mutant::JointOneHalf, "a joint configuration requires a majority of the new voters only"),
-    own(
-        "checkpoint-half-joint",
-        Mutant::CheckpointHalfJoint,
-        "a checkpoint omits the old voters of a joint configuration, and a member restarts from it",
-    ),
-    own(
-        "leave-not-reproposed",
-        Mutant::LeaveNotReproposed,
-        "only the leader that entered a joint configuration leaves it",
-    ),
-    own("promote-unready", Mutant::PromoteUnready, "a learner is promoted regardless of how far behind it is"),
-    own("transfer-for-ever", Mutant::TransferForEver, "a leadership transfer that does not complete never times out"),
-    own("wiped-disk-accepted", Mutant::WipedDiskAccepted, "a member with an empty disk rejoins under its old ID"),
-    own("downgrade-unchecked", Mutant::DowngradeUnchecked, "the target version of a downgrade is not validated"),
-    own(
-        "window-keeps-bytes",
-        Mutant::WindowKeepsBytes,
-        "the count of bytes in flight to a follower is not reset when its window is cleared",
-    ),
-    own("sync-in-driver", Mutant::SyncInDriver, "the Raft driver blocks until its own disk write has completed"),
-    own("no-snapshots", Mutant::NoSnapshots, "a member that is too far behind is never sent a Raft snapshot"),
-    own("snapshot-restart", Mutant::SnapshotRestart, "a Raft snapshot transfer starts over when one chunk is lost"),
-    own(
-        "snapshot-no-takeover",
-        Mutant::SnapshotNoTakeover,
-        "a follower keeps waiting for a partly received Raft snapshot after the leader has changed",
-    ),
-    own(
-        "snapshot-no-hold",
-        Mutant::SnapshotNoHold,
-        "segments are freed while a Raft snapshot is still being read from them",
-    ),
-    own(
-        "snapshot-no-retention",
-        Mutant::SnapshotNoRetention,
-        "the leader discards entries that the receiver of a Raft snapshot will need",
-    ),
-    own(
-        "snapshot-stored-anew",
-        Mutant::SnapshotStoredAnew,
-        "values from an interrupted Raft snapshot are stored again when the next snapshot contains them",
-    ),
-    own(
-        "version-without-all",
-        Mutant::VersionWithoutAll,
-        "the cluster version rises although some members have not responded",
-    ),
-    own(
-        "gate-by-release",
-        Mutant::GateByRelease,
-        "the effect of an entry depends on the release of the member that applies it",
-    ),
-    own(
-        "snapshot-at-own-level",
-        Mutant::SnapshotAtOwnLevel,
-        "a Raft snapshot uses the sender's version instead of the cluster version",
-    ),
-    own("no-collection", Mutant::NoCollection, "WAL segments that are mostly garbage are never collected"),
-    own(
-        "collect-without-checkpoint",
-        Mutant::CollectWithoutCheckpoint,
-        "garbage collection frees segments before a checkpoint records the new locations of their values",
-    ),
-    own("read-through-log", Mutant::ReadThroughLog, "linearizable reads are written to the Raft log"),
-    own("watch-from-now", Mutant::WatchFromNow, "a watch ignores its start revision and starts at the current one"),
-    own("no-periodic-progress", Mutant::NoPeriodicProgress, "idle watches receive no periodic progress notifications"),
-    own("lease-no-grace", Mutant::LeaseNoGrace, "a new leader treats existing leases as expired"),
-    own("lease-by-wall-clock", Mutant::LeaseByWallClock, "lease deadlines use the wall clock"),
-    own(
-        "renewal-keeps-remaining",
-        Mutant::RenewalKeepsRemaining,
-        "a keep-alive does not clear the checkpointed remaining TTL, so the next leader expires the lease too early",
-    ),
-    own(
-        "leases-all-at-once",
-        Mutant::LeasesAllAtOnce,
-        "expired leases are revoked without a rate limit, and a new leader does not spread out their deadlines",
-    ),
-    own("no-handover", Mutant::NoHandover, "a leader shuts down without transferring its leadership"),
-    own(
-        "no-suspicion",
-        Mutant::NoSuspicion,
-        "followers wait for the full election timeout after the leader's process has died",
-    ),
-    own(
-        "retry-in-doubt",
-        Mutant::RetryInDoubt,
-        "a proposal that was sent to an earlier leader is proposed again, even if it was not lost",
-    ),
-    own(
-        "parked-forgets-term",
-        Mutant::ParkedForgetsTerm,
-        "a proposal that is valid in only one term waits for a leadership transfer and is sent to the next leader",
-    ),
-    own(
-        "stale-auth-serves",
-        Mutant::StaleAuthServes,
-        "a member that cannot apply entries authorizes requests with outdated users and roles",
-    ),
-    own(
-        "tail-corruption-as-torn",
-        Mutant::TailCorruptionAsTorn,
-        "corruption at the end of the WAL is treated as a torn write",
-    ),
-    own(
-        "votes-after-loss",
-        Mutant::VotesAfterLoss,
-        "a member that may have lost acknowledged entries votes as if it had lost none",
-    ),
-    own(
-        "lost-entries-ignored",
-        Mutant::LostEntriesIgnored,
-        "a leader ignores that a follower has lost acknowledged entries",
-    ),
-    own(
-        "stays-after-dropped-add",
-        Mutant::StaysAfterDroppedAdd,
-        "a new member keeps running although the entry that added it was dropped",
-    ),
-    own("replaced-learner-votes", Mutant::ReplacedLearnerVotes, "the replacement for a learner is promoted to voter"),
-    own(
-        "start-not-recorded",
-        Mutant::StartNotRecorded,
-        "an empty disk can take the ID of a member whose name is not committed yet",
-    ),
-    own("add-needs-all-voters", Mutant::AddNeedsAllVoters, "a member can be added only while every voter is connected"),
-    own(
-        "election-resets-contact",
-        Mutant::ElectionResetsContact,
-        "a new leader counts its followers as connected only from their first responses",
-    ),
-    benign(
-        "benign-small-batches",
-        Mutant::BenignSmallBatches,
-        "a group commit omits the one pending write that is queued behind it",
-    ),
-    benign("benign-extra-heartbeat", Mutant::BenignExtraHeartbeat, "every proposal starts a heartbeat round"),
-    benign("benign-yield", Mutant::BenignYield, "the apply task yields to other tasks"),
-    MutantInfo {
-        name: "canary",
-        mutant: Mutant::Canary,
-        about: "every put response reports the revision before its own",
-        origin: Origin::Canary,
-    },
+    known(Mutant::CiAhead, "etcd 13766")
+        .instead("index and state are pinned together and compared on load, so the mutant relabels the state too"),
+    known(Mutant::VoteNotDurable, "redpanda 14"),
+    known(Mutant::AckBeforeFsync, "etcd 14143"),
+    known(Mutant::CommitOldTerm, "Raft, figure 8"),
+    known(Mutant::ReadIndexReuse, "etcd 20418")
+        .instead("numbered rounds confirm reads, not request contexts, so the mutant counts an earlier round"),
+    known(Mutant::ReadIndexNoTermCommit, "etcd 7331"),
+    known(Mutant::ConfChangeUnapplied, "etcd 12133, Ongaro 2015")
+        .instead("a change takes effect when it is appended, so campaigning with an unapplied change is harmless"),
+    known(Mutant::WatchTimeTravel, "etcd 15271")
+        .instead("cursors of synced watchers are not updated per event, so the mutant resets them to their start"),
+    known(Mutant::WatchStarvedLoss, "etcd 17529")
+        .instead("a cancellation is pulled instead of queued and cannot be lost, so the mutant omits it"),
+    known(Mutant::ProgressUnsynced, "etcd 15220"),
+    known(Mutant::CompactDropsTombstone, "etcd 18089"),
+    known(Mutant::RevDecrease, "etcd 17780")
+        .instead("the revision is stored and the newest tombstone survives compaction, so the mutant skips tombstones"),
+    known(Mutant::SingleNodeAck, "etcd 14370"),
+    known(Mutant::TxnStrip, "etcd 18667"),
+    known(Mutant::DefragSkipsCi, "etcd 14685")
+        .instead("there is nothing to defragment, so the mutant writes the current state to the newest checkpoint"),
+    known(Mutant::OldLeaderRevokes, "etcd 15247"),
+    known(Mutant::RenewAfterRevoke, "etcd 20615"),
+    known(Mutant::FutureWatch, "etcd 20221"),
+    known(Mutant::TruncOnStaleAppend, "textbook"),
+    known(Mutant::AsyncAppendAba, "etcd raft 897e1cf"),
+    known(Mutant::PreVoteTermEcho, "etcd raft d4471b2"),
+    known(Mutant::FsyncRetry, "PostgreSQL 2018"),
+    known(Mutant::MidlogAsTorn, "FAST 2018"),
+    known(Mutant::SnapWalOrder, "etcd 10219")
+        .instead("renaming the checkpoint installs the snapshot, so the mutant writes the WAL marker first"),
+    known(Mutant::AuthCacheStale, "etcd 14571")
+        .instead("entries are authorized by the state itself, so the mutant keeps the copy that the services use"),
+    known(Mutant::ClientStaysOnPartitioned, "etcd client 3.2"),
+    known(Mutant::ClientKeepsBlackHole, "etcd client 3.3"),
+    known(Mutant::ClientWatchHangs, "etcd client 3.4"),
+    known(Mutant::ClientRepeatsWrite, "textbook"),
+    own(Mutant::AuthNotAtApply),
+    own(Mutant::WatchOutlivesRight),
+    own(Mutant::BackupPassedByCompaction),
+    own(Mutant::BackupWithoutDeletions),
+    own(Mutant::ReadWithoutConfirm),
+    own(Mutant::LearnerCounts),
+    own(Mutant::LearnerAnswers),
+    own(Mutant::JointOneHalf),
+    own(Mutant::CheckpointHalfJoint),
+    own(Mutant::LeaveNotReproposed),
+    own(Mutant::PromoteUnready),
+    own(Mutant::TransferForEver),
+    own(Mutant::WipedDiskAccepted),
+    own(Mutant::DowngradeUnchecked),
+    own(Mutant::WindowKeepsBytes),
+    own(Mutant::SyncInDriver),
+    own(Mutant::NoSnapshots),
+    own(Mutant::SnapshotRestart),
+    own(Mutant::SnapshotNoTakeover),
+    own(Mutant::SnapshotNoHold),
+    own(Mutant::SnapshotNoRetention),
+    own(Mutant::SnapshotStoredAnew),
+    own(Mutant::VersionWithoutAll),
+    own(Mutant::GateByRelease),
+    own(Mutant::SnapshotAtOwnLevel),
+    own(Mutant::NoCollection),
+    own(Mutant::CollectWithoutCheckpoint),
+    own(Mutant::ReadThroughLog),
+    own(Mutant::WatchFromNow),
+    own(Mutant::NoPeriodicProgress),
+    own(Mutant::LeaseNoGrace),
+    own(Mutant::LeaseByWallClock),
+    own(Mutant::RenewalKeepsRemaining),
+    own(Mutant::LeasesAllAtOnce),
+    own(Mutant::NoHandover),
+    own(Mutant::NoSuspicion),
+    own(Mutant::RetryInDoubt),
+    own(Mutant::ParkedForgetsTerm),
+    own(Mutant::StaleAuthServes),
+    own(Mutant::TailCorruptionAsTorn),
+    own(Mutant::VotesAfterLoss),
+    own(Mutant::LostEntriesIgnored),
+    own(Mutant::StaysAfterDroppedAdd),
+    own(Mutant::ReplacedLearnerVotes),
+    own(Mutant::StartNotRecorded),
+    own(Mutant::AddNeedsAllVoters),
+    own(Mutant::ElectionResetsContact),
+    benign(Mutant::BenignSmallBatches),
+    benign(Mutant::BenignExtraHeartbeat),
+    benign(Mutant::BenignYield),
+    info(Mutant::Canary, Origin::Canary),
 ];
 
-/// Returns the names of all mutants.
+/// Names that earlier releases used. They are still accepted.
+const OLD_NAMES: &[(&str, Mutant)] = &[
+    ("backup-passed-by-compaction", Mutant::BackupPassedByCompaction),
+    ("learner-answers", Mutant::LearnerAnswers),
+    ("no-collection", Mutant::NoCollection),
+    ("no-handover", Mutant::NoHandover),
+    ("no-suspicion", Mutant::NoSuspicion),
+    ("snapshot-at-own-level", Mutant::SnapshotAtOwnLevel),
+    ("snapshot-stored-anew", Mutant::SnapshotStoredAnew),
+    ("transfer-for-ever", Mutant::TransferForEver),
+    ("watch-outlives-right", Mutant::WatchOutlivesRight),
+];
+
+/// Returns every name that is accepted for a mutant, including the old ones.
 pub fn names() -> Vec<&'static str> {
-    CATALOG.iter().map(|plant| plant.name).collect()
+    CATALOG.iter().map(|info| info.name).chain(OLD_NAMES.iter().map(|(name, _)| *name)).collect()
 }
 
-/// Returns the mutant with this name.
+/// Returns the mutant with this current or old name.
 pub fn find(name: &str) -> Option<&'static MutantInfo> {
-    CATALOG.iter().find(|plant| plant.name == name)
+    let renamed = OLD_NAMES.iter().find(|(old, _)| *old == name).map(|(_, mutant)| *mutant);
+    CATALOG.iter().find(|info| info.name == name || Some(info.mutant) == renamed)
 }
 
 /// Returns the key in [`counters`] for how often a mutant was reached.
@@ -456,10 +215,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_bug_is_planted_once_and_says_what_it_is() {
-        assert_eq!(CATALOG.iter().map(|plant| plant.name).collect::<BTreeSet<_>>().len(), CATALOG.len());
-        assert_eq!(CATALOG.iter().map(|plant| plant.mutant).collect::<BTreeSet<_>>().len(), CATALOG.len());
-        assert!(CATALOG.iter().all(|plant| !plant.about.is_empty()));
+    fn every_mutant_is_listed_once_and_no_name_is_ambiguous() {
+        let mut listed: Vec<Mutant> = CATALOG.iter().map(|info| info.mutant).collect();
+        listed.sort_unstable();
+        assert_eq!(listed, Mutant::ALL);
+        assert_eq!(names().into_iter().collect::<BTreeSet<_>>().len(), names().len());
+        assert!(CATALOG.iter().all(|info| !info.about.is_empty()));
+    }
+
+    #[test]
+    fn old_names_are_still_accepted() {
+        for (old, new) in [
+            ("backup-passed-by-compaction", "backup-ignores-compaction"),
+            ("learner-answers", "learner-ack-in-quorum"),
+            ("no-collection", "no-garbage-collection"),
+            ("no-handover", "no-leadership-transfer"),
+            ("no-suspicion", "no-fast-failover"),
+            ("snapshot-at-own-level", "snapshot-at-sender-version"),
+            ("snapshot-stored-anew", "snapshot-values-stored-twice"),
+            ("transfer-for-ever", "transfer-never-times-out"),
+            ("watch-outlives-right", "watch-outlives-permission"),
+        ] {
+            assert!(names().contains(&old), "{old}");
+            assert_eq!(find(old).map(|info| info.name), Some(new));
+        }
     }
 
     #[test]
@@ -482,7 +261,9 @@ mod tests {
         let rows: Vec<&str> = table.lines().take_while(|line| line.starts_with('|')).skip(2).collect();
         for row in &rows {
             let name = row.strip_prefix("| `").and_then(|row| row.split_once("` |")).map(|(name, _)| name);
-            assert!(name.and_then(find).is_some(), "a row of the table names no mutant: {row}");
+            let info = name.and_then(find).unwrap_or_else(|| panic!("a row of the table names no mutant: {row}"));
+            let description = format!("| {}{} |", info.about[..1].to_uppercase(), &info.about[1..]);
+            assert!(row.contains(&description), "the row of {} must contain: {description}", info.name);
         }
         assert!(!rows.is_empty());
     }
