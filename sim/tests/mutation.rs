@@ -1,23 +1,45 @@
-//! Mutation tests for scenarios: each scenario listed here must fail for some seed when a mutant is enabled, or when
-//! the mechanism that it tests is turned off.
-//!
-//! This file does not check that the same seeds pass with the unchanged scenario.
+//! Mutation tests for scenarios: when a mutant is enabled, or the mechanism that a scenario tests is turned off, the
+//! expected check must fail, and the same runs of the unchanged scenario must pass.
 #![allow(clippy::disallowed_methods, reason = "scenarios are files")]
 #![cfg(madsim)]
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// A scenario, a change to it, and the first seed that detects the change.
+use evenkeel_sim::catalog::mutant_gate::expected_detection;
+use evenkeel_sim::catalog::mutants::{CATALOG, Origin};
+use serde_json::Value;
+
+/// A scenario, a change to it, and the check that detects the change.
 struct MutationCase {
     scenario: &'static str,
     /// A mutant to enable, or text replacements in the scenario file.
     change: Change,
-    /// The seed to try first. A code change may require another seed, and an expectation over many runs requires many.
-    /// The test then searches further seeds and prints the ones that detected the change.
-    first: u64,
+    /// The checker or expectation that must fail, or `panic`.
+    check: &'static str,
+    /// The seeds to try first. A code change may require others. The test then searches further seeds and prints the
+    /// ones that detected the change.
+    seeds: Range<u64>,
+    /// The matrix cells to run, in the syntax of `--cell`. `None` runs all of them.
+    cell: Option<&'static str>,
+}
+
+const fn case(scenario: &'static str, change: Change, check: &'static str) -> MutationCase {
+    MutationCase { scenario, change, check, seeds: 0..1, cell: None }
+}
+
+impl MutationCase {
+    const fn seeds(self, seeds: Range<u64>) -> MutationCase {
+        MutationCase { seeds, ..self }
+    }
+
+    const fn cell(self, cell: &'static str) -> MutationCase {
+        MutationCase { cell: Some(cell), ..self }
+    }
 }
 
 /// The maximum number of seeds to search.
@@ -33,29 +55,30 @@ enum Change {
 use Change::{Mutant, Replace};
 
 const CASES: &[MutationCase] = &[
-    MutationCase { scenario: "damage-is-repaired", change: Replace(&[("corrupt_check = \"1s\"", "")]), first: 0 },
-    MutationCase { scenario: "users-among-faults", change: Mutant("auth-not-at-apply"), first: 0 },
-    MutationCase { scenario: "users-among-faults", change: Mutant("watch-outlives-right"), first: 0 },
-    MutationCase { scenario: "backup-among-faults", change: Mutant("backup-passed-by-compaction"), first: 0 },
-    MutationCase { scenario: "backup-among-faults", change: Mutant("backup-without-deletions"), first: 0 },
-    MutationCase {
-        scenario: "isolated-member-returns",
-        change: Replace(&[
+    case("damage-is-repaired", Replace(&[("corrupt_check = \"1s\"", "")]), "availability"),
+    case("users-among-faults", Mutant("auth-not-at-apply"), "access"),
+    case("users-among-faults", Mutant("watch-outlives-permission"), "access"),
+    case("backup-among-faults", Mutant("backup-ignores-compaction"), "panic"),
+    case("backup-among-faults", Mutant("backup-without-deletions"), "backup"),
+    case(
+        "isolated-member-returns",
+        Replace(&[
             ("[cluster]\n", "[cluster]\npre_vote = false\n"),
             ("pre_vote = [true, false]", "said = [true]"),
             ("only = \"pre_vote\"", "only = \"said\""),
             ("only = \"!pre_vote\"", "only = \"!said\""),
         ]),
-        first: 0,
-    },
-    MutationCase {
-        scenario: "asymmetric-cuts",
-        change: Replace(&[("[cluster]\n", "[cluster]\ncheck_quorum = false\n")]),
-        first: 0,
-    },
-    MutationCase {
-        scenario: "asym-cut-prevote",
-        change: Replace(&[
+        "pre-vote keeps the leader",
+    ),
+    case(
+        "asymmetric-cuts",
+        Replace(&[("[cluster]\n", "[cluster]\ncheck_quorum = false\n")]),
+        "check-quorum removes a deaf leader",
+    )
+    .cell("dir=deaf-leader"),
+    case(
+        "asym-cut-prevote",
+        Replace(&[
             ("election_ticks = 10\n", "election_ticks = 10\npre_vote = false\n"),
             ("pre_vote     = [true, false]", "said         = [true, false]"),
             ("\"pre_vote && check_quorum", "\"said && check_quorum"),
@@ -63,22 +86,25 @@ const CASES: &[MutationCase] = &[
             ("\"pre_vote && !check_quorum", "\"said && !check_quorum"),
             ("across = \"pre_vote\"", "across = \"said\""),
         ]),
-        first: 0,
-    },
-    MutationCase {
-        scenario: "restart-tick-advance",
-        change: Replace(&[
+        "pre-vote keeps the leader",
+    )
+    .cell("check_quorum=true,dir=deaf-follower"),
+    case(
+        "restart-tick-advance",
+        Replace(&[
             ("check_quorum = true\n", "check_quorum = true\ntick_advance = false\n"),
             ("tick_advance = [true, false]", "said = [true, false]"),
             ("'slow-link' && tick_advance", "'slow-link' && said"),
             ("'slow-link' && !tick_advance", "'slow-link' && !said"),
             ("across = \"tick_advance\"", "across = \"said\""),
         ]),
-        first: 0,
-    },
-    MutationCase {
-        scenario: "tick-advance-by-size",
-        change: Replace(&[
+        "advance + no pre-vote disrupts",
+    )
+    .seeds(0..10)
+    .cell("pre_vote=false,case=slow-link"),
+    case(
+        "tick-advance-by-size",
+        Replace(&[
             ("election_ticks = 10\n", "election_ticks = 10\ntick_advance = false\n"),
             ("tick_advance = [true, false]", "said = [true, false]"),
             ("\"tick_advance && nodes", "\"said && nodes"),
@@ -86,139 +112,150 @@ const CASES: &[MutationCase] = &[
             ("across = \"tick_advance\"\nwhere = \"nodes != 2\"", "across = \"said\"\nwhere = \"nodes != 2\""),
             ("across = \"tick_advance\"\nwhere = \"nodes == 2\"", "across = \"said\"\nwhere = \"nodes == 2\""),
         ]),
-        first: 0,
-    },
-    MutationCase { scenario: "corrupt-tail-on-single-member", change: Mutant("tail-corruption-as-torn"), first: 0 },
-    MutationCase { scenario: "corrupt-tail-on-bare-majority", change: Mutant("votes-after-loss"), first: 0 },
-    MutationCase { scenario: "follower-disk-rolled-back", change: Mutant("lost-entries-ignored"), first: 0 },
-    MutationCase { scenario: "full-disk-misses-auth-enable", change: Mutant("stale-auth-serves"), first: 0 },
-    MutationCase { scenario: "power-loss-at-points", change: Mutant("ack-before-fsync"), first: 0 },
-    MutationCase { scenario: "leader-loses-unsynced-tail", change: Mutant("ack-before-fsync"), first: 0 },
-    MutationCase { scenario: "power-loss-of-all", change: Mutant("ack-before-fsync"), first: 0 },
-    MutationCase { scenario: "slow-disk-on-leader", change: Mutant("sync-in-driver"), first: 0 },
-    MutationCase { scenario: "lagging-member-snapshot", change: Mutant("no-snapshots"), first: 0 },
-    MutationCase { scenario: "snapshot-over-flapping-link", change: Mutant("snapshot-restart"), first: 0 },
-    MutationCase { scenario: "snapshot-outlives-its-leader", change: Mutant("snapshot-no-takeover"), first: 0 },
-    MutationCase { scenario: "snapshot-under-compaction", change: Mutant("snapshot-no-hold"), first: 0 },
-    MutationCase { scenario: "snapshot-under-compaction", change: Mutant("snapshot-no-retention"), first: 0 },
-    MutationCase { scenario: "half-snapshots-are-stored-once", change: Mutant("snapshot-stored-anew"), first: 0 },
-    MutationCase { scenario: "half-dead-segments", change: Mutant("no-collection"), first: 0 },
-    MutationCase { scenario: "half-dead-segments", change: Mutant("collect-without-checkpoint"), first: 37 },
-    MutationCase { scenario: "reads-write-nothing", change: Mutant("read-through-log"), first: 0 },
-    MutationCase { scenario: "watch-survives-leader-change", change: Mutant("watch-from-now"), first: 0 },
-    MutationCase { scenario: "quiet-watches-are-told", change: Mutant("no-periodic-progress"), first: 0 },
-    MutationCase { scenario: "lease-over-leader-change", change: Mutant("lease-no-grace"), first: 0 },
-    MutationCase { scenario: "clock-drift-and-jumps", change: Mutant("lease-by-wall-clock"), first: 0 },
-    MutationCase {
-        scenario: "lease-time-survives-leaders",
-        change: Replace(&[("lease_checkpoint = \"1s\"", "lease_checkpoint = \"0s\"")]),
-        first: 0,
-    },
-    MutationCase { scenario: "lease-storm", change: Mutant("lease-no-grace"), first: 0 },
-    MutationCase { scenario: "old-leader-wakes", change: Mutant("old-leader-revokes"), first: 0 },
-    MutationCase { scenario: "revocation-waits-for-transfer", change: Mutant("parked-forgets-term"), first: 22 },
-    MutationCase { scenario: "keep-alive-against-expiry", change: Mutant("renew-after-revoke"), first: 0 },
-    MutationCase { scenario: "watchers-behind-a-snapshot", change: Mutant("watch-time-travel"), first: 0 },
-    MutationCase { scenario: "watchers-behind-a-snapshot", change: Mutant("future-watch"), first: 0 },
-    MutationCase { scenario: "stale-leader-reads", change: Mutant("read-without-confirm"), first: 0 },
-    MutationCase { scenario: "clean-restart-hands-over", change: Mutant("no-handover"), first: 0 },
-    MutationCase { scenario: "rolling-restart", change: Mutant("no-handover"), first: 0 },
-    MutationCase { scenario: "killed-leader-loses-no-request", change: Mutant("retry-in-doubt"), first: 0 },
-    MutationCase { scenario: "everything-at-once", change: Mutant("readindex-no-term-commit"), first: 2 },
-    MutationCase { scenario: "everything-at-once", change: Mutant("trunc-on-stale-append"), first: 0 },
-    MutationCase { scenario: "everything-at-once", change: Mutant("async-append-aba"), first: 3 },
-    MutationCase { scenario: "everything-at-once", change: Mutant("prevote-term-echo"), first: 0 },
-    MutationCase { scenario: "power-loss-after-failed-sync", change: Mutant("snap-wal-order"), first: 0 },
-    MutationCase { scenario: "handovers-among-faults", change: Mutant("fsync-retry"), first: 1 },
-    MutationCase { scenario: "leaders-come-and-go", change: Mutant("commit-old-term"), first: 0 },
-    MutationCase { scenario: "everything-at-once", change: Mutant("commit-old-term"), first: 6 },
-    MutationCase { scenario: "old-rounds-confirm-nothing", change: Mutant("readindex-reuse"), first: 0 },
-    MutationCase { scenario: "changes-at-elections", change: Mutant("confchange-unapplied"), first: 0 },
-    MutationCase { scenario: "learner-does-not-vote", change: Mutant("learner-counts"), first: 0 },
-    MutationCase { scenario: "promoted-too-early", change: Mutant("promote-unready"), first: 0 },
-    MutationCase { scenario: "joint-change-interrupted", change: Mutant("leave-not-reproposed"), first: 0 },
-    MutationCase { scenario: "replaced-under-load", change: Mutant("no-snapshots"), first: 0 },
-    MutationCase { scenario: "downgrade-cancelled", change: Mutant("downgrade-unchecked"), first: 0 },
-    MutationCase { scenario: "everything-at-once", change: Mutant("vote-not-durable"), first: 0 },
-    MutationCase { scenario: "everything-at-once", change: Mutant("ack-before-fsync"), first: 0 },
-    MutationCase { scenario: "everything-at-once", change: Mutant("read-without-confirm"), first: 0 },
-    MutationCase { scenario: "lease-storm", change: Mutant("leases-all-at-once"), first: 0 },
-    MutationCase { scenario: "killed-leader-is-suspected", change: Mutant("no-suspicion"), first: 0 },
-    MutationCase {
-        scenario: "resets-and-slow-networks",
-        change: Replace(&[("[cluster]\n", "[cluster]\npre_vote = false\n")]),
-        first: 2,
-    },
-    MutationCase {
-        scenario: "resets-and-slow-networks",
-        change: Replace(&[("[cluster]\n", "[cluster]\ncheck_quorum = false\n")]),
-        first: 59,
-    },
-    MutationCase { scenario: "steady-load", change: Mutant("ack-before-fsync"), first: 0 },
-    MutationCase { scenario: "failing-disk", change: Mutant("ack-before-fsync"), first: 0 },
-    MutationCase { scenario: "power-loss-in-migration", change: Mutant("gate-by-release"), first: 0 },
-    MutationCase { scenario: "rolling-upgrade-downgrade-crash", change: Mutant("snapshot-at-own-level"), first: 1 },
-    MutationCase { scenario: "everything-and-membership", change: Mutant("vote-not-durable"), first: 0 },
-    MutationCase { scenario: "everything-else", change: Mutant("ack-before-fsync"), first: 0 },
-    MutationCase { scenario: "transfer-during-partition", change: Mutant("transfer-for-ever"), first: 0 },
-    MutationCase { scenario: "wiped-disk-under-old-id", change: Mutant("wiped-disk-accepted"), first: 0 },
-    MutationCase { scenario: "addition-is-dropped", change: Mutant("stays-after-dropped-add"), first: 1 },
-    MutationCase { scenario: "disk-lost-before-the-name", change: Mutant("start-not-recorded"), first: 0 },
-    MutationCase { scenario: "learner-is-replaced", change: Mutant("replaced-learner-votes"), first: 0 },
-    MutationCase { scenario: "added-while-a-voter-is-down", change: Mutant("add-needs-all-voters"), first: 0 },
-    MutationCase { scenario: "added-while-a-voter-is-down", change: Mutant("election-resets-contact"), first: 0 },
-    MutationCase { scenario: "changes-during-joint", change: Mutant("joint-one-half"), first: 0 },
-    MutationCase { scenario: "snapshot-crosses-versions", change: Mutant("snapshot-at-own-level"), first: 0 },
-    MutationCase { scenario: "snapshot-crosses-versions", change: Mutant("gate-by-release"), first: 0 },
-    MutationCase { scenario: "snapshot-crosses-versions", change: Mutant("version-without-all"), first: 1 },
-    MutationCase { scenario: "downgrade-refused", change: Mutant("downgrade-unchecked"), first: 0 },
-    MutationCase { scenario: "store-is-full", change: Replace(&[("quota = \"200KiB\"", "quota = \"0B\"")]), first: 0 },
-    MutationCase {
-        scenario: "leader-out-of-space",
-        change: Replace(&[
+        "a shortened time-out deposes the leader",
+    )
+    .seeds(0..10)
+    .cell("nodes=3"),
+    case("corrupt-tail-on-single-member", Mutant("tail-corruption-as-torn"), "ledger"),
+    case("corrupt-tail-on-bare-majority", Mutant("votes-after-loss"), "raft").seeds(2..3),
+    case("follower-disk-rolled-back", Mutant("lost-entries-ignored"), "converged").seeds(3..4),
+    case("full-disk-misses-auth-enable", Mutant("stale-auth-serves"), "access"),
+    case("power-loss-at-points", Mutant("ack-before-fsync"), "ledger").cell("point=wal-before"),
+    case("leader-loses-unsynced-tail", Mutant("ack-before-fsync"), "ledger"),
+    case("power-loss-of-all", Mutant("ack-before-fsync"), "ledger"),
+    case("slow-disk-on-leader", Mutant("sync-in-driver"), "the leader stays"),
+    case("lagging-member-snapshot", Mutant("no-snapshots"), "converged"),
+    case("snapshot-over-flapping-link", Mutant("snapshot-restart"), "the snapshot arrives while the link flaps"),
+    case("snapshot-outlives-its-leader", Mutant("snapshot-no-takeover"), "converged"),
+    case("snapshot-under-compaction", Mutant("snapshot-no-hold"), "trust"),
+    case("snapshot-under-compaction", Mutant("snapshot-no-retention"), "availability"),
+    case("half-snapshots-are-stored-once", Mutant("snapshot-values-stored-twice"), "disk use is bounded"),
+    case("half-dead-segments", Mutant("no-garbage-collection"), "disk use is bounded"),
+    case("half-dead-segments", Mutant("collect-without-checkpoint"), "trust").seeds(37..38),
+    case("reads-write-nothing", Mutant("read-through-log"), "nothing is appended"),
+    case("watch-survives-leader-change", Mutant("watch-from-now"), "watch"),
+    case("quiet-watches-are-told", Mutant("no-periodic-progress"), "watch"),
+    case("lease-over-leader-change", Mutant("lease-no-grace"), "lease").cell("how=kill"),
+    case("clock-drift-and-jumps", Mutant("lease-by-wall-clock"), "lease"),
+    case(
+        "lease-time-survives-leaders",
+        Replace(&[("lease_checkpoint = \"1s\"", "lease_checkpoint = \"0s\"")]),
+        "forgotten leases end although leaders change",
+    ),
+    case("lease-storm", Mutant("lease-no-grace"), "lease"),
+    case("old-leader-wakes", Mutant("old-leader-revokes"), "lease"),
+    case("revocation-waits-for-transfer", Mutant("parked-forgets-term"), "lease").seeds(22..23),
+    case("keep-alive-against-expiry", Mutant("renew-after-revoke"), "lease"),
+    case("watchers-behind-a-snapshot", Mutant("watch-time-travel"), "watch"),
+    case("watchers-behind-a-snapshot", Mutant("future-watch"), "watch"),
+    case("stale-leader-reads", Mutant("read-without-confirm"), "linearizable"),
+    case("clean-restart-hands-over", Mutant("no-leadership-transfer"), "writing goes on at once"),
+    case("rolling-restart", Mutant("no-leadership-transfer"), "reads are answered throughout"),
+    case("killed-leader-loses-no-request", Mutant("retry-in-doubt"), "linearizable"),
+    case("everything-at-once", Mutant("readindex-no-term-commit"), "linearizable").seeds(2..3),
+    case("everything-at-once", Mutant("trunc-on-stale-append"), "ledger"),
+    case("everything-at-once", Mutant("async-append-aba"), "panic").seeds(20..21),
+    case("everything-at-once", Mutant("prevote-term-echo"), "availability"),
+    case("power-loss-after-failed-sync", Mutant("snap-wal-order"), "ledger"),
+    case("handovers-among-faults", Mutant("fsync-retry"), "ledger").seeds(2..3),
+    case("leaders-come-and-go", Mutant("commit-old-term"), "raft"),
+    case("everything-at-once", Mutant("commit-old-term"), "raft").seeds(1..2),
+    case("old-rounds-confirm-nothing", Mutant("readindex-reuse"), "linearizable"),
+    case("changes-at-elections", Mutant("confchange-unapplied"), "raft"),
+    case("learner-does-not-vote", Mutant("learner-counts"), "writes go on").cell("gone=learner-and-voter"),
+    case("promoted-too-early", Mutant("promote-unready"), "undecided"),
+    case("joint-change-interrupted", Mutant("leave-not-reproposed"), "the change is over").cell("lost=killed"),
+    case("replaced-under-load", Mutant("no-snapshots"), "converged"),
+    case("downgrade-cancelled", Mutant("downgrade-unchecked"), "two levels at once are refused"),
+    case("everything-at-once", Mutant("vote-not-durable"), "ledger"),
+    case("everything-at-once", Mutant("ack-before-fsync"), "ledger"),
+    case("everything-at-once", Mutant("read-without-confirm"), "linearizable"),
+    case("lease-storm", Mutant("leases-all-at-once"), "it is spread over seconds"),
+    case("killed-leader-is-suspected", Mutant("no-fast-failover"), "five times without an election timeout"),
+    case(
+        "resets-and-slow-networks",
+        Replace(&[("[cluster]\n", "[cluster]\npre_vote = false\n")]),
+        "nobody else is elected",
+    )
+    .seeds(2..3)
+    .cell("seems=mended"),
+    case(
+        "resets-and-slow-networks",
+        Replace(&[("[cluster]\n", "[cluster]\ncheck_quorum = false\n")]),
+        "nobody else is elected",
+    )
+    .seeds(8..9)
+    .cell("seems=gone"),
+    case("steady-load", Mutant("ack-before-fsync"), "ledger"),
+    case("failing-disk", Mutant("ack-before-fsync"), "ledger"),
+    case("power-loss-in-migration", Mutant("gate-by-release"), "panic").cell("place=before_checkpoint"),
+    case("rolling-upgrade-downgrade-crash", Mutant("snapshot-at-sender-version"), "trust").seeds(1..2),
+    case("everything-and-membership", Mutant("vote-not-durable"), "ledger"),
+    case("everything-else", Mutant("ack-before-fsync"), "ledger"),
+    case(
+        "transfer-during-partition",
+        Mutant("transfer-never-times-out"),
+        "it is given up within an election timeout, and nobody else leads",
+    )
+    .cell("cut=target-before"),
+    case("wiped-disk-under-old-id", Mutant("wiped-disk-accepted"), "ledger"),
+    case("addition-is-dropped", Mutant("stays-after-dropped-add"), "converged").seeds(1..2),
+    case("disk-lost-before-the-name", Mutant("start-not-recorded"), "ledger"),
+    case("learner-is-replaced", Mutant("replaced-learner-votes"), "roles"),
+    case("added-while-a-voter-is-down", Mutant("add-needs-all-voters"), "admission"),
+    case("added-while-a-voter-is-down", Mutant("election-resets-contact"), "admission"),
+    case("changes-during-joint", Mutant("joint-one-half"), "ledger").cell("change=join"),
+    case("snapshot-crosses-versions", Mutant("snapshot-at-sender-version"), "trust"),
+    case("snapshot-crosses-versions", Mutant("gate-by-release"), "panic"),
+    case("snapshot-crosses-versions", Mutant("version-without-all"), "no version without all").seeds(1..2),
+    case("downgrade-refused", Mutant("downgrade-unchecked"), "refused, and why"),
+    case("store-is-full", Replace(&[("quota = \"200KiB\"", "quota = \"0B\"")]), "undecided"),
+    case(
+        "leader-out-of-space",
+        Replace(&[
             ("node = \"leader\"\nerror = \"enospc\"", "node = \"leader\"\nerror = \"eio\""),
             ("node = \"random(follower)\"\nerror = \"enospc\"", "node = \"random(follower)\"\nerror = \"eio\""),
         ]),
-        first: 0,
-    },
-    MutationCase {
-        scenario: "majority-out-of-space",
-        change: Replace(&[
+        "a full disk ends nobody",
+    )
+    .cell("full=leader"),
+    case(
+        "majority-out-of-space",
+        Replace(&[
             ("node = \"random(2)\"\nerror = \"enospc\"", "node = \"random(2)\"\nerror = \"eio\""),
             ("node = \"all\"\nerror = \"enospc\"", "node = \"all\"\nerror = \"eio\""),
         ]),
-        first: 0,
-    },
-    MutationCase {
-        scenario: "full-disk-still-votes",
-        change: Replace(&[("error = \"enospc\"", "fsync = \"1ms\"")]),
-        first: 0,
-    },
-    MutationCase { scenario: "space-runs-out-among-faults", change: Mutant("fsync-retry"), first: 1 },
-    MutationCase {
-        scenario: "outages/half-dead-switch",
-        change: Replace(&[("[cluster]\n", "[cluster]\npre_vote = false\ncheck_quorum = false\n")]),
-        first: 0,
-    },
-    MutationCase { scenario: "outages/forty-three-seconds", change: Mutant("read-without-confirm"), first: 0 },
-    MutationCase { scenario: "outages/wrong-disk-removed", change: Mutant("wiped-disk-accepted"), first: 0 },
-    MutationCase { scenario: "outages/power-blip", change: Mutant("ack-before-fsync"), first: 0 },
-    MutationCase { scenario: "outages/index-ahead-of-the-data", change: Mutant("ci-ahead"), first: 5 },
-    MutationCase { scenario: "outages/leap-second", change: Mutant("lease-by-wall-clock"), first: 0 },
-    MutationCase { scenario: "outages/everything-rebooted", change: Mutant("rev-decrease"), first: 1 },
-    MutationCase { scenario: "outages/network-gone-everywhere", change: Mutant("lease-no-grace"), first: 0 },
-    MutationCase { scenario: "outages/stalled-members", change: Mutant("no-suspicion"), first: 4 },
-    MutationCase { scenario: "outages/coordinator-overrun", change: Mutant("leases-all-at-once"), first: 0 },
-    MutationCase {
-        scenario: "outages/poison-packets",
-        change: Replace(&[("[cluster]\n", "[cluster]\nlimits = { following_patience = 600000 }\n")]),
-        first: 0,
-    },
-    MutationCase {
-        scenario: "outages/disk-jitter",
-        change: Replace(&[("lease_ttl = \"3s\"", "lease_ttl = \"3s\"\nlease_renew_at = 1.1")]),
-        first: 0,
-    },
+        "a full disk ends nobody",
+    )
+    .cell("full=two"),
+    case("full-disk-still-votes", Replace(&[("error = \"enospc\"", "fsync = \"1ms\"")]), "one member with room is not"),
+    case("space-runs-out-among-faults", Mutant("fsync-retry"), "ledger").seeds(1..2),
+    case(
+        "outages/half-dead-switch",
+        Replace(&[("[cluster]\n", "[cluster]\npre_vote = false\ncheck_quorum = false\n")]),
+        "the leader stays",
+    ),
+    case("outages/forty-three-seconds", Mutant("read-without-confirm"), "linearizable"),
+    case("outages/wrong-disk-removed", Mutant("wiped-disk-accepted"), "ledger"),
+    case("outages/power-blip", Mutant("ack-before-fsync"), "ledger"),
+    case("outages/index-ahead-of-the-data", Mutant("ci-ahead"), "state-hash").seeds(1..2),
+    case("outages/leap-second", Mutant("lease-by-wall-clock"), "lease"),
+    case("outages/everything-rebooted", Mutant("rev-decrease"), "state-hash").seeds(1..2),
+    case("outages/network-gone-everywhere", Mutant("lease-no-grace"), "lease"),
+    case("outages/stalled-members", Mutant("no-fast-failover"), "there is a leader soon").seeds(4..5),
+    case("outages/coordinator-overrun", Mutant("leases-all-at-once"), "not all at once"),
+    case(
+        "outages/poison-packets",
+        Replace(&[("[cluster]\n", "[cluster]\nlimits = { following_patience = 600000 }\n")]),
+        "writing goes on",
+    ),
+    case(
+        "outages/disk-jitter",
+        Replace(&[("lease_ttl = \"3s\"", "lease_ttl = \"3s\"\nlease_renew_at = 1.1")]),
+        "no lease is lost",
+    ),
+    case("learner-does-not-vote", Mutant("learner-ack-in-quorum"), "ledger").cell("gone=learner-and-voter"),
+    case("lease-time-survives-leaders", Mutant("renewal-keeps-remaining"), "lease"),
 ];
 
 fn scenarios() -> PathBuf {
@@ -237,42 +274,97 @@ fn played(scenario: &str, options: &[&str]) -> Output {
 }
 
 #[test]
+fn every_mutant_has_a_test() {
+    let has_case = |name| CASES.iter().any(|case| matches!(case.change, Mutant(listed) if listed == name));
+    // The gate runs the harmless changes and the canary without a recorded seed.
+    let bugs = CATALOG.iter().filter(|info| !matches!(info.origin, Origin::Benign | Origin::Canary));
+    let untested = bugs.filter(|info| !has_case(info.name) && expected_detection(info.mutant).is_none());
+    let untested: Vec<&str> = untested.map(|info| info.name).collect();
+    assert!(untested.is_empty(), "add a case here or a seed to sim/src/catalog/mutant_gate.rs for {untested:?}");
+}
+
+#[test]
 fn every_scenario_fails_when_its_mechanism_is_off() {
-    let next = AtomicUsize::new(0);
+    let (next, controls) = (AtomicUsize::new(0), Mutex::new(BTreeSet::new()));
     // Most cases need only one run, so several cases execute in parallel.
-    let look = || {
+    let work = || {
         while let Some(case) = CASES.get(next.fetch_add(1, Ordering::Relaxed)) {
-            let seeds = detecting_seeds(case);
-            println!("{} noticed in seeds {seeds:?}, expected in {}", case.scenario, case.first);
+            let path = scenarios().join(format!("{}.toml", case.scenario));
+            let source = std::fs::read_to_string(path).expect("a scenario");
+            let seeds = detecting_seeds(case, &source);
+            println!("{} detected the change in seeds {seeds:?}, expected in {:?}", case.scenario, case.seeds);
+            // Cases with the same runs share one control.
+            if controls.lock().unwrap().insert((case.scenario, case.cell, seeds.start, seeds.end)) {
+                let failed = failed_checks(case, &source, &seeds);
+                assert!(failed.is_empty(), "{} fails without the change in seeds {seeds:?}: {failed:?}", case.scenario);
+            }
         }
     };
     std::thread::scope(|threads| {
         let all = std::thread::available_parallelism().map_or(1, usize::from);
-        (0..all).for_each(|_| _ = threads.spawn(look));
+        (0..all).for_each(|_| _ = threads.spawn(work));
     });
 }
 
-/// Returns a range of seeds that detects the change.
-fn detecting_seeds(case: &MutationCase) -> Range<u64> {
-    let source = std::fs::read_to_string(scenarios().join(format!("{}.toml", case.scenario))).expect("a scenario");
-    let plant = match case.change {
+/// Returns a range of seeds in which the expected check detects the change.
+fn detecting_seeds(case: &MutationCase, source: &str) -> Range<u64> {
+    let edits = match case.change {
         Mutant(name) => vec![("[cluster]\n", format!("[cluster]\nmutants = [\"{name}\"]\n"))],
         Replace(edits) => edits.iter().map(|(from, to)| (*from, (*to).to_owned())).collect(),
     };
-    let mut changed = source;
-    for (from, to) in plant {
-        assert_eq!(changed.matches(from).count(), 1, "{}: {from:?} stands there once", case.scenario);
+    let mut changed = source.to_owned();
+    for (from, to) in edits {
+        assert_eq!(changed.matches(from).count(), 1, "{}: {from:?} must occur once", case.scenario);
         changed = changed.replace(from, &to);
     }
-    let steps = (0..SEEDS_MAX).step_by(SEEDS_STEP as usize).map(|from| from..from + SEEDS_STEP);
-    let found = std::iter::once(case.first..case.first + 1).chain(steps).find(|seeds| {
-        let output = played(&changed, &["--seeds", &format!("{}..{}", seeds.start, seeds.end)]);
-        let code = output.status.code();
-        let text = String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
-        assert!(code == Some(0) || code == Some(1), "{}: exit {code:?}\n{text}", case.scenario);
-        code == Some(1) && text.contains("FAILED")
-    });
-    found.unwrap_or_else(|| panic!("{} did not notice in {SEEDS_MAX} seeds", case.scenario))
+    let batches = (0..SEEDS_MAX).step_by(SEEDS_STEP as usize).map(|from| from..from + SEEDS_STEP);
+    let mut failed = BTreeSet::new();
+    for seeds in std::iter::once(case.seeds.clone()).chain(batches) {
+        failed.extend(failed_checks(case, &changed, &seeds));
+        if failed.contains(case.check) {
+            return seeds;
+        }
+    }
+    panic!("{}: {:?} did not fail in {SEEDS_MAX} seeds; the failed checks are {failed:?}", case.scenario, case.check)
+}
+
+/// Runs a scenario in the case's cells, and returns the checkers and expectations that failed.
+fn failed_checks(case: &MutationCase, scenario: &str, seeds: &Range<u64>) -> BTreeSet<String> {
+    let seeds = format!("{}..{}", seeds.start, seeds.end);
+    let mut options = vec!["--format", "json", "--seeds", &seeds];
+    options.extend(case.cell.into_iter().flat_map(|cell| ["--cell", cell]));
+    let output = played(scenario, &options);
+    let mut failed = BTreeSet::new();
+    for line in String::from_utf8_lossy(&output.stdout).lines() {
+        let record: Value = serde_json::from_str(line).expect("a line of JSON");
+        let verdict = &record["verdict"];
+        if let Some(kind) = verdict["kind"].as_str().filter(|kind| *kind != "pass") {
+            failed.insert(verdict["what"].as_str().unwrap_or(kind).to_owned());
+        }
+        // An expectation over many runs fails only in the summary.
+        for expect in record["scenarios"][0]["expects"].as_array().into_iter().flatten() {
+            if expect["holds"] == false {
+                failed.insert(expect["expect"].as_str().expect("the name of an expectation").to_owned());
+            }
+        }
+    }
+    let (code, errors) = (output.status.code(), String::from_utf8_lossy(&output.stderr));
+    assert_eq!(code, Some(i32::from(!failed.is_empty())), "{}: {failed:?}\n{errors}", case.scenario);
+    failed
+}
+
+#[test]
+fn a_scenario_can_use_the_old_name_of_a_mutant() {
+    let source = std::fs::read_to_string(scenarios().join("users-among-faults.toml")).expect("a scenario");
+    let hash = |name: &str| {
+        let changed = source.replacen("[cluster]\n", &format!("[cluster]\nmutants = [\"{name}\"]\n"), 1);
+        let output = played(&changed, &["--seed", "0", "--format", "json"]);
+        assert_eq!(output.status.code(), Some(1), "{}", String::from_utf8_lossy(&output.stderr));
+        let text = String::from_utf8_lossy(&output.stdout);
+        let run: Value = serde_json::from_str(text.lines().next().expect("a run")).expect("a line of JSON");
+        run["hash"].as_str().expect("the hash of the run").to_owned()
+    };
+    assert_eq!(hash("watch-outlives-right"), hash("watch-outlives-permission"));
 }
 
 /// The sender of a snapshot whose segments are gone says so in its own log alone; the file only tells that none arrived.

@@ -8,27 +8,24 @@ use crate::support::schedule::{self, Plan};
 
 const SEEDS_MAX: u64 = 2000;
 
-/// The same, with members that come and go.
-fn find_among_changes(mutant: Mutant) -> (u64, String) {
+/// Returns the first violation that the mutant causes, and checks that the same schedule passes without it.
+fn first_violation(mutant: Mutant, plan: impl Fn(u64) -> Plan) -> String {
     let mutants = Mutants::NONE.with(mutant);
-    let run = |seed| schedule::run(Plan { mutants, changes: true, ..Plan::new(seed) }).violation;
-    let found = (0..SEEDS_MAX).find_map(|seed| run(seed).map(|violation| (seed, violation)));
-    found.unwrap_or_else(|| panic!("{mutant:?} survives {SEEDS_MAX} seeds"))
-}
-
-/// The first seed whose run violates a claim, and which.
-fn find(mutant: Mutant, consequences_only: bool) -> (u64, String) {
-    let mutants = Mutants::NONE.with(mutant);
-    let run = |seed| schedule::run(Plan { mutants, consequences_only, ..Plan::new(seed) }).violation;
+    let run = |seed| schedule::run(Plan { mutants, ..plan(seed) }).violation;
     let found = (0..SEEDS_MAX).find_map(|seed| run(seed).map(|violation| (seed, violation)));
     let (seed, violation) = found.unwrap_or_else(|| panic!("{mutant:?} survives {SEEDS_MAX} seeds"));
     println!("{mutant:?}: seed {seed}: {violation}");
-    (seed, violation)
+    assert_eq!(schedule::run(plan(seed)).violation, None, "seed {seed} also fails without {mutant:?}");
+    violation
+}
+
+fn find(mutant: Mutant, consequences_only: bool) -> String {
+    first_violation(mutant, |seed| Plan { consequences_only, ..Plan::new(seed) })
 }
 
 #[test]
 fn ledger_finds_an_acceptance_before_sync() {
-    assert!(find(Mutant::AckBeforeFsync, false).1.starts_with("ledger: "));
+    assert!(find(Mutant::AckBeforeFsync, false).starts_with("ledger: "));
 }
 
 #[test]
@@ -38,7 +35,7 @@ fn acceptance_before_sync_has_consequences() {
 
 #[test]
 fn ledger_finds_a_vote_before_sync() {
-    assert!(find(Mutant::VoteNotDurable, false).1.starts_with("ledger: "));
+    assert!(find(Mutant::VoteNotDurable, false).starts_with("ledger: "));
 }
 
 #[test]
@@ -48,22 +45,22 @@ fn vote_before_sync_has_consequences() {
 
 #[test]
 fn read_without_confirmation_is_stale() {
-    assert!(find(Mutant::ReadWithoutConfirm, true).1.starts_with("stale read"));
+    assert!(find(Mutant::ReadWithoutConfirm, true).starts_with("stale read"));
 }
 
 #[test]
 fn change_before_the_last_one_is_committed_is_found() {
-    println!("{:?}", find_among_changes(Mutant::ConfChangeUnapplied));
+    first_violation(Mutant::ConfChangeUnapplied, |seed| Plan { changes: true, ..Plan::new(seed) });
 }
 
 #[test]
 fn reads_confirmed_by_an_earlier_round_are_found() {
-    assert!(find(Mutant::ReadIndexReuse, true).1.starts_with("stale read"));
+    assert!(find(Mutant::ReadIndexReuse, true).starts_with("stale read"));
 }
 
 #[test]
 fn reads_before_the_first_commit_of_a_term_are_found() {
-    assert!(find(Mutant::ReadIndexNoTermCommit, true).1.starts_with("stale read"));
+    assert!(find(Mutant::ReadIndexNoTermCommit, true).starts_with("stale read"));
 }
 
 #[test]

@@ -2,10 +2,12 @@
 //!
 //! A change to the generator changes the scenario of each seed, so a recorded seed may stop detecting its bug. The gate
 //! therefore tries a bounded number of seeds, starting at the recorded one. If only a later seed detects the bug, the
-//! table shows that seed; record it here. Bugs that generated runs rarely trigger use a scenario written for them.
+//! table shows that seed; record it in `catalog/mutant_gate.rs`. The expected check must fail, and the same run must
+//! pass without the mutant. Bugs that generated runs rarely trigger use a scenario written for them.
 
 use std::io::Write;
 
+use crate::catalog::mutant_gate::expected_detection;
 use crate::catalog::mutants::{CATALOG, MutantInfo, Origin};
 use crate::cli::output::table::{Table, duration};
 use crate::error::Error;
@@ -14,27 +16,6 @@ use crate::runner::plan::check;
 use crate::search::mutant_trial::{CheckerMode, Effort, Source, run_seeds, run_trials};
 use std::time::Duration;
 
-/// For each known bug, a seed at or shortly after which it is detected.
-const SEEDS: &[(&str, u64)] = &[
-    ("ci-ahead", 98),
-    ("commit-old-term", 3),
-    ("readindex-no-term-commit", 41),
-    ("confchange-unapplied", 932),
-    ("watch-time-travel", 86),
-    ("watch-starved-loss", 11),
-    ("progress-unsynced", 1317),
-    ("compact-drops-tombstone", 63),
-    ("rev-decrease", 4),
-    ("single-node-ack", 24),
-    ("defrag-skips-ci", 17),
-    ("txn-strip", 1),
-    ("future-watch", 668),
-    ("trunc-on-stale-append", 48),
-    ("async-append-aba", 446),
-    ("prevote-term-echo", 1),
-    ("fsync-retry", 3),
-    ("midlog-as-torn", 1),
-];
 /// Bugs that generated runs detect too rarely, each with the scenario written for it.
 const RARE: &[(&str, &str, &str)] = &[
     (
@@ -93,9 +74,8 @@ pub fn gate(parallel: usize, source: Source<'_>, world: &World, out: &mut dyn Wr
     };
     for plant in CATALOG {
         match plant.origin {
-            Origin::Own => {}
-            Origin::Known { .. } => {
-                let first = SEEDS.iter().find(|(name, _)| *name == plant.name).map_or(0, |(_, seed)| *seed);
+            Origin::Known { .. } | Origin::Own => {
+                let Some((first, expected)) = expected_detection(plant.mutant) else { continue };
                 let effort = Effort { trials: 1, budget: Duration::MAX, runs: RUNS, first, parallel };
                 let rare = RARE.iter().find(|(name, ..)| *name == plant.name);
                 let own = rare.map(|(_, file, text)| check(text, file, world).expect("a scenario of ours"));
@@ -107,9 +87,11 @@ pub fn gate(parallel: usize, source: Source<'_>, world: &World, out: &mut dyn Wr
                     true => find.by.clone(),
                     false => format!("{}, first at seed {}", find.by, find.seed),
                 });
+                let is_expected = find.as_ref().is_some_and(|find| find.by == expected);
+                let by = if find.is_some() && !is_expected { format!("{by}, but expected {expected}") } else { by };
                 // A run that also fails without the mutant shows a bug in the server or the simulator.
                 let by = score.own.first().unwrap_or(&by);
-                line(plant, "be found", find.is_some() && score.own.is_empty(), by, score.runs, *spent);
+                line(plant, "be found", is_expected && score.own.is_empty(), by, score.runs, *spent);
             }
             Origin::Benign => {
                 let (hits, runs, spent, by) = count(plant, QUIET_RUNS, parallel, source, world);
@@ -143,17 +125,4 @@ fn count(
         }
     });
     (hits, done, spent, by)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn seeds_are_those_of_known_bugs() {
-        for (name, _) in SEEDS {
-            let plant = crate::catalog::mutants::find(name).unwrap_or_else(|| panic!("{name} is not in the gallery"));
-            assert!(matches!(plant.origin, Origin::Known { .. }), "{name} is not looked for");
-        }
-    }
 }

@@ -1,0 +1,57 @@
+//! The mutants that `sim mutants --gate` must detect: every known bug, and each mutant that no scenario detects.
+
+use evenkeel_raft::Mutant;
+
+/// A mutant, a seed at or shortly after which it is detected, and the check that must detect it.
+const DETECTIONS: &[(Mutant, u64, &str)] = &[
+    (Mutant::CiAhead, 105, "state-hash"),
+    (Mutant::VoteNotDurable, 0, "ledger"),
+    (Mutant::AckBeforeFsync, 0, "ledger"),
+    (Mutant::CommitOldTerm, 3, "raft"),
+    (Mutant::ReadIndexReuse, 0, "linearizable"),
+    (Mutant::ReadIndexNoTermCommit, 42, "linearizable"),
+    (Mutant::ConfChangeUnapplied, 932, "raft"),
+    (Mutant::WatchTimeTravel, 86, "watch"),
+    (Mutant::WatchStarvedLoss, 11, "watch"),
+    (Mutant::ProgressUnsynced, 1317, "watch"),
+    (Mutant::CompactDropsTombstone, 63, "state-hash"),
+    (Mutant::RevDecrease, 6, "state-hash"),
+    (Mutant::SingleNodeAck, 24, "ledger"),
+    (Mutant::TxnStrip, 1, "state-hash"),
+    (Mutant::DefragSkipsCi, 33, "state-hash"),
+    (Mutant::OldLeaderRevokes, 0, "lease"),
+    (Mutant::RenewAfterRevoke, 0, "lease"),
+    (Mutant::FutureWatch, 668, "watch"),
+    (Mutant::TruncOnStaleAppend, 48, "raft"),
+    (Mutant::AsyncAppendAba, 446, "panic"),
+    (Mutant::PreVoteTermEcho, 1, "availability"),
+    (Mutant::FsyncRetry, 3, "ledger"),
+    (Mutant::MidlogAsTorn, 1, "ledger"),
+    (Mutant::SnapWalOrder, 0, "ledger"),
+    (Mutant::AuthCacheStale, 0, "access"),
+    (Mutant::ClientStaysOnPartitioned, 1, "no call fails once that could be known"),
+    (Mutant::ClientKeepsBlackHole, 0, "no call fails once that could be known"),
+    (Mutant::ClientWatchHangs, 0, "no watch waits for the cut to heal"),
+    (Mutant::ClientRepeatsWrite, 0, "linearizable"),
+    (Mutant::CheckpointHalfJoint, 39, "state-hash"),
+    (Mutant::WindowKeepsBytes, 9, "availability"),
+];
+
+/// Returns the first seed to try and the check that must fail, if the gate must detect this mutant.
+pub fn expected_detection(mutant: Mutant) -> Option<(u64, &'static str)> {
+    DETECTIONS.iter().find(|(listed, ..)| *listed == mutant).map(|(_, seed, check)| (*seed, *check))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalog::mutants::{CATALOG, Origin};
+
+    #[test]
+    fn every_known_bug_is_listed_and_no_harmless_change_is() {
+        for info in CATALOG.iter().filter(|info| info.origin != Origin::Own) {
+            let is_known = matches!(info.origin, Origin::Known { .. });
+            assert_eq!(expected_detection(info.mutant).is_some(), is_known, "{}", info.name);
+        }
+    }
+}
