@@ -205,6 +205,42 @@ fn files_are_reached_through_the_seam() {
     });
 }
 
+/// Reports production code that tests for a mutant outside a `mutant!` statement or a `mutants.rs` file.
+fn mutants_outside_the_macro(source: &Source, report: &mut dyn FnMut(usize, &str)) {
+    let path = source.path.as_str();
+    let is_product = path.starts_with("client/") || path.starts_with("server/") && !path.contains("/model/");
+    if source.is_test || !is_product || path.ends_with("/mutants.rs") || path == "server/raft/src/mutant.rs" {
+        return;
+    }
+    // The number of parentheses that are open in the current `mutant!` statement.
+    let mut depth = 0;
+    for (number, line) in source.production() {
+        let code = line.trim_start().replace("$crate::Mutant::", "");
+        if 0 < depth || code.starts_with("mutant!(") || code.starts_with("evenkeel_raft::mutant!(") {
+            depth = depth + code.matches('(').count() - code.matches(')').count();
+        } else if code.contains("Mutant::") || code.contains(".mutants.") || code.starts_with(".mutants") {
+            report(number, "inject a mutant with a `mutant!` statement: see docs/testing/searching.md");
+        }
+    }
+}
+
+#[test]
+fn mutants_are_injected_only_by_the_macro() {
+    check(mutants_outside_the_macro);
+    for (path, text, is_found) in [
+        ("server/src/a.rs", "if config.mutants.on(mutant) {}", true),
+        ("client/src/a.rs", "let x = options.has(Mutant::X);", true),
+        ("server/src/a.rs", "mutant!(set, X => {\n    set.bites(Mutant::X, f);\n});", false),
+        ("server/src/a.rs", "mutant!(set, X =>\n    f());\nset.on(Mutant::X);", true),
+        ("server/src/disk/mutants.rs", "set.on(Mutant::X);", false),
+    ] {
+        let source = Source { path: path.into(), text: text.into(), is_test: false };
+        let mut found = false;
+        mutants_outside_the_macro(&source, &mut |_, _| found = true);
+        assert_eq!(found, is_found, "{path}: {text}");
+    }
+}
+
 #[test]
 fn every_module_opens_with_its_contract() {
     check(|source, report| {
