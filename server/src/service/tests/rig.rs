@@ -160,13 +160,13 @@ impl<Q: Send + 'static> Asking<Q> {
 }
 
 /// Waits for the next response of a stream.
-pub(crate) async fn next<S: Source>(source: &mut S) -> Result<Option<S::Answer>, Status> {
+pub(in crate::service) async fn next<S: Source>(source: &mut S) -> Result<Option<S::Answer>, Status> {
     // As in the task of a connection.
     tokio::time::timeout(TIMEOUT, tokio::task::unconstrained(source.next())).await.expect("the stream responds in time")
 }
 
 /// Whether the stream produces nothing within 50 ms.
-pub(crate) async fn is_quiet<S: Source>(source: &mut S) -> bool {
+pub(in crate::service) async fn is_quiet<S: Source>(source: &mut S) -> bool {
     tokio::time::timeout(Duration::from_millis(50), source.next()).await.is_err()
 }
 
