@@ -120,5 +120,5 @@ pub struct Resignation {
     /// The term in which the stall was detected.
     pub term: u64,
     /// The replication progress when the stall was detected.
-    pub come: ReplicationProgress,
+    pub progress: ReplicationProgress,
 }

@@ -1,4 +1,4 @@
-//! Repairs a corrupt state by fetching a Raft snapshot from the leader. `pipeline/driver/repair.rs` installs it.
+//! Repairs a corrupt state by fetching a Raft snapshot from the leader. `pipeline/driver/apply_queue.rs` installs it.
 
 use evenkeel_proto::peer;
 use evenkeel_proto::peer::ask::Question;

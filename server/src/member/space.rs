@@ -5,7 +5,7 @@
 //!
 //! | State | Behavior of the member |
 //! |---|---|
-//! | [`FreeSpace::Short`] | continues, but transfers its leadership and does not campaign (`pipeline/driver/space.rs`) |
+//! | [`FreeSpace::Short`] | continues, but transfers its leadership and does not campaign (`pipeline/driver/disk_full.rs`) |
 //! | [`FreeSpace::Low`] | the same; if it leads because no member has space, it rejects writes that grow the store |
 //! | [`FreeSpace::None`] | neither stores nor applies entries; still votes and serves serializable reads |
 //! | [`FreeSpace::Enough`] | catches up automatically |

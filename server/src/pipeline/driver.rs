@@ -5,14 +5,13 @@
 //! machine. It reads their progress from watch channels, and buffers the entries that the apply task cannot take yet.
 //! Neither can therefore delay heartbeats, and the tasks cannot deadlock.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_raft::message::{Body, Message};
 use evenkeel_raft::ready::{Input as RaftInput, ProposeError, Role, WriteSeq};
-use evenkeel_raft::{ChangeError, Data, Index, Position, Raft, Term};
-use tokio::sync::{mpsc, watch};
+use evenkeel_raft::{ChangeError, Data, Index, Raft, Term};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use super::apply::ApplyWork;
 use super::first_ticks::{self, FirstTicks};
@@ -41,14 +40,22 @@ use crate::state::shared::Shared;
 use crate::util::poll_on_wake::PollOnWake;
 use crate::util::random::RandomPurpose;
 
+mod apply_queue;
+mod disk_full;
 mod inbound;
 mod leadership;
 mod loss;
+mod pending_writes;
 mod ready;
-mod repair;
 mod replication_stall;
 mod report;
-mod space;
+
+use apply_queue::ApplyQueue;
+use disk_full::DiskFull;
+use loss::Loss;
+use pending_writes::PendingWrites;
+use replication_stall::ReplicationStall;
+use report::PositionReport;
 
 /// A read index request is retried with a new context if it is not confirmed within this time, or within an election
 /// timeout if that is longer.
@@ -82,7 +89,6 @@ pub struct Driver {
     inputs: Receiver<Input>,
     inbox: Receiver<Inbound>,
     log: Log,
-    apply: mpsc::Sender<ApplyWork>,
     reads: Reads,
     parking: Parking,
     #[expect(clippy::vec_box, reason = "the snapshots arrive boxed and are passed boxed to the WAL task")]
@@ -92,30 +98,17 @@ pub struct Driver {
     last_term: u64,
     ticked: Duration,
     roster: Roster,
-    introduction: FirstStart,
+    first_start: FirstStart,
     /// The index of the last entry passed to the WAL task.
-    handed: Index,
-    /// The newest durable write. `told` is the newest one that was reported to the core.
-    persisted: watch::Receiver<WriteSeq>,
-    told: WriteSeq,
-    /// The newest write passed to the WAL task. `silent_since` is the time since which pending writes have made no
-    /// progress.
-    writing: WriteSeq,
-    silent_since: Option<Duration>,
-    /// Committed entries that do not fit into the apply queue yet. They are also in the core's log.
-    unapplied: VecDeque<ApplyWork>,
-    unapplied_bytes: usize,
-    /// The index of the last entry released to the apply task, including those in `unapplied`.
-    released: Index,
-    repair: repair::Repair,
+    last_submitted: Index,
+    writes: PendingWrites,
+    apply_queue: ApplyQueue,
     /// The term of the newest applied entry.
     applied_term: Term,
-    disk_full: space::DiskFullState,
-    following: replication_stall::ReplicationStall,
-    loss: loss::Loss,
-    places: Arc<PayloadLocations>,
-    /// The last log position that was logged because there was no quorum.
-    reported: Option<Position>,
+    disk_full: DiskFull,
+    replication_stall: ReplicationStall,
+    loss: Loss,
+    position_report: PositionReport,
 }
 
 impl Driver {
@@ -123,7 +116,7 @@ impl Driver {
     pub fn new(
         parts: &Parts<'_>,
         raft: Raft,
-        places: &Arc<PayloadLocations>,
+        locations: &Arc<PayloadLocations>,
         queues: Queues,
         answer: AnswerPeer,
     ) -> Driver {
@@ -132,25 +125,19 @@ impl Driver {
         let receiver = receive::Receiver::new(context, shared, consensus, log.clone());
         let last_term = raft.soft_state().term.0;
         let reads_base = RandomPurpose::Reads.number(context.env.seed);
-        let handed = raft.last_index();
+        let last_submitted = raft.last_index();
         let limits = context.config.limits;
+        let transfers = Transfers::new(context, shared, consensus);
         Driver {
-            handed,
-            persisted,
-            told: WriteSeq::default(),
-            writing: WriteSeq::default(),
-            silent_since: None,
-            unapplied: VecDeque::new(),
-            unapplied_bytes: 0,
-            released: shared.applied_index(),
-            repair: repair::Repair::None,
+            last_submitted,
+            writes: PendingWrites::new(persisted),
+            apply_queue: ApplyQueue::new(context, apply, shared.applied_index()),
             applied_term: Term(0),
-            disk_full: space::DiskFullState::default(),
-            following: replication_stall::ReplicationStall::default(),
-            loss: loss::Loss::at_start(raft.missing_entries()),
-            places: places.clone(),
-            reported: None,
-            introduction: FirstStart::begin(context, shared, consensus, &raft),
+            disk_full: DiskFull::new(parts, &transfers),
+            replication_stall: ReplicationStall::new(parts, &transfers),
+            loss: Loss::new(context, raft.missing_entries()),
+            position_report: PositionReport::new(parts, locations),
+            first_start: FirstStart::begin(context, shared, consensus, &raft),
             raft,
             context: parts.context.clone(),
             shared: parts.shared.clone(),
@@ -158,12 +145,11 @@ impl Driver {
             peer_rpcs: parts.peer_rpcs.clone(),
             membership: parts.membership.clone(),
             leader_tasks: parts.leader_tasks.clone(),
-            transfers: Transfers::new(context, shared, consensus),
+            transfers,
             answer,
             inputs,
             inbox,
             log,
-            apply,
             reads: Reads::starting_at(reads_base, limits.waiting_reads),
             parking: Parking::new(Limits { items: limits.parked, bytes: limits.parked_bytes }),
             received: Vec::new(),
@@ -178,7 +164,7 @@ impl Driver {
     /// Runs until the member stops.
     pub async fn run(mut self) {
         let mut applied = self.shared.applied();
-        let apply = self.apply.clone();
+        let apply = self.apply_queue.sender();
         let tick = self.context.config.heartbeat_interval;
         let clock = Arc::clone(&self.context.env.clock);
         let mut next_tick = PollOnWake::boxed(clock.sleep(first_ticks::first(self.context.env.seed, tick)));
@@ -205,18 +191,14 @@ impl Driver {
                         }
                     }
                 }
-                changed = self.persisted.changed() => if changed.is_err() { return },
+                changed = self.writes.persisted.changed() => if changed.is_err() { return },
                 // Once an entry of this term is applied, nothing urgent depends on the applied index, and the next tick
                 // reads it.
                 changed = applied.changed(), if self.applied_term < self.raft.soft_state().term => {
                     if changed.is_err() { return }
                 }
-                permit = apply.reserve(), if !self.unapplied.is_empty() => match permit {
-                    Ok(permit) => {
-                        let work = self.unapplied.pop_front().expect("not empty");
-                        self.unapplied_bytes -= work.size_bytes();
-                        permit.send(work);
-                    }
+                permit = apply.reserve(), if self.apply_queue.has_backlog() => match permit {
+                    Ok(permit) => self.apply_queue.send_next(permit),
                     Err(_) => return,
                 },
                 Some(inbound) = self.inbox.recv() => self.inbound(inbound),
@@ -268,10 +250,7 @@ impl Driver {
 
     /// Reports the WAL task's completed writes to the core.
     fn completed(&mut self) {
-        let write = *self.persisted.borrow_and_update();
-        if self.told < write {
-            self.told = write;
-            self.silent_since = (write < self.writing).then(|| self.context.now());
+        if let Some(write) = self.writes.take_completed(&self.context) {
             self.raft.step(RaftInput::Persisted { write });
         }
     }
@@ -280,7 +259,7 @@ impl Driver {
     fn tick_core(&mut self) {
         let may_time_out =
             self.context.config.election_ticks() <= self.raft.elapsed_since_leader_ticks().saturating_add(1);
-        if self.introduction.is_done() || !may_time_out {
+        if self.first_start.is_done() || !may_time_out {
             self.raft.step(RaftInput::Tick);
         }
     }
@@ -312,17 +291,20 @@ impl Driver {
         self.receiver.tick(now);
         self.ask_if_removed();
         self.transfer_if_disk_hangs(now);
-        self.watch_space(now);
-        self.watch_followers();
-        self.watch_losses(now);
-        self.report_log();
+        if let Some(to) = self.disk_full.check_own_disk(&mut self.raft, self.roster.contacts(), now) {
+            self.transfer(Some(to), oneshot::channel().0);
+        }
+        self.disk_full.check_commits(&self.raft, self.roster.contacts(), now);
+        self.replication_stall.tick(&self.raft);
+        self.loss.tick(&mut self.raft, &self.roster, &self.log, now);
+        self.position_report.tick(&self.raft);
     }
 
     fn input(&mut self, input: Input) {
         match input {
             Input::Propose { data, only_in_term, id } => self.propose(data, only_in_term, id),
             Input::Transfer { to, began } => self.transfer(to, began),
-            Input::Resign(resignation) => self.resign(resignation),
+            Input::Resign(resignation) => self.replication_stall.resign(&mut self.raft, resignation),
             Input::Read { readers, for_leases } => {
                 if !self.reads.add(readers, for_leases, self.context.now()) {
                     self.context.metrics.limits.waiting_reads.reached.inc();
@@ -346,8 +328,8 @@ impl Driver {
                 self.raft.step(RaftInput::Message { from, message });
                 self.offer_for_repair();
             }
-            Input::BeginRepair(reply) => _ = reply.send(self.begin_repair()),
-            Input::GiveUpRepair => self.set_repair(repair::Repair::None),
+            Input::BeginRepair(reply) => _ = reply.send(self.apply_queue.begin_repair()),
+            Input::GiveUpRepair => self.apply_queue.give_up_repair(),
             Input::SendState(peer) if self.raft.progress().any(|(follower, _)| follower == peer) => {
                 self.send_snapshot(peer)
             }
@@ -356,16 +338,16 @@ impl Driver {
     }
 
     fn change(&mut self, proposal: Proposal) {
-        let standing = self.raft.soft_state();
-        let outcome = if standing.term.0 != proposal.term {
-            Err(ChangeError::NotLeader { hint: standing.leader })
+        let soft_state = self.raft.soft_state();
+        let outcome = if soft_state.term.0 != proposal.term {
+            Err(ChangeError::NotLeader { hint: soft_state.leader })
         } else if self.raft.configuration_index() != proposal.configuration_index {
             Err(ChangeError::InProgress)
         } else {
             self.raft.propose_change(&proposal.changes, proposal.data)
         };
         if outcome.is_ok() {
-            self.consensus.waiters().proposed(proposal.id, standing.term, None);
+            self.consensus.waiters().proposed(proposal.id, soft_state.term, None);
         }
         let _ = proposal.reply.send(outcome);
     }
@@ -385,21 +367,21 @@ impl Driver {
     }
 
     fn propose(&mut self, data: Data, only_in_term: Option<u64>, id: u64) {
-        let standing = self.raft.soft_state();
+        let soft_state = self.raft.soft_state();
         if let Some(term) = only_in_term
-            && (standing.role != Role::Leader || standing.term.0 != term)
+            && (soft_state.role != Role::Leader || soft_state.term.0 != term)
         {
             self.consensus.answer(id, Err(RequestError::NotLeader));
             return;
         }
-        if self.refuses_writes() {
+        if self.context.space.refuses_writes() {
             self.consensus.answer(id, Err(RequestError::NoSpace));
             return;
         }
         match self.raft.propose(Arc::clone(&data), only_in_term.is_none()) {
             Ok(()) => {
                 let again = only_in_term.is_none().then_some(data);
-                self.consensus.waiters().proposed(id, standing.term, again);
+                self.consensus.waiters().proposed(id, soft_state.term, again);
             }
             Err(ProposeError::NoLeader | ProposeError::Transferring) => {
                 // An election or a leadership transfer is in progress. Park the request until it ends.

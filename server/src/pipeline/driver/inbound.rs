@@ -18,12 +18,12 @@ impl Driver {
     pub(super) fn inbound(&mut self, inbound: Inbound) {
         match inbound {
             Inbound::Down { peer } => self.raft.step(RaftInput::Unreachable { peer }),
-            Inbound::Reset { peer } => self.gone(peer),
+            Inbound::Reset { peer } => self.peer_exited(peer),
             Inbound::Message { from, bytes } => {
                 self.message(from, &bytes);
             }
             Inbound::Query { bytes, reply } => {
-                self.note_replacement(&bytes);
+                self.loss.note_replacement(&self.raft, &self.roster, &bytes);
                 query::answer(&self.membership, &self.raft, bytes, reply);
             }
         }
@@ -46,11 +46,12 @@ impl Driver {
         self.roster.contacts().heard(from, now);
         match content {
             // A new member neither votes nor accepts entries before a quorum has recorded its start.
-            message::Content::Raft(_) | message::Content::SnapshotChunk(_) if !self.introduction.is_done() => {}
+            message::Content::Raft(_) | message::Content::SnapshotChunk(_) if !self.first_start.is_done() => {}
             // Apply backpressure. The others continue without this member or, if they need it, at its pace.
             message::Content::Raft(message) if self.is_backlogged() && brings_entries(&message) => {}
             // The proposing member detects on its own that nothing is being committed.
-            message::Content::Raft(Message { body: Body::Propose { .. }, .. }) if self.refuses_writes() => {}
+            message::Content::Raft(Message { body: Body::Propose { .. }, .. })
+                if self.context.space.refuses_writes() => {}
             message::Content::Raft(Message { body: Body::Propose { data }, .. })
                 if !version::may_be_forwarded(Arc::clone(&data)) =>
             {
@@ -64,7 +65,7 @@ impl Driver {
             }
             message::Content::Raft(message) => {
                 self.raft.step(RaftInput::Message { from, message });
-                self.report_revealed_loss();
+                self.loss.report_revealed_loss(&self.raft);
             }
             message::Content::SnapshotChunk(chunk) => self.receiver.chunk(from, chunk),
             message::Content::SnapshotAck(ack) => self.transfers.acknowledged(from, ack),
@@ -77,7 +78,7 @@ impl Driver {
     fn is_backlogged(&self) -> bool {
         let waits = self.context.space.room() == FreeSpace::None;
         let most = self.context.config.limits.unapplied_bytes;
-        most < self.unapplied_bytes || waits && most + self.context.config.raft_log_bytes < self.raft.log_bytes()
+        most < self.apply_queue.bytes() || waits && most + self.context.config.raft_log_bytes < self.raft.log_bytes()
     }
 }
 

@@ -21,8 +21,8 @@ impl Driver {
     pub(super) fn transfer_if_disk_hangs(&mut self, now: Duration) {
         self.completed(); // The process itself may have been paused, and not the disk.
         let timeout = self.context.config.limits.disk_patience;
-        let hangs = self.silent_since.is_some_and(|since| since + timeout <= now);
-        // A full disk is handled in `space.rs`.
+        let hangs = self.writes.is_stalled(timeout, now);
+        // A full disk is handled in `disk_full.rs`.
         let full = self.context.space.room() == FreeSpace::None;
         if !hangs || full || self.raft.soft_state().role != Role::Leader || self.raft.transferring().is_some() {
             return;
@@ -33,7 +33,7 @@ impl Driver {
                 %to,
                 "no WAL write has completed for {seconds} s; transferring leadership. Check this member's disk"
             );
-            self.silent_since = Some(now); // If the transfer fails, serve requests until the next attempt.
+            self.writes.restart_timeout(now); // If the transfer fails, serve requests until the next attempt.
             self.transfer(Some(to), oneshot::channel().0);
         }
     }
@@ -102,7 +102,7 @@ impl Driver {
     }
 
     /// Handles the exit of the process of `peer`.
-    pub(super) fn gone(&mut self, peer: NodeId) {
+    pub(super) fn peer_exited(&mut self, peer: NodeId) {
         self.raft.step(RaftInput::Unreachable { peer });
         self.roster.lost(peer);
         mutant!(self.context.config.mutants, NoSuspicion => return);

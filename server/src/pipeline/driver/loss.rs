@@ -18,13 +18,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use evenkeel_proto::peer::query::Question;
 use evenkeel_proto::peer::{Query, QueryAnswer};
-use evenkeel_raft::{Index, MissingEntries, NodeId, Position, Term};
+use evenkeel_raft::{Index, MissingEntries, NodeId, Position, Raft, Term};
 use futures_util::future::join_all;
 use prost::Message;
 use tokio::sync::oneshot;
 
-use super::Driver;
+use crate::cluster::roster::Roster;
 use crate::cluster::{join, query};
+use crate::disk::log::Log;
 use crate::member::{Context, address};
 
 /// A voter that does not respond within this many election timeouts is asked again.
@@ -38,9 +39,9 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 /// The newest position in the logs of all other voters, or the voters that did not respond.
 type Inquiry = Result<Position, Vec<NodeId>>;
 
-/// The driver's state for this member's own lost entries.
-#[derive(Default)]
+/// The state of this member's own lost entries.
 pub(super) struct Loss {
+    context: Arc<Context>,
     /// The highest position that the WAL has been told is missing.
     recorded: Option<Position>,
     /// The highest position that was known to be missing, at startup or later.
@@ -57,17 +58,24 @@ pub(super) struct Loss {
 }
 
 impl Loss {
-    pub(super) fn at_start(missing: Option<MissingEntries>) -> Loss {
+    pub(super) fn new(context: &Arc<Context>, missing: Option<MissingEntries>) -> Loss {
         let is_repair = missing.is_some_and(|missing| missing.is_certain);
         let last = missing.map(|missing| missing.last);
-        Loss { recorded: last, reported: last, is_repair, ..Loss::default() }
+        Loss {
+            context: context.clone(),
+            recorded: last,
+            reported: last,
+            is_repair,
+            inquiry: None,
+            next_inquiry: Duration::ZERO,
+            inquiries: 0,
+            next_warning: Duration::ZERO,
+            wiped: Vec::new(),
+        }
     }
-}
 
-impl Driver {
-    /// Runs with every tick.
-    pub(super) fn watch_losses(&mut self, now: Duration) {
-        for (peer, index) in self.raft.take_followers_with_loss() {
+    pub(super) fn tick(&mut self, raft: &mut Raft, roster: &Roster, log: &Log, now: Duration) {
+        for (peer, index) in raft.take_followers_with_loss() {
             tracing::error!(
                 remote_member_id = %peer,
                 acknowledged_index = index.0,
@@ -75,66 +83,65 @@ impl Driver {
                  whether its machine or data directory was rolled back"
             );
         }
-        self.context.metrics.missing_entries.set(self.raft.missing_entries().is_some().into());
-        match self.raft.missing_entries() {
+        self.context.metrics.missing_entries.set(raft.missing_entries().is_some().into());
+        match raft.missing_entries() {
             Some(missing) => {
-                if self.loss.recorded < Some(missing.last) && self.log.try_note_missing(missing) {
-                    self.loss.recorded = Some(missing.last);
+                if self.recorded < Some(missing.last) && log.try_note_missing(missing) {
+                    self.recorded = Some(missing.last);
                 }
-                self.inquire(missing, now);
+                self.inquire(raft, roster, missing, now);
             }
-            None if self.loss.reported.is_some() => {
+            None if self.reported.is_some() => {
                 tracing::info!("this member is no longer missing committed entries, and takes part in elections again");
-                self.context.metrics.repairs.inc_by(std::mem::take(&mut self.loss).is_repair.into());
+                self.context.metrics.repairs.inc_by(self.is_repair.into());
+                *self = Loss::new(&self.context, None);
             }
             None => {}
         }
     }
 
     /// Runs after every message, because a leader may reveal and repair a loss between two ticks.
-    pub(super) fn report_revealed_loss(&mut self) {
-        let Some(missing) = self.raft.missing_entries().filter(|it| self.loss.reported < Some(it.last)) else { return };
-        if self.loss.reported.replace(missing.last).is_none() {
+    pub(super) fn report_revealed_loss(&mut self, raft: &Raft) {
+        let Some(missing) = raft.missing_entries().filter(|it| self.reported < Some(it.last)) else { return };
+        if self.reported.replace(missing.last).is_none() {
             tracing::error!(
-                last_index = self.raft.last_index().0,
+                last_index = raft.last_index().0,
                 acknowledged_index = missing.last.index.0,
                 "this member has lost entries that it had acknowledged; its machine or data directory was probably \
                  rolled back. The leader sends them again; a leader of an older build does so only after a leadership \
                  transfer"
             );
         }
-        self.loss.is_repair = true;
+        self.is_repair = true;
     }
 
     /// Notes a voter that has lost its data, when `query` is its machine's request to replace it.
-    pub(super) fn note_replacement(&mut self, query: &Bytes) {
+    pub(super) fn note_replacement(&mut self, raft: &Raft, roster: &Roster, query: &Bytes) {
         // If this member's disk has certainly failed too, an entry may really be lost, and an operator must decide.
-        if self.raft.missing_entries().is_some_and(|missing| !missing.is_certain)
+        if raft.missing_entries().is_some_and(|missing| !missing.is_certain)
             && let Ok(Query { question: Some(Question::Replace(replace)), .. }) = Query::decode(query.clone())
         {
-            let voters = self.awaited_voters().into_iter();
-            self.loss
-                .wiped
-                .extend(voters.filter(|(_, urls)| address::same(urls, &replace.peer_urls)).map(|(id, _)| id));
+            let voters = self.awaited_voters(raft, roster).into_iter();
+            self.wiped.extend(voters.filter(|(_, urls)| address::same(urls, &replace.peer_urls)).map(|(id, _)| id));
         }
     }
 
-    fn inquire(&mut self, missing: MissingEntries, now: Duration) {
-        if self.raft.soft_state().leader.is_some() {
-            self.loss.inquiries = 0;
+    fn inquire(&mut self, raft: &mut Raft, roster: &Roster, missing: MissingEntries, now: Duration) {
+        if raft.soft_state().leader.is_some() {
+            self.inquiries = 0;
         }
-        let Some(inquiry) = &mut self.loss.inquiry else {
-            if self.raft.soft_state().leader.is_none() && self.loss.next_inquiry <= now {
+        let Some(inquiry) = &mut self.inquiry else {
+            if raft.soft_state().leader.is_none() && self.next_inquiry <= now {
                 let (reply, inquiry) = oneshot::channel();
-                let (context, voters) = (self.context.clone(), self.awaited_voters());
-                self.loss.inquiry = Some(inquiry);
+                let (context, voters) = (self.context.clone(), self.awaited_voters(raft, roster));
+                self.inquiry = Some(inquiry);
                 tokio::spawn(async move { _ = reply.send(ask_twice(&context, &voters, missing).await) });
             }
             return;
         };
         let Ok(outcome) = inquiry.try_recv() else { return };
-        (self.loss.inquiry, self.loss.next_inquiry) = (None, now + self.context.config.election_timeout / 2);
-        self.loss.inquiries = self.loss.inquiries.saturating_add(1);
+        (self.inquiry, self.next_inquiry) = (None, now + self.context.config.election_timeout / 2);
+        self.inquiries = self.inquiries.saturating_add(1);
         match outcome {
             Ok(reached) if reached < missing.last => {
                 tracing::warn!(
@@ -142,10 +149,10 @@ impl Driver {
                     reached_index = reached.index.0,
                     "no other voter has the newest entries that this member lost, so they were never committed"
                 );
-                self.raft.set_missing_entries(MissingEntries { last: reached, ..missing });
+                raft.set_missing_entries(MissingEntries { last: reached, ..missing });
             }
-            Err(silent) if self.loss.next_warning <= now && self.raft.soft_state().leader.is_none() => {
-                self.loss.next_warning = now + WARNING_INTERVAL;
+            Err(silent) if self.next_warning <= now && raft.soft_state().leader.is_none() => {
+                self.next_warning = now + WARNING_INTERVAL;
                 tracing::warn!(
                     missing_index = missing.last.index.0,
                     unreachable = ?silent.iter().map(ToString::to_string).collect::<Vec<_>>(),
@@ -154,8 +161,8 @@ impl Driver {
                      that logs this and run `evenkeel util accept-loss --force` on its directory"
                 );
             }
-            Ok(_) if self.loss.next_warning <= now && FUTILE_INQUIRIES <= self.loss.inquiries => {
-                self.loss.next_warning = now + WARNING_INTERVAL;
+            Ok(_) if self.next_warning <= now && FUTILE_INQUIRIES <= self.inquiries => {
+                self.next_warning = now + WARNING_INTERVAL;
                 tracing::error!(
                     missing_index = missing.last.index.0,
                     "all voters respond, but no leader is elected; probably every member that had these entries has \
@@ -168,11 +175,11 @@ impl Driver {
     }
 
     /// The other voters, with their URLs.
-    fn awaited_voters(&self) -> BTreeMap<NodeId, Vec<String>> {
-        let configuration = self.raft.configuration();
+    fn awaited_voters(&self, raft: &Raft, roster: &Roster) -> BTreeMap<NodeId, Vec<String>> {
+        let configuration = raft.configuration();
         let voters = configuration.voters.union(&configuration.outgoing).copied();
-        let others = voters.filter(|id| id.0 != self.context.ids.member && !self.loss.wiped.contains(id));
-        others.map(|id| (id, self.roster.urls_of(id))).collect()
+        let others = voters.filter(|id| id.0 != self.context.ids.member && !self.wiped.contains(id));
+        others.map(|id| (id, roster.urls_of(id))).collect()
     }
 }
 

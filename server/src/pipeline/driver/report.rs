@@ -1,48 +1,65 @@
 //! Reports this member's last log position, so that an operator can choose the most up-to-date member after quorum
 //! loss.
 
-use evenkeel_raft::{Entry, Index, Payload, Position};
+use std::sync::Arc;
+
+use evenkeel_raft::{Entry, Index, Payload, Position, Raft};
 use evenkeel_storage::ValueLocation;
 
-use super::Driver;
 use crate::cluster::apply::logged;
+use crate::member::Context;
+use crate::pipeline::Parts;
+use crate::pipeline::locations::PayloadLocations;
 use crate::state::replay::replay;
+use crate::state::shared::Shared;
 
 /// A member reports after this many election timeouts without a leader.
 const LEADERLESS_ELECTIONS: u32 = 2;
 
-impl Driver {
-    /// Runs with every tick.
-    pub(super) fn report_log(&mut self) {
-        let (metrics, last, standing) = (&self.context.metrics, self.raft.last_position(), self.raft.soft_state());
+/// Publishes the log position as metrics, and logs it when there is no quorum.
+pub(super) struct PositionReport {
+    context: Arc<Context>,
+    shared: Arc<Shared>,
+    locations: Arc<PayloadLocations>,
+    /// The last log position that was logged because there was no quorum.
+    reported: Option<Position>,
+}
+
+impl PositionReport {
+    pub(super) fn new(parts: &Parts<'_>, locations: &Arc<PayloadLocations>) -> PositionReport {
+        let (context, shared) = (parts.context.clone(), parts.shared.clone());
+        PositionReport { context, shared, locations: locations.clone(), reported: None }
+    }
+
+    pub(super) fn tick(&mut self, raft: &Raft) {
+        let (metrics, last, soft_state) = (&self.context.metrics, raft.last_position(), raft.soft_state());
         let gauge = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
-        metrics.raft_term.set(gauge(standing.term.0));
+        metrics.raft_term.set(gauge(soft_state.term.0));
         metrics.log_last_term.set(gauge(last.term.0));
         metrics.log_last_index.set(gauge(last.index.0));
-        if standing.leader.is_some() {
+        if soft_state.leader.is_some() {
             self.reported = None;
             return metrics.log_last_revision.set(0);
         }
-        let is_due =
-            LEADERLESS_ELECTIONS * self.context.config.election_ticks() <= self.raft.elapsed_since_leader_ticks();
+        let is_due = LEADERLESS_ELECTIONS * self.context.config.election_ticks() <= raft.elapsed_since_leader_ticks();
         if is_due && self.reported != Some(last) {
-            self.reported = self.report_without_quorum(last).map(|()| last);
+            self.reported = self.report_without_quorum(raft, last).map(|()| last);
         }
     }
 
     /// Starts the report. Returns `None` if some entries are still being written or applied.
-    fn report_without_quorum(&self, last: Position) -> Option<()> {
+    fn report_without_quorum(&self, raft: &Raft, last: Position) -> Option<()> {
         let (state, hold) = self.shared.held_state();
         let entry = |index| {
-            let entry = self.raft.entry(Index(index))?;
+            let entry = raft.entry(Index(index))?;
             let has_data = matches!(entry.payload, Payload::Data(_));
-            let place = if has_data { self.places.get(entry.index)? } else { ValueLocation::default() };
-            Some((entry.clone(), place))
+            let location = if has_data { self.locations.get(entry.index)? } else { ValueLocation::default() };
+            Some((entry.clone(), location))
         };
-        let is_durable = last.index <= self.raft.persisted();
+        let is_durable = last.index <= raft.persisted();
         let entries: Vec<(Entry, ValueLocation)> =
             (state.store.applied().0 + 1..=last.index.0).map(entry).collect::<Option<_>>().filter(|_| is_durable)?;
-        let (context, shared, term) = (self.context.clone(), self.shared.clone(), self.raft.soft_state().term);
+        let (context, shared, term) = (self.context.clone(), self.shared.clone(), raft.soft_state().term);
         tokio::spawn(async move {
             let cluster = logged(state.members(), entries.iter().map(|(entry, _)| entry)).last().unwrap_or_default();
             let members: Vec<String> = cluster.members.keys().map(|id| format!("{id:x}")).collect();

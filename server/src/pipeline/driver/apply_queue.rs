@@ -1,0 +1,162 @@
+//! Passes committed entries to the apply task in order and without blocking, and holds them back during a repair.
+//!
+//! A repair replaces a corrupt state with a Raft snapshot from the leader. The Raft log, term and vote are kept, so the
+//! member forgets nothing that it has acknowledged.
+//!
+//! Both states must be at the same index. Committed entries are therefore held back from the moment the snapshot is
+//! requested. When it arrives, the apply task gets the entries up to its index, then the snapshot, and then the
+//! remaining entries. Held entries count against the limit of unapplied bytes. If the Raft log has fallen behind the
+//! snapshot in the meantime, the core installs the snapshot in the usual way.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use evenkeel_raft::{Entry, Index};
+use tokio::sync::mpsc::{self, error::TrySendError};
+
+use crate::disk::log::size_bytes;
+use crate::member::Context;
+use crate::pipeline::apply::ApplyWork;
+use crate::state::received::ReceivedSnapshot;
+
+/// The phase of a repair.
+enum Repair {
+    /// No repair is in progress.
+    None,
+    /// The snapshot has been requested, and these entries are held back.
+    Awaited(Vec<Vec<Entry>>),
+    /// The snapshot has arrived, but its index is not committed on this member yet.
+    Arrived(Box<ReceivedSnapshot>),
+}
+
+/// The committed entries on their way to the apply task.
+pub(super) struct ApplyQueue {
+    context: Arc<Context>,
+    sender: mpsc::Sender<ApplyWork>,
+    /// The work that does not fit into the channel yet. Its entries are also in the core's log.
+    unapplied: VecDeque<ApplyWork>,
+    unapplied_bytes: usize,
+    /// The index of the last entry released to the apply task, including those in `unapplied`.
+    released: Index,
+    repair: Repair,
+}
+
+impl ApplyQueue {
+    pub(super) fn new(context: &Arc<Context>, sender: mpsc::Sender<ApplyWork>, applied: Index) -> ApplyQueue {
+        ApplyQueue {
+            context: context.clone(),
+            sender,
+            unapplied: VecDeque::new(),
+            unapplied_bytes: 0,
+            released: applied,
+            repair: Repair::None,
+        }
+    }
+
+    /// Returns the channel to the apply task, for waiting until it has capacity.
+    pub(super) fn sender(&self) -> mpsc::Sender<ApplyWork> {
+        self.sender.clone()
+    }
+
+    /// Whether work is waiting for capacity in the channel.
+    pub(super) fn has_backlog(&self) -> bool {
+        !self.unapplied.is_empty()
+    }
+
+    /// The size of the waiting work and of the entries that a repair holds back.
+    pub(super) fn bytes(&self) -> usize {
+        self.unapplied_bytes
+    }
+
+    /// Sends the oldest waiting work.
+    pub(super) fn send_next(&mut self, permit: mpsc::Permit<'_, ApplyWork>) {
+        let work = self.unapplied.pop_front().expect("there is a backlog");
+        self.unapplied_bytes -= work.size_bytes();
+        permit.send(work);
+    }
+
+    /// Drops everything that the Raft snapshot at `index` supersedes, because it must not be applied after it.
+    pub(super) fn skip_to(&mut self, index: Index) {
+        (self.repair, self.released) = (Repair::None, index);
+        self.context.damage.set_awaits_state(false);
+        self.unapplied.clear();
+        self.unapplied_bytes = 0;
+    }
+
+    /// Starts holding entries back. Returns the index of the last entry that was released.
+    pub(super) fn begin_repair(&mut self) -> Index {
+        if matches!(self.repair, Repair::None) {
+            self.set_repair(Repair::Awaited(Vec::new()));
+        }
+        self.released
+    }
+
+    /// Moves to another phase, and reprocesses the entries that were held back.
+    fn set_repair(&mut self, next: Repair) {
+        self.context.damage.set_awaits_state(matches!(next, Repair::Awaited(_)));
+        if let Repair::Awaited(held) = std::mem::replace(&mut self.repair, next) {
+            self.release(Vec::new());
+            for entries in held {
+                self.unapplied_bytes -= size_bytes(&entries);
+                self.release(entries);
+            }
+        }
+    }
+
+    /// Ends the repair without a snapshot.
+    pub(super) fn give_up_repair(&mut self) {
+        self.set_repair(Repair::None);
+    }
+
+    /// Whether a repair is waiting for a snapshot, and could use one at `index`.
+    pub(super) fn can_repair_at(&self, index: Index) -> bool {
+        matches!(self.repair, Repair::Awaited(_)) && self.released <= index
+    }
+
+    /// Continues the repair with this snapshot.
+    pub(super) fn repair_with(&mut self, received: Box<ReceivedSnapshot>) {
+        self.set_repair(Repair::Arrived(received));
+    }
+
+    /// Passes committed entries to the apply task, except those that a repair holds back.
+    pub(super) fn release(&mut self, mut entries: Vec<Entry>) {
+        match &mut self.repair {
+            Repair::None => {}
+            Repair::Awaited(held) => {
+                self.unapplied_bytes += size_bytes(&entries);
+                return held.push(entries);
+            }
+            Repair::Arrived(received) => {
+                let index = received.meta.index;
+                let later = entries.split_off(entries.partition_point(|entry| entry.index <= index));
+                self.pass(std::mem::replace(&mut entries, later));
+                if self.released == index
+                    && let Repair::Arrived(received) = std::mem::replace(&mut self.repair, Repair::None)
+                {
+                    self.send(ApplyWork::Repair(received));
+                }
+            }
+        }
+        self.pass(entries);
+    }
+
+    fn pass(&mut self, entries: Vec<Entry>) {
+        if let Some(last) = entries.last() {
+            self.released = last.index;
+            self.send(ApplyWork::Entries(entries));
+        }
+    }
+
+    fn send(&mut self, work: ApplyWork) {
+        let waiting = if self.unapplied.is_empty() {
+            match self.sender.try_send(work) {
+                Err(TrySendError::Full(work)) => work,
+                _ => return, // Sent, or the channel is closed because the member is stopping.
+            }
+        } else {
+            work
+        };
+        self.unapplied_bytes += waiting.size_bytes();
+        self.unapplied.push_back(waiting);
+    }
+}
