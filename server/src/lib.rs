@@ -42,7 +42,7 @@ use crate::cluster::change::Membership;
 use crate::cluster::space_alarm::SpaceAlarm;
 use crate::cluster::version::Versions;
 use crate::config::Config;
-use crate::config::care::Checks;
+use crate::config::checks::Checks;
 use crate::consensus::Consensus;
 use crate::disk::stored::Checkpoints;
 use crate::env::{Env, Event};

@@ -4,10 +4,18 @@
 //! internal limits.
 
 pub mod auth;
-pub mod care;
+pub mod capacity;
+pub mod checks;
 pub mod encoding;
 pub mod limits;
 pub mod tls;
+
+/// The path under which release 0.2 exported these types.
+#[doc(hidden)]
+pub mod care {
+    pub use super::capacity::Capacity;
+    pub use super::checks::Checks;
+}
 
 use std::time::Duration;
 
@@ -17,7 +25,8 @@ use evenkeel_raft::mutant::Mutants;
 use crate::release::Release;
 
 use auth::AuthConfig;
-use care::{Capacity, Checks};
+use capacity::Capacity;
+use checks::Checks;
 use limits::Limits;
 use tls::TlsConfig;
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::call::MessageSource;
-use crate::config::care::Capacity;
+use crate::config::capacity::Capacity;
 use crate::error::RequestError;
 use crate::member::Context;
 use crate::member::budget::{Account, Budget, Pool, Reservation, SMALL_BYTES, UNRESERVED_BYTES};

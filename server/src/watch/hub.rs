@@ -25,7 +25,7 @@ use tokio::sync::Semaphore;
 
 use super::response::Encodings;
 use crate::config::WatchLimits;
-use crate::config::care::Capacity;
+use crate::config::capacity::Capacity;
 use crate::env::{Clock, block_in_place};
 use crate::util::lock;
 

@@ -1,6 +1,7 @@
 //! Parses the flags for corruption checks and resource limits, and scales default limits to the cgroup's memory limit.
 
-use evenkeel::config::care::{Capacity, Checks};
+use evenkeel::config::capacity::Capacity;
+use evenkeel::config::checks::Checks;
 use evenkeel::config::limits::Limits;
 
 use super::gates::Gates;

@@ -11,7 +11,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::codegen::http::header::HOST;
 use tonic::codegen::http::{Extensions, HeaderName, HeaderValue, Method, Request, Response, Uri};
 
-use crate::config::care::Capacity;
+use crate::config::capacity::Capacity;
 use crate::config::{Config, REQUEST_OVERHEAD_BYTES};
 use crate::env::Clock;
 use crate::member::Context;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use evenkeel::boot::member_id;
 use evenkeel::cluster::{NOT_A_MEMBER, REMOVED};
 use evenkeel::config::auth::{AuthConfig, Tokens};
-use evenkeel::config::care::Checks;
+use evenkeel::config::checks::Checks;
 use evenkeel::config::{ClusterState, CompactionRetention, Config, WatchLimits};
 use evenkeel::env::Env;
 use evenkeel::error::ServeError;

@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use evenkeel::config::care::{Capacity, Checks};
+use evenkeel::config::capacity::Capacity;
+use evenkeel::config::checks::Checks;
 
 use super::{run, serve};
 use crate::process::flags::discovery::InitialMembers;
