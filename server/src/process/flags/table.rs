@@ -128,7 +128,7 @@ const MEMBER: &[Flag] = &[
     flag("name", Text, "default", Used, "Human-readable name of this member."),
     flag("data-dir", Text, "", Used, "Path to the data directory (default ${name}.etcd)."),
     flag("wal-dir", Text, "", Used, "Path to a separate directory for the write-ahead log (default ${data-dir}/member/wal). The WAL also stores all values, so it needs most of the disk space."),
-    flag("snapshot-count", Uint, "10000", Used, "Number of applied entries between checkpoints; a large store waits for more. A higher value means fewer disk writes, but a larger WAL and a slower restart."),
+    flag("snapshot-count", Uint, "10000", Used, "Number of applied Raft entries between checkpoints, which are the saved state that a member loads at startup. A member with a large store may apply more entries before the next checkpoint. A higher value means fewer disk writes, but a larger WAL and a slower restart."),
     flag("heartbeat-interval", Uint, "100", Used, "Interval, in milliseconds, at which the leader sends heartbeats."),
     flag("election-timeout", Uint, "1000", Used, "Minimum time, in milliseconds, that a follower waits for a heartbeat before it times out and starts an election. Must be at least 5 times --heartbeat-interval."),
     flag("initial-election-tick-advance", Bool, "true", Used, "Shorten the first election timeout after startup, so that a leader is elected sooner."),
@@ -198,9 +198,9 @@ const SECURITY: &[Flag] = &[
     flag("key-file", Text, "", Used, "Path to the private key (PEM) for --cert-file."),
     flag("client-cert-file", Text, "", Noop("a member never connects to its own client port"), "Path to the certificate that etcd presents when it connects to its own client port."),
     flag("client-key-file", Text, "", Noop("a member never connects to its own client port"), "Path to the private key for --client-cert-file."),
-    flag("client-cert-auth", Bool, "false", Used, "Require clients to present a valid TLS certificate. With authentication enabled, its common name (CN) is the user of requests that have no token."),
+    flag("client-cert-auth", Bool, "false", Used, "Require clients to present a valid TLS certificate. If authentication is enabled and a request has no token, the certificate's common name (CN) is used as the user name."),
     flag("client-crl-file", Text, "", Used, "Path to the certificate revocation list (CRL) for client certificates."),
-    flag("client-cert-allowed-cn", Text, "", Own, "Comma-separated common names (CN); a client certificate must have one of them. etcd offers this setting only in its configuration file."),
+    flag("client-cert-allowed-cn", Text, "", Own, "Comma-separated common names (CN); a client certificate must have one of them. etcd accepts this setting in its configuration file, but not as a flag."),
     flag("client-cert-allowed-hostname", Text, "", Used, "Comma-separated host names or IP addresses; a client certificate must be valid for one of them."),
     flag("trusted-ca-file", Text, "", Used, "Path to the CA certificates (PEM) used to verify client certificates. If set, clients must present a certificate."),
     flag("auto-tls", Bool, "false", Used, "Generate a self-signed certificate and use it to serve clients over TLS."),
@@ -227,7 +227,7 @@ const SECURITY: &[Flag] = &[
 const AUTH: &[Flag] = &[
     flag("auth-token", Text, "simple", Used, "Type of authentication token: simple, or jwt,sign-method=RS256,priv-key=FILE[,pub-key=FILE][,ttl=5m]."),
     flag("bcrypt-cost", Uint, "10", Used, "Cost factor for hashing new passwords with bcrypt, from 4 to 31."),
-    flag("auth-token-ttl", Uint, "300", Used, "Time, in seconds, after its last use at which a simple token expires."),
+    flag("auth-token-ttl", Uint, "300", Used, "Number of seconds for which a simple token remains valid after it was last used."),
 ];
 
 #[rustfmt::skip]
