@@ -75,7 +75,8 @@ pub struct Queues {
     pub persisted: watch::Receiver<WriteSeq>,
 }
 
-/// The driver's own state.
+/// The driver's own state. When a member stops, the order of the fields decides the order in which waiting tasks wake
+/// up, so reordering them changes the hashes of simulated runs.
 pub struct Driver {
     context: Arc<Context>,
     shared: Arc<Shared>,
@@ -83,12 +84,15 @@ pub struct Driver {
     peer_rpcs: Arc<PeerRpcs>,
     membership: Arc<Membership>,
     leader_tasks: Arc<LeaderTasks>,
+    disk_full: DiskFull,
+    replication_stall: ReplicationStall,
     transfers: Arc<Transfers>,
     answer: AnswerPeer,
     raft: Raft,
     inputs: Receiver<Input>,
     inbox: Receiver<Inbound>,
     log: Log,
+    apply_queue: ApplyQueue,
     reads: Reads,
     parking: Parking,
     #[expect(clippy::vec_box, reason = "the snapshots arrive boxed and are passed boxed to the WAL task")]
@@ -102,11 +106,8 @@ pub struct Driver {
     /// The index of the last entry passed to the WAL task.
     last_submitted: Index,
     writes: PendingWrites,
-    apply_queue: ApplyQueue,
     /// The term of the newest applied entry.
     applied_term: Term,
-    disk_full: DiskFull,
-    replication_stall: ReplicationStall,
     loss: Loss,
     position_report: PositionReport,
 }
