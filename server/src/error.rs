@@ -35,6 +35,12 @@ macro_rules! errors {
                 RequestError::ALL.iter().copied().find(|error| error.text() == text)
             }
 
+            #[doc(hidden)]
+            #[deprecated(note = "renamed to `from_text`")]
+            pub fn told(text: &str) -> Option<RequestError> {
+                RequestError::from_text(text)
+            }
+
             /// The text on the wire.
             pub const fn text(self) -> &'static str {
                 match self {

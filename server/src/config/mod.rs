@@ -8,14 +8,10 @@ pub mod capacity;
 pub mod checks;
 pub mod encoding;
 pub mod limits;
+mod old_paths;
 pub mod tls;
 
-/// The path under which release 0.2 exported these types.
-#[doc(hidden)]
-pub mod care {
-    pub use super::capacity::Capacity;
-    pub use super::checks::Checks;
-}
+pub use old_paths::*;
 
 use std::time::Duration;
 

@@ -8,6 +8,7 @@
 
 mod event;
 mod network;
+mod old_paths;
 pub mod queue;
 #[cfg(not(madsim))]
 pub mod real;
@@ -24,17 +25,7 @@ use evenkeel_storage::Disk;
 pub use event::Nobody;
 pub use event::{Event, NoopObserver, Observer};
 pub use network::{Accepted, Inbound, MessageKind, Network, Peer, QUERY_TIMEOUT};
-// The paths under which release 0.2 exported the production implementations.
-#[cfg(not(madsim))]
-#[doc(hidden)]
-pub use real::{clock, files};
-
-/// The path under which release 0.2 exported [`real::emfile_retry_disk`].
-#[cfg(not(madsim))]
-#[doc(hidden)]
-pub mod patient_disk {
-    pub use super::real::emfile_retry_disk::EmfileRetryDisk as PatientDisk;
-}
+pub use old_paths::*;
 
 /// Everything that a member can access outside its own memory.
 #[derive(Clone)]

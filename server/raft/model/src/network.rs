@@ -161,3 +161,6 @@ fn is_answer(body: &Body) -> bool {
         Body::VoteRequest { .. } | Body::AppendRequest { .. } | Body::Heartbeat { .. } | Body::Snapshot { .. } => false,
     }
 }
+
+#[doc(hidden)]
+pub use self::Delivery as Fate;

@@ -185,3 +185,6 @@ impl Scope {
         }
     }
 }
+
+#[doc(hidden)]
+pub use self::EventKind as Luck;

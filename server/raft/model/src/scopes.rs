@@ -159,3 +159,6 @@ impl MutantCase {
         Scope { budget, mutants, consequences_only: self.consequences_only, recovers: self.is_liveness, ..scope }
     }
 }
+
+#[doc(hidden)]
+pub use self::{MUTANT_CASES as PREY, MutantCase as Prey};

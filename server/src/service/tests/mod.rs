@@ -1,3 +1,5 @@
+//! Tests of the services on a complete member, and the test rig that other modules use too.
+
 use evenkeel_auth::Caller;
 pub(crate) mod rig;
 mod small_disk;

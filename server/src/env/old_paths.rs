@@ -1,0 +1,24 @@
+//! The paths under which release 0.2 exported what a caller of [`crate::serve`] uses.
+
+#[cfg(not(madsim))]
+#[doc(hidden)]
+pub use crate::env::real::clock;
+#[doc(hidden)]
+pub use crate::member::{Ids, address};
+
+#[cfg(not(madsim))]
+#[doc(hidden)]
+pub mod files {
+    pub use crate::env::real::files::{ConnectionClass as Guests, ConnectionPermit as Seat, FdBudget as Files, *};
+}
+
+#[cfg(not(madsim))]
+#[doc(hidden)]
+pub mod patient_disk {
+    pub use crate::env::real::emfile_retry_disk::EmfileRetryDisk as PatientDisk;
+}
+
+#[doc(hidden)]
+pub mod pulse {
+    pub use crate::util::task_probe::{ProbeSample as Sign, TaskProbe as Pulse};
+}
