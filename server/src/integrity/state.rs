@@ -53,7 +53,7 @@ impl Integrity {
                 fetches.stalled += 1;
                 tracing::warn!(
                     %leader,
-                    patience = ?timeout,
+                    ?timeout,
                     "the Raft snapshot for the repair has stalled and will be requested again; see the leader's logs"
                 );
                 break;

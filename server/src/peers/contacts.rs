@@ -69,7 +69,7 @@ mod tests {
         assert_eq!(contacts.since(PEER, at(6)), Some(at(1)));
         assert_eq!(contacts.since(PEER, at(7)), None, "silent for too long");
         contacts.heard(PEER, at(8));
-        assert_eq!(contacts.since(PEER, at(8)), Some(at(8)), "it begins anew");
+        assert_eq!(contacts.since(PEER, at(8)), Some(at(8)), "the period starts again");
         contacts.lost(PEER);
         assert_eq!(contacts.since(PEER, at(8)), None);
     }

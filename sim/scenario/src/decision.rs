@@ -46,13 +46,13 @@ pub struct Decisions {
     /// The total number of draws so far.
     count: u64,
     /// A draw count and a second seed. All draws after that count also depend on the second seed.
-    anew: Option<(u64, u64)>,
+    reseeded: Option<(u64, u64)>,
 }
 
 impl Decisions {
     /// Creates the decisions for `seed`.
     pub fn new(seed: u64) -> Decisions {
-        Decisions { seed, labels: BTreeMap::new(), streams: Vec::new(), count: 0, anew: None }
+        Decisions { seed, labels: BTreeMap::new(), streams: Vec::new(), count: 0, reseeded: None }
     }
 
     /// The seed.
@@ -89,7 +89,7 @@ impl Decisions {
         {
             return *value;
         }
-        let base = match self.anew {
+        let base = match self.reseeded {
             Some((after, seed)) if after < self.count => scramble(stream.base ^ scramble(seed.wrapping_add(STRIDE))),
             _ => stream.base,
         };
@@ -104,7 +104,7 @@ impl Decisions {
     /// Reseeds all draws after the first `count` with `seed`, so that the run is identical up to that point and
     /// diverges afterwards. Overrides still apply.
     pub fn reseed_after(&mut self, count: u64, seed: u64) {
-        self.anew = Some((count, seed));
+        self.reseeded = Some((count, seed));
     }
 
     #[doc(hidden)]
@@ -249,14 +249,14 @@ mod tests {
     }
 
     #[test]
-    fn drawn_anew_is_the_same_up_to_there_and_different_after() {
-        let (mut plain, mut anew) = (Decisions::new(9), Decisions::new(9));
-        anew.reseed_after(6, 1);
+    fn reseeding_changes_only_later_draws() {
+        let (mut plain, mut reseeded) = (Decisions::new(9), Decisions::new(9));
+        reseeded.reseed_after(6, 1);
         for draw in 0..12 {
             let label = ["x", "y"][draw % 2];
-            assert_eq!(plain.draw(label) == anew.draw(label), draw < 6, "draw {draw}");
+            assert_eq!(plain.draw(label) == reseeded.draw(label), draw < 6, "draw {draw}");
         }
-        assert_eq!(anew.count(), 12);
+        assert_eq!(reseeded.count(), 12);
     }
 
     #[test]

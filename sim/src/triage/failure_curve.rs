@@ -46,8 +46,8 @@ pub fn likelihood(failing: &FailingRun<'_>, drawn: &[Drawn], until: Instant) -> 
     let points = points(moments.len(), failing.jobs, until, |places, until| {
         let mut points: Vec<Point> = places.iter().map(|place| Point { place: *place, failed: 0, runs: 0 }).collect();
         let jobs = (0..points.len()).flat_map(|point| (1..=REPLAYS).map(move |seed| (point, seed)));
-        let anew = |(point, seed): &(usize, u64)| vec![Change::Resample(moments[places[*point]].count, *seed)];
-        failing.try_all(jobs, anew, until, |(point, _), _, same| {
+        let reseeded = |(point, seed): &(usize, u64)| vec![Change::Resample(moments[places[*point]].count, *seed)];
+        failing.try_all(jobs, reseeded, until, |(point, _), _, same| {
             points[point].failed += u64::from(same);
             points[point].runs += 1;
             true
