@@ -30,7 +30,8 @@ fn ledger_finds_an_acceptance_before_sync() {
 
 #[test]
 fn acceptance_before_sync_has_consequences() {
-    find(Mutant::AckBeforeFsync, true);
+    let violation = find(Mutant::AckBeforeFsync, true);
+    assert!(violation.contains(" lacks "), "{violation}");
 }
 
 #[test]
@@ -40,7 +41,8 @@ fn ledger_finds_a_vote_before_sync() {
 
 #[test]
 fn vote_before_sync_has_consequences() {
-    find(Mutant::VoteNotDurable, true);
+    let violation = find(Mutant::VoteNotDurable, true);
+    assert!(violation.starts_with("two leaders"), "{violation}");
 }
 
 #[test]
@@ -50,7 +52,8 @@ fn read_without_confirmation_is_stale() {
 
 #[test]
 fn change_before_the_last_one_is_committed_is_found() {
-    first_violation(Mutant::ConfChangeUnapplied, |seed| Plan { changes: true, ..Plan::new(seed) });
+    let violation = first_violation(Mutant::ConfChangeUnapplied, |seed| Plan { changes: true, ..Plan::new(seed) });
+    assert!(violation.contains(" lacks "), "{violation}");
 }
 
 #[test]
@@ -65,10 +68,12 @@ fn reads_before_the_first_commit_of_a_term_are_found() {
 
 #[test]
 fn truncation_by_a_stale_append_is_found() {
-    find(Mutant::TruncOnStaleAppend, false);
+    let violation = find(Mutant::TruncOnStaleAppend, false);
+    assert!(violation.starts_with("ledger:"), "{violation}");
 }
 
 #[test]
 fn granted_pre_votes_of_the_wrong_term_are_found() {
-    find(Mutant::PreVoteTermEcho, true);
+    let violation = find(Mutant::PreVoteTermEcho, true);
+    assert!(violation.starts_with("no leader emerges"), "{violation}");
 }
