@@ -1,5 +1,6 @@
 //! Deliberately wrong store operations, for mutation tests. They are public, so they compile in every build, but a
-//! server without the feature `mutants` does not refer to them and the linker drops them.
+//! server without the feature `mutants` does not refer to them. They are `#[inline]`, so no code is generated for them
+//! then, not even helper functions that the compiler could share with correct code.
 
 use crate::command::{Op, Txn};
 use crate::compaction_tally::Tally;
@@ -14,6 +15,7 @@ impl Store {
     /// Drops the tombstones at the compact revision, which a watcher that starts there must see (etcd issue 18089).
     /// Returns their number.
     #[doc(hidden)]
+    #[inline]
     #[cfg_attr(not(feature = "mutants"), deprecated(note = "only for mutation tests"))]
     pub fn drop_tombstones_of_floor(&mut self) -> usize {
         let floor = self.compacted;
@@ -43,6 +45,7 @@ impl Store {
 
     /// Sets the current revision to that of the newest put (etcd issue 17780). Returns whether the revision decreased.
     #[doc(hidden)]
+    #[inline]
     #[cfg_attr(not(feature = "mutants"), deprecated(note = "only for mutation tests"))]
     pub fn overlook_tombstones(&mut self) -> bool {
         let all = self.keys.scan::<[u8], _>(None, Bound::Unbounded, |_| true);
@@ -53,6 +56,7 @@ impl Store {
 
     /// Overwrites the applied index and term without changing the state.
     #[doc(hidden)]
+    #[inline]
     pub fn misname(&mut self, index: u64, term: u64) {
         self.applied = (index, term);
     }
@@ -61,6 +65,7 @@ impl Store {
 impl Txn {
     /// Returns whether the transaction contains both reads and other operations.
     #[doc(hidden)]
+    #[inline]
     #[cfg_attr(not(feature = "mutants"), deprecated(note = "only for mutation tests"))]
     pub fn reads_and_writes(&self) -> bool {
         let all = || self.success.iter().chain(&self.failure);
@@ -69,6 +74,7 @@ impl Txn {
 
     /// Removes all reads, and with them the errors that they would cause (etcd issue 18667).
     #[doc(hidden)]
+    #[inline]
     #[cfg_attr(not(feature = "mutants"), deprecated(note = "only for mutation tests"))]
     pub fn strip_reads(&mut self) {
         for ops in [&mut self.success, &mut self.failure] {
