@@ -128,7 +128,7 @@ const MEMBER: &[Flag] = &[
     flag("name", Text, "default", Used, "Human-readable name of this member."),
     flag("data-dir", Text, "", Used, "Path to the data directory (default ${name}.etcd)."),
     flag("wal-dir", Text, "", Used, "Path to a separate directory for the write-ahead log (default ${data-dir}/member/wal). The WAL also stores all values, so it needs most of the disk space."),
-    flag("snapshot-count", Uint, "10000", Used, "Number of Raft entries to apply between checkpoints. A checkpoint is the saved state that a member loads at startup. A member with a large store may apply more entries before the next checkpoint. A higher value means fewer disk writes, but a larger WAL and a slower restart."),
+    flag("snapshot-count", Uint, "10000", Used, "Number of Raft entries to apply between checkpoints. A checkpoint is the saved state that a member loads at startup. If the store is large, the member may wait for more than this number of entries before it writes the next checkpoint. A higher value means fewer disk writes, but a larger WAL and a slower restart."),
     flag("heartbeat-interval", Uint, "100", Used, "Interval, in milliseconds, at which the leader sends heartbeats."),
     flag("election-timeout", Uint, "1000", Used, "Minimum time, in milliseconds, that a follower waits for a heartbeat before it times out and starts an election. Must be at least 5 times --heartbeat-interval."),
     flag("initial-election-tick-advance", Bool, "true", Used, "Shorten the first election timeout after startup, so that a leader is elected sooner."),
@@ -281,7 +281,7 @@ const LIMITS: &[Flag] = &[
     flag("max-bytes-in-flight", Uint, "1073741824", Own, "Maximum memory, in bytes, for client requests, responses and buffers. Under a cgroup memory limit, the default is a quarter of that limit, up to 4 GiB."),
     flag("max-bytes-per-connection", Uint, "268435456", Own, "Maximum total size, in bytes, of the in-flight requests of one connection."),
     flag("max-long-reads", Uint, "4", Own, "Maximum number of large range requests (those that scan many keys) processed concurrently. Further ones wait."),
-    flag("max-client-connections", Uint, "1048576", Own, "Maximum number of client connections. The open-file limit can lower it, and the default is lower under a cgroup memory limit."),
+    flag("max-client-connections", Uint, "1048576", Own, "Maximum number of client connections. The member accepts fewer connections if its open-file limit is too low for this number. Under a cgroup memory limit, the default scales with that limit."),
     flag("max-apply-backlog", Uint, "5000", Own, "Maximum number of entries that are committed but not yet applied. Above it, writes are rejected."),
     flag("max-waiting-reads", Uint, "65536", Own, "Maximum number of linearizable reads queued for a read index from the leader. Further reads wait for space in the queue, and time out if there is none."),
 ];
