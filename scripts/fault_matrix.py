@@ -30,6 +30,7 @@ LAST = "k-last"
 # How long the damaged member and the one that lags may try to elect a leader before the third member starts.
 ELECTION_SECONDS = 2.5
 SERVE_SECONDS = 20.0
+LOG_SECONDS = 1.0
 FLAGS = ["--heartbeat-interval=50", "--election-timeout=500", "--snapshot-count=40"]
 # Each kind of file: the pattern of its names, and which of the matching files is taken.
 EVENKEEL_FILES = {
@@ -305,12 +306,17 @@ class Trial:
             serves = keys is not None and history is not None
             if member > 0 and not serves:
                 return Outcome.UNEXPLAINED
-        log = cluster.log(0).read_text(errors="replace")
         if serves:
-            return Outcome.REPAIRED if REPAIRS.search(log) else Outcome.HARMLESS
-        errors = [line for line in log.splitlines() if re.search('"(error|fatal|panic)"|^panic', line)]
+            return Outcome.REPAIRED if REPAIRS.search(cluster.log(0).read_text(errors="replace")) else Outcome.HARMLESS
+        # The log is written asynchronously, so an error can reach the client before it reaches the file.
+        return Outcome.REFUSED if wait_for(lambda: self.names_cause(file), LOG_SECONDS) else Outcome.UNEXPLAINED
+
+    def names_cause(self, file: Path) -> bool:
+        """Whether the damaged member has logged an error that names the file or its kind."""
+        lines = self.cluster.log(0).read_text(errors="replace").splitlines()
+        errors = [line for line in lines if re.search('"(error|fatal|panic)"|^panic', line)]
         causes = (file.name, "checkpoint", "already been bootstrapped", "wal", "WAL", "snap", "database", "backend")
-        return Outcome.REFUSED if any(cause in line for line in errors for cause in causes) else Outcome.UNEXPLAINED
+        return any(cause in line for line in errors for cause in causes)
 
     def read(self, member: int) -> tuple[dict[str, str] | None, int | None]:
         """A member of a cluster has a few seconds for a repair, or for its promotion after it has rejoined."""
