@@ -45,6 +45,7 @@ use crate::config::Config;
 use crate::config::checks::Checks;
 use crate::consensus::Consensus;
 use crate::disk::stored::Checkpoints;
+use crate::env::task_probe::TaskProbe;
 use crate::env::{Env, Event};
 use crate::integrity::Integrity;
 use crate::leader::LeaderTasks;
@@ -56,7 +57,6 @@ use crate::pipeline::{Owned, Pipeline};
 use crate::ports::Listeners;
 use crate::service::{Inspector, Services};
 use crate::state::shared::Shared;
-use crate::util::task_probe::TaskProbe;
 use crate::watch::hub::Hub;
 
 pub use error::ServeError;

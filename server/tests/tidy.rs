@@ -385,9 +385,7 @@ fn imports_that_do_not_run_down(source: &Source, report: &mut dyn FnMut(usize, &
         return report(1, &format!("this file is in no layer: move it, or add `{importer}` here and in {document}"));
     };
     let roots = ["crate::".to_owned(), "super::".repeat(module.len())];
-    // A re-export under a released path gives the module no dependency, because nothing in the crate uses it.
-    let is_alias = |line: &str| module.last() == Some(&"old_paths") && line.trim_start().starts_with("pub use ");
-    for (number, line) in source.production().filter(|(_, line)| !is_alias(line)) {
+    for (number, line) in source.production() {
         for after in roots.iter().flat_map(|root| line.split(root.as_str()).skip(1)) {
             // The name is empty for `crate::{` and `crate::*`, which hide the imported module.
             let imported = after.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap();
@@ -418,9 +416,7 @@ fn an_import_that_runs_up_is_found_however_it_is_written() {
         ("server/src/disk/mod.rs", "#[cfg(test)]\nmod tests;\nuse crate::leader;", true),
         ("server/src/service/kv.rs", "use crate::pipeline::Parts;", true),
         ("server/src/pipeline/log.rs", "use crate::service::Parts;", true),
-        ("server/src/env/old_paths.rs", "pub use crate::member::Ids;", false),
-        ("server/src/env/old_paths.rs", "use crate::member::Ids;", true),
-        ("server/src/env/mod.rs", "pub use crate::member::Ids;", true),
+        ("server/src/env/old_paths.rs", "pub use crate::member::Context;", true),
         ("server/src/misc.rs", "", true),
         ("sim/src/cli/commands/run.rs", "use crate::runner::plan::Plan;", false),
         ("sim/src/triage/shrink/mod.rs", "use crate::cli::args::Parallel;", true),

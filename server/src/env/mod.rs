@@ -3,9 +3,10 @@
 //! `main` provides real files, sockets and clocks, and the simulator provides simulated ones. Tasks and timers have no
 //! trait here, because Cargo selects their implementation (the dependency named `tokio`).
 //!
-//! This module contains only the traits, the types in their signatures (such as the [`queue`] that a network delivers
-//! into), and their production implementations in `real`.
+//! This module contains the traits, their production implementations in `real`, and the few types that a caller of
+//! [`crate::serve`] handles: a network's [`queue`], peer URLs ([`address`]), [`Ids`] and the [`task_probe`].
 
+pub mod address;
 mod event;
 mod network;
 mod old_paths;
@@ -13,6 +14,7 @@ pub mod queue;
 #[cfg(not(madsim))]
 pub mod real;
 pub mod secrets;
+pub mod task_probe;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -26,6 +28,15 @@ pub use event::Nobody;
 pub use event::{Event, NoopObserver, Observer};
 pub use network::{Accepted, Inbound, MessageKind, Network, Peer, QUERY_TIMEOUT};
 pub use old_paths::*;
+
+/// The identity of a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Ids {
+    /// The cluster ID.
+    pub cluster: u64,
+    /// The member ID.
+    pub member: u64,
+}
 
 /// Everything that a member can access outside its own memory.
 #[derive(Clone)]

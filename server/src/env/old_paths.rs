@@ -3,8 +3,6 @@
 #[cfg(not(madsim))]
 #[doc(hidden)]
 pub use crate::env::real::clock;
-#[doc(hidden)]
-pub use crate::member::{Ids, address};
 
 #[cfg(not(madsim))]
 #[doc(hidden)]
@@ -20,5 +18,5 @@ pub mod patient_disk {
 
 #[doc(hidden)]
 pub mod pulse {
-    pub use crate::util::task_probe::{ProbeSample as Sign, TaskProbe as Pulse};
+    pub use crate::env::task_probe::{ProbeSample as Sign, TaskProbe as Pulse};
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_core::future::BoxFuture;
 
 use crate::config::Config;
-use crate::env::{Env, Event};
+use crate::env::{Env, Event, Ids};
 use crate::member::corruption::Corruption;
 use crate::member::lifecycle::{Lifecycle, Stopped};
 use crate::member::space::Space;
@@ -14,15 +14,6 @@ use crate::metrics::Metrics;
 
 /// etcd's base for the time a request may take.
 const REQUEST_TIMEOUT_BASE: Duration = Duration::from_secs(5);
-
-/// The identity of a member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ids {
-    /// The cluster ID.
-    pub cluster: u64,
-    /// The member ID.
-    pub member: u64,
-}
 
 /// The state that all components of a member share during one process incarnation. None of it is replicated.
 pub struct Context {

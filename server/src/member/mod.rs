@@ -3,7 +3,6 @@
 //! Start with [`Context`], which every component has. It holds the member's IDs, configuration, environment and
 //! metrics, its [`lifecycle`], and what it knows about its disk ([`space`] and [`corruption`]).
 
-pub mod address;
 pub mod budget;
 mod context;
 pub mod corruption;
@@ -11,5 +10,6 @@ pub mod failpoints;
 pub mod lifecycle;
 pub mod space;
 
-pub use context::{Context, Ids};
+pub use crate::env::{Ids, address};
+pub use context::Context;
 pub(crate) use failpoints::failpoint;

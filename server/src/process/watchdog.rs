@@ -10,8 +10,8 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use evenkeel::Server;
+use evenkeel::env::task_probe::TaskProbe;
 use evenkeel::service::Inspector;
-use evenkeel::util::task_probe::TaskProbe;
 use evenkeel_raft::ready::Role;
 use evenkeel_storage::Disk;
 

@@ -5,4 +5,3 @@ pub mod lock;
 pub mod poll_on_wake;
 pub(crate) mod random;
 pub mod rate_limiter;
-pub mod task_probe;
