@@ -9,6 +9,11 @@
 //!
 //! Slow clients can keep a pool full for a long time, and the first waiter blocks all others. Each pool therefore has spare
 //! memory for two classes of smaller reservations, so that those wait only for reservations of their own class.
+//!
+//! Watchers and watch streams hold their memory for as long as their clients want, so nothing can wait for it. Their fixed cost is
+//! [taken](Budget::try_charge_watch) from the budget, and the pools and shares are fractions of the remainder. A minimum always
+//! remains for requests. The default limits on watchers and streams need more than the default budget, so a budget of at least
+//! that size grows instead of rejecting them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -16,6 +21,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
+use crate::config::capacity::Capacity;
 use crate::metrics::limits::LimitMetrics;
 
 /// A response of this size needs no reservation: it is part of what every running call is charged.
@@ -26,6 +32,10 @@ pub const SMALL_BYTES: usize = 64 << 10;
 const SHARE_MIN: usize = 64 << 10;
 /// A request of this size is never rejected as too large, however small the budget is.
 const LARGEST_MIN: usize = 16 << 20;
+/// Watchers and watch streams leave requests at least the budget divided by this.
+const REQUESTS_DIVISOR: usize = 4;
+/// Watchers and watch streams may use this much, however small the budget is.
+const WATCH_BYTES_MIN: usize = 1 << 20;
 
 /// A part of the budget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -57,6 +67,12 @@ impl Pool {
 /// The budget of one member.
 pub struct Budget {
     limit: usize,
+    /// What remains for requests when watchers and watch streams have taken all that they may.
+    request_bytes_min: usize,
+    watch_bytes_max: usize,
+    /// The fixed cost of all watchers and watch streams.
+    watch_bytes: AtomicUsize,
+    /// All other bytes that are reserved or charged.
     used: AtomicUsize,
     accounts: AtomicUsize,
     pools: [Mutex<Queue>; 4],
@@ -100,9 +116,9 @@ fn class_of(bytes: usize) -> usize {
 }
 
 impl Queue {
-    fn new(size: usize) -> Queue {
-        let spare = CLASS_BYTES.map(|_| Part { size: size / SPARE_DIVISOR, used: 0 });
-        Queue { shared: Part { size, used: 0 }, spare, ..Queue::default() }
+    fn set_size(&mut self, size: usize) {
+        self.shared.size = size;
+        self.spare.iter_mut().for_each(|spare| spare.size = size / SPARE_DIVISOR);
     }
 
     fn has_waiters(&self) -> bool {
@@ -132,8 +148,29 @@ impl Queue {
 impl Budget {
     /// A budget of `limit` bytes, whose use is shown in `metrics`.
     pub fn new(limit: usize, metrics: Option<LimitMetrics>) -> Arc<Budget> {
-        let pools = POOL_DIVISORS.map(|divisor| Mutex::new(Queue::new(limit / divisor)));
-        Arc::new(Budget { limit, used: AtomicUsize::new(0), accounts: AtomicUsize::new(0), pools, metrics })
+        let request_bytes_min = limit / REQUESTS_DIVISOR;
+        Budget::with_watch_limit(limit, request_bytes_min, WATCH_BYTES_MIN.max(limit - request_bytes_min), metrics)
+    }
+
+    /// The budget for the clients of a member.
+    pub(crate) fn for_clients(capacity: &Capacity, metrics: LimitMetrics) -> Arc<Budget> {
+        let (limit, default) = (capacity.bytes_in_flight, Capacity::DEFAULT.bytes_in_flight);
+        match limit < default {
+            true => Budget::new(limit, Some(metrics)),
+            // Only the limits on their number bound watchers and streams.
+            false => Budget::with_watch_limit(limit, default.max(limit / REQUESTS_DIVISOR), usize::MAX, Some(metrics)),
+        }
+    }
+
+    fn with_watch_limit(
+        limit: usize,
+        request_bytes_min: usize,
+        watch_bytes_max: usize,
+        metrics: Option<LimitMetrics>,
+    ) -> Arc<Budget> {
+        let [watch_bytes, used, accounts] = [0; 3].map(AtomicUsize::new);
+        let pools = Default::default();
+        Arc::new(Budget { limit, request_bytes_min, watch_bytes_max, watch_bytes, used, accounts, pools, metrics })
     }
 
     /// A budget for callers that are not clients.
@@ -164,11 +201,32 @@ impl Budget {
 
     /// The last eighth of the budget is divided equally.
     fn fair_share(&self) -> usize {
-        SHARE_MIN.max(self.limit / 8 / self.accounts.load(Relaxed).max(1))
+        SHARE_MIN.max(self.request_bytes() / 8 / self.accounts.load(Relaxed).max(1))
     }
 
     fn free(&self) -> usize {
-        (self.limit - self.limit / 8).saturating_sub(self.used.load(Relaxed))
+        let bytes = self.request_bytes();
+        (bytes - bytes / 8).saturating_sub(self.used.load(Relaxed))
+    }
+
+    /// The part of the budget that watchers and watch streams have not taken.
+    fn request_bytes(&self) -> usize {
+        self.limit.saturating_sub(self.watch_bytes.load(Relaxed)).max(self.request_bytes_min)
+    }
+
+    /// Charges the fixed cost of a watcher or a watch stream, unless too little would remain for requests.
+    pub(crate) fn try_charge_watch(self: &Arc<Budget>, bytes: usize) -> Option<WatchCharge> {
+        let add = |before: usize| Some(before + bytes).filter(|after| *after <= self.watch_bytes_max);
+        let before = self.watch_bytes.fetch_update(Relaxed, Relaxed, add).inspect_err(|_| self.count_reached()).ok()?;
+        self.report_watch_bytes(before, before + bytes);
+        Some(WatchCharge { budget: self.clone(), bytes })
+    }
+
+    fn report_watch_bytes(&self, before: usize, after: usize) {
+        let Some(metrics) = &self.metrics else { return };
+        let total = |watch_bytes: usize| self.limit.max(self.request_bytes_min + watch_bytes) as i64;
+        metrics.used.add(after as i64 - before as i64);
+        metrics.raise(total(after) - total(before));
     }
 
     /// Whether reservations wait for this pool.
@@ -189,7 +247,9 @@ impl Budget {
     }
 
     fn queue(&self, pool: Pool) -> MutexGuard<'_, Queue> {
-        self.pools[pool as usize].lock().expect("not poisoned")
+        let mut queue = self.pools[pool as usize].lock().expect("not poisoned");
+        queue.set_size(self.request_bytes() / POOL_DIVISORS[pool as usize]);
+        queue
     }
 
     fn adjust_part(&self, part: &mut Part, before: usize, after: usize) {
@@ -209,6 +269,19 @@ impl Budget {
             // A waiter that is being dropped releases the bytes itself.
             let _ = granted.send(());
         }
+    }
+}
+
+/// The fixed cost of a watcher or a watch stream, which counts against the budget until this is dropped.
+pub(crate) struct WatchCharge {
+    budget: Arc<Budget>,
+    bytes: usize,
+}
+
+impl Drop for WatchCharge {
+    fn drop(&mut self) {
+        let before = self.budget.watch_bytes.fetch_sub(self.bytes, Relaxed);
+        self.budget.report_watch_bytes(before, before - self.bytes);
     }
 }
 
@@ -435,6 +508,17 @@ mod tests {
         let queue = budget.queue(Pool::Large);
         assert!(queue.diverted.is_empty() && queue.spare.iter().all(|spare| spare.used == 0));
         assert_eq!((budget.used.load(Relaxed), queue.shared.used), (0, 0));
+    }
+
+    #[test]
+    fn watchers_shrink_the_pools_but_leave_a_quarter_of_the_budget_to_requests() {
+        let budget = Budget::new(64 * UNIT, None);
+        let account = budget.account();
+        let large_responses = || Vec::from_iter(std::iter::from_fn(|| account.try_reserve(Pool::Large, UNIT))).len();
+        let watchers = Vec::from_iter(std::iter::from_fn(|| budget.try_charge_watch(UNIT)));
+        assert_eq!((watchers.len(), large_responses(), budget.is_crowded()), (48, 4, false));
+        drop(watchers);
+        assert_eq!(large_responses(), 16);
     }
 
     #[test]

@@ -7,6 +7,7 @@ use futures_core::future::BoxFuture;
 
 use crate::config::Config;
 use crate::env::{Env, Event, Ids};
+use crate::member::budget::Budget;
 use crate::member::corruption::Corruption;
 use crate::member::lifecycle::{Lifecycle, Stopped};
 use crate::member::space::Space;
@@ -31,6 +32,8 @@ pub struct Context {
     pub space: Space,
     /// Known corruption of this member's data.
     pub damage: Corruption,
+    /// The memory budget, which all client listeners share.
+    pub(crate) budget: Arc<Budget>,
 }
 
 impl Context {
@@ -38,6 +41,7 @@ impl Context {
     pub fn new(ids: Ids, config: Config, env: Env) -> Arc<Context> {
         let metrics = Metrics::of(&config);
         Arc::new(Context {
+            budget: Budget::for_clients(&config.capacity, metrics.limits.bytes_in_flight.clone()),
             ids,
             config,
             env,

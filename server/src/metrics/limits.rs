@@ -4,6 +4,11 @@ use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
 
 use super::{Maker, as_gauge};
 
+/// The measured memory cost of a watcher.
+pub(crate) const WATCHER_BYTES: usize = 500;
+/// The measured memory cost of a watch stream without its watchers.
+pub(crate) const WATCH_STREAM_BYTES: usize = 3_500;
+
 /// One limit.
 #[derive(Clone, Debug)]
 pub struct LimitMetrics {
@@ -18,6 +23,11 @@ impl LimitMetrics {
     /// Sets the value of the limit.
     pub fn set(&self, most: usize) {
         self.most.set(as_gauge(most as u64));
+    }
+
+    /// Raises the value of the limit, or lowers it if `by` is negative.
+    pub(crate) fn raise(&self, by: i64) {
+        self.most.add(by);
     }
 }
 

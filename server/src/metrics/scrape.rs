@@ -8,11 +8,8 @@ use std::sync::PoisonError;
 use prometheus::TextEncoder;
 
 use super::facts::{Facts, FreeSpace};
+use super::limits::{WATCH_STREAM_BYTES, WATCHER_BYTES};
 use super::{Metrics, RequestKind, as_gauge};
-
-/// The measured memory cost of a watcher, and of a watch stream without its watchers.
-const WATCHER_BYTES: u64 = 500;
-const STREAM_BYTES: u64 = 3_500;
 
 impl Metrics {
     /// Renders all metrics in the Prometheus text format. `facts` provides the values that are not counted here.
@@ -39,10 +36,10 @@ impl Metrics {
         for (part, bytes) in ["index", "events", "values", "entries", "buffers"].into_iter().zip(facts.memory_bytes) {
             self.memory.with_label_values(&[part]).set(as_gauge(bytes));
         }
-        self.memory
-            .with_label_values(&["watchers"])
-            .set(as_gauge(facts.watchers * WATCHER_BYTES + facts.watch_streams * STREAM_BYTES));
-        self.memory.with_label_values(&["calls"]).set(self.limits.bytes_in_flight.used.get());
+        let watch_bytes =
+            as_gauge(facts.watchers * WATCHER_BYTES as u64 + facts.watch_streams * WATCH_STREAM_BYTES as u64);
+        self.memory.with_label_values(&["watchers"]).set(watch_bytes);
+        self.memory.with_label_values(&["calls"]).set((self.limits.bytes_in_flight.used.get() - watch_bytes).max(0));
         self.disk_full.set(i64::from(facts.room != FreeSpace::Enough));
         self.log_full.set(i64::from(facts.room == FreeSpace::None));
         self.data_format.set(facts.data_format.into());

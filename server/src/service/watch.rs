@@ -20,6 +20,8 @@ use super::middleware::rpc::{Ending, Gate, Method, ResponseStream, Source};
 use crate::consensus::Consensus;
 use crate::error::RequestError;
 use crate::member::Context;
+use crate::member::budget::WatchCharge;
+use crate::metrics::limits::WATCH_STREAM_BYTES;
 use crate::state::auth::needs::StreamOfRequests;
 use crate::state::shared::Shared;
 use crate::transport::CallInfo;
@@ -29,6 +31,7 @@ use crate::watch::response::Response;
 use crate::watch::stream::WatchStream;
 
 const WATCH: Method = Method::bidi_stream("etcdserverpb.Watch", "Watch");
+const NO_MEMORY: &str = "evenkeel: too many watch streams for the memory budget; raise --max-bytes-in-flight";
 
 /// `etcdserverpb.Watch`.
 #[derive(Clone)]
@@ -74,6 +77,8 @@ impl WatchService {
                 self.context.metrics.limits.watch_streams.reached.inc();
                 return Err(RequestError::TooManyWatchStreams.into());
             };
+            let memory = self.context.budget.try_charge_watch(WATCH_STREAM_BYTES);
+            let memory = memory.ok_or_else(|| Status::resource_exhausted(NO_MEMORY))?;
             let requests = Some(rpc::counted(&self.gate, WATCH, requests));
             Ok(WatchSource {
                 requests,
@@ -82,6 +87,7 @@ impl WatchService {
                 gate: self.gate.clone(),
                 client,
                 _permit: permit,
+                _memory: memory,
             })
         })
         .await
@@ -97,6 +103,7 @@ struct WatchSource<R> {
     gate: Arc<Gate>,
     client: Client,
     _permit: OwnedSemaphorePermit,
+    _memory: WatchCharge,
 }
 
 /// The stream of a client's watch requests.

@@ -30,8 +30,9 @@ use super::permission::{self, WatchPermission};
 use super::response::Response;
 use crate::consensus::Consensus;
 use crate::error::RequestError;
-use crate::member::budget::{Account, Pool, Reservation, UNRESERVED_BYTES};
+use crate::member::budget::{Account, Pool, Reservation, UNRESERVED_BYTES, WatchCharge};
 use crate::member::{Context, failpoint};
+use crate::metrics::limits::WATCHER_BYTES;
 use crate::state::shared::Shared;
 use crate::util::random::RandomPurpose;
 
@@ -44,6 +45,7 @@ const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
 const REASON_EMPTY_RANGE: &str = "mvcc: watcher range is empty";
 const REASON_DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
 const REASON_TOO_MANY: &str = "evenkeel: too many watchers";
+const REASON_NO_MEMORY: &str = "evenkeel: too many watchers for the memory budget; raise --max-bytes-in-flight";
 const REASON_LONG_KEYS: &str = "evenkeel: too many watchers with long keys; raise --max-bytes-in-flight";
 /// The encoded size of an event, excluding its key and value.
 const ENCODED_EVENT_BYTES: usize = 32;
@@ -80,6 +82,7 @@ struct Watching {
     fragment: bool,
     /// `Some` if the client requested progress notifications, and `Some(true)` if one is due at the next timer tick.
     progress: Option<bool>,
+    _memory: WatchCharge,
     _keys: Reservation,
 }
 
@@ -248,6 +251,9 @@ impl WatchStream {
             bytes => self.account.try_charge(KEY_COPIES * bytes),
         };
         let Some(_keys) = keys else { return self.refuse(REASON_LONG_KEYS) };
+        let Some(_memory) = self.context.budget.try_charge_watch(WATCHER_BYTES) else {
+            return self.refuse(REASON_NO_MEMORY);
+        };
         let id = if wanted_id == CHOOSE_ID { self.auto_id() } else { wanted_id };
         let (watcher, revision) = match self.hub.create(self.hub_stream, id, spec) {
             Ok(created) => created,
@@ -264,7 +270,8 @@ impl WatchStream {
         self.by_id.insert(id, watcher);
         let right = WatchPermission::new(caller, &request);
         self.rest.iter_mut().for_each(|rest| rest.add(&right, self.shared.published()));
-        self.watching.insert(watcher, Box::new(Watching { id, watcher, right, prev_kv, fragment, progress, _keys }));
+        self.watching
+            .insert(watcher, Box::new(Watching { id, watcher, right, prev_kv, fragment, progress, _memory, _keys }));
         if progress.is_some() {
             self.progress_timer.get_or_insert_with(|| self.context.timer(self.progress_interval));
         }

@@ -16,7 +16,7 @@ const LIMIT_MAX: u64 = u32::MAX as u64;
 type Following = (&'static str, u64, fn(&mut Capacity) -> &mut usize);
 
 /// The memory budget gets a quarter of the memory. Watchers (500 bytes each) get a sixteenth, and watch streams (3,500
-/// bytes each) get an eighth.
+/// bytes each) get an eighth. Together they fit into the three quarters of the budget that they may use.
 const FOLLOWING: [Following; 4] = [
     ("max-bytes-in-flight", 4, |capacity| &mut capacity.bytes_in_flight),
     ("max-watchers", 8 << 10, |capacity| &mut capacity.watchers),

@@ -27,6 +27,7 @@ impl Client {
                 requests: Some(requests),
                 ending,
                 _permit: rig.services.watch.permits.clone().try_acquire_owned().unwrap(),
+                _memory: rig.context.budget.try_charge_watch(WATCH_STREAM_BYTES).unwrap(),
                 stream,
                 gate: rig.services.watch.gate.clone(),
                 client: Default::default(),

@@ -37,7 +37,7 @@ const MANY_CALLS: usize = 256;
 const BUSY_INPUT_BYTES: usize = 64 << 10;
 /// or if it has worked for longer without a pause.
 const BUSY_STREAK: Duration = Duration::from_micros(500);
-/// If unread streams occupy all response capacity for this long, they are reset so that other streams can proceed.
+/// If unread streams occupy all response capacity for this long, they are ended so that other streams can proceed.
 pub(super) const CLOGGED_MAX: Duration = Duration::from_secs(30);
 /// The maximum output that streams may produce ahead of what the socket has accepted.
 const PULLED_BYTES_MAX: usize = 192 << 10;
@@ -85,6 +85,8 @@ pub(super) struct Calls {
     pub(super) gathered: Vec<u8>,
     /// The memory reservations for the output of the call that is being polled.
     given: Vec<Reservation>,
+    /// The lengths on the wire of the messages that one stream has just produced.
+    pub(super) lengths: Vec<usize>,
     pub(super) review: Review,
     /// Bytes that the last turn has read, and that it has decompressed.
     pub(super) read_bytes: usize,
@@ -116,6 +118,7 @@ impl Calls {
             feeds_first: false,
             gathered: Vec::new(),
             given: Vec::new(),
+            lengths: Vec::new(),
             review: Review::default(),
             read_bytes: 0,
             inflated_bytes: 0,
@@ -169,7 +172,7 @@ impl Calls {
         }
         if self.unclog_at.take_if(|at| *at <= now).is_some() {
             while let Some(stream) = self.in_flight.responses.largest().filter(|_| !self.in_flight.takes_responses()) {
-                self.reset_unread(stream);
+                self.end_unread_stream(stream);
             }
         }
         if !self.in_flight.takes_one(self.http2.unfinished_header_bytes()) {
@@ -267,7 +270,8 @@ impl Calls {
             self.wake(stream);
         }
         self.http2.release_buffers(self.listener.budget.is_crowded());
-        self.in_flight.buffer_bytes = input_bytes + self.http2.buffer_bytes() + self.gathered.capacity();
+        let scratch_bytes = self.gathered.capacity() + self.lengths.capacity() * size_of::<usize>();
+        self.in_flight.buffer_bytes = input_bytes + self.http2.buffer_bytes() + scratch_bytes;
         self.in_flight.settle();
         (self.review.written, self.review.is_blocked) = (self.review.written.saturating_add(bytes), !is_all);
         self.plan_review();
@@ -292,6 +296,7 @@ impl Calls {
             return;
         };
         let (mut given, mut is_stream) = (0, asking.is_stream());
+        let lengths = &mut self.lengths;
         let mut keep = |memory: Reservation| self.given.extend((0 < memory.bytes()).then_some(memory));
         let is_over = loop {
             let Poll::Ready(piece) = work.as_mut().poll_next(&mut Context::from_waker(waker)) else { break false };
@@ -303,19 +308,20 @@ impl Calls {
                     asking.opened(is_bulk, &mut self.in_flight);
                 }
                 Some(Piece::Message(message)) => {
-                    let (len, memory) = answering.message(http2, gathered, message, clock);
+                    let (len, memory) = answering.message(http2, gathered, lengths, message, clock);
                     given += len;
                     keep(memory);
                 }
                 Some(Piece::Last(message)) => {
-                    keep(answering.message(http2, gathered, message, clock).1);
+                    keep(answering.message(http2, gathered, lengths, message, clock).1);
                     answering.end(http2, gathered, None);
                     break true;
                 }
-                Some(Piece::Begins { len }) => answering.begin_message(http2, len),
+                Some(Piece::Begins { len }) => lengths.push(answering.begin_message(http2, len)),
                 Some(Piece::Part(part, memory)) => {
                     keep(memory);
                     given += part.len();
+                    lengths.last_mut().into_iter().for_each(|len| *len += part.len());
                     http2.send_data(stream, part, false);
                 }
                 Some(Piece::Then(next)) => *work = next,
@@ -363,8 +369,9 @@ impl Calls {
         let reservations = self.given.drain(..);
         if 0 < self.http2.total_queued() {
             let unsent = if is_stream { &mut self.in_flight.responses } else { &mut self.in_flight.answers };
-            unsent.set(stream, self.http2.queued(stream), reservations);
+            unsent.set(stream, self.http2.queued(stream), &self.lengths, reservations);
         }
+        self.lengths.clear();
     }
 
     /// Forgets a call whose stream is gone.

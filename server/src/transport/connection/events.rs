@@ -23,7 +23,9 @@ impl MessageSink for Gatherer<'_> {
         if let Some(before) = self.last.replace(call).filter(|before| *before != call) {
             self.calls.send_gathered(StreamId(before));
         }
-        for part in [&grpc::prefix(head.len() + body.len(), false), head, body] {
+        let prefix = grpc::prefix(head.len() + body.len(), false);
+        self.calls.lengths.push(prefix.len() + head.len() + body.len());
+        for part in [&prefix, head, body] {
             self.calls.gathered.extend_from_slice(part);
         }
     }
@@ -48,8 +50,9 @@ impl Calls {
         self.pulled_bytes += self.gathered.len();
         self.gathered.clear();
         if 0 < self.http2.total_queued() {
-            self.in_flight.responses.set(stream, self.http2.queued(stream), std::iter::empty());
+            self.in_flight.responses.set(stream, self.http2.queued(stream), &self.lengths, std::iter::empty());
         }
+        self.lengths.clear();
     }
 
     /// Returns whether the fast path has pending events.

@@ -105,10 +105,7 @@ impl ListenerConfig {
             limits: client_limits(&context.config),
             message_bytes_max: context.config.max_request_bytes + REQUEST_OVERHEAD_BYTES,
             capacity: context.config.capacity,
-            budget: Budget::new(
-                context.config.capacity.bytes_in_flight,
-                Some(context.metrics.limits.bytes_in_flight.clone()),
-            ),
+            budget: context.budget.clone(),
             context: Some(context.clone()),
             ..ListenerConfig::new(context.env.clock.clone(), None)
         }

@@ -24,7 +24,7 @@ use crate::transport::call::{Piece, Requests, Route, Weigh, Work};
 
 /// The estimated memory of a call, excluding its headers and its request.
 const CALL_BYTES: usize = 512;
-/// This many header bytes of a watch stream are not charged, because watch streams have their own limits.
+/// This many header bytes of a watch stream are not charged, because the stream's fixed cost stands for them.
 const OPEN_STREAM_BYTES: usize = 8 << 10;
 /// The estimated additional memory of any other stream once it is open.
 const STREAM_BYTES: usize = 1 << 10;

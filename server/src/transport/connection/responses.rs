@@ -60,11 +60,13 @@ impl ResponseState {
         }
     }
 
-    /// Sends a message, or adds it to those `gathered`. Returns its length, and its reservation cut down to what is left.
+    /// Sends a message, or adds it to those `gathered`. Appends its length on the wire to `lengths`. Returns its
+    /// uncompressed length, and its reservation reduced to the memory that is still in use.
     pub(super) fn message(
         &mut self,
         http2: &mut Connection,
         gathered: &mut Vec<u8>,
+        lengths: &mut Vec<usize>,
         message: Encoded,
         clock: &dyn Clock,
     ) -> (usize, Reservation) {
@@ -84,6 +86,7 @@ impl ResponseState {
         }
         let len = own.len() + shared.len();
         let prefix = grpc::prefix(len, is_packed);
+        lengths.push(prefix.len() + len);
         memory.resize(own.capacity() + shared.len() + shared.len() / 8);
         gathered.extend_from_slice(&prefix);
         if len <= GATHERED_BYTES_MAX {
@@ -98,11 +101,14 @@ impl ResponseState {
         (prefix.len() + unpacked, memory)
     }
 
-    /// Starts a message of `len` bytes, whose uncompressed parts the caller sends afterwards.
-    pub(super) fn begin_message(&mut self, http2: &mut Connection, len: usize) {
+    /// Starts a message of `len` bytes, whose uncompressed parts the caller sends afterwards. Returns the length of
+    /// its prefix.
+    pub(super) fn begin_message(&mut self, http2: &mut Connection, len: usize) -> usize {
         self.is_in_parts = true;
         self.begin(http2);
-        http2.send_slice(self.stream, &grpc::prefix(len, false));
+        let prefix = grpc::prefix(len, false);
+        http2.send_slice(self.stream, &prefix);
+        prefix.len()
     }
 
     pub(super) fn flush(&self, http2: &mut Connection, gathered: &mut Vec<u8>) {

@@ -3,6 +3,11 @@
 //! A connection that holds such memory is reviewed once a second. A stream has stalled if almost none of its bytes moved since the
 //! last review. It is ended if the member was short of the memory at both reviews, or if it has kept calls of its own connection
 //! waiting for [`CLOGGED_MAX`]. If the socket itself takes nothing, no status would arrive, so the connection is closed.
+//!
+//! A stream that stalled between two messages ends with `Unavailable`. In the middle of a message, grpc-go ignores the status in the
+//! trailers and reports `Internal: unexpected EOF`, and a streaming call would accept a padded message as a real one. However, grpc-go
+//! does report a closed connection and a reset. The connection is therefore closed if that affects no other call, and otherwise
+//! only the stream is reset.
 
 use std::time::Duration;
 
@@ -81,34 +86,50 @@ impl Calls {
             return Err(self.http2.abort(Error::Stalled));
         }
         if is_short || 0 < self.client_info.call_info.allowance.waiting() {
-            self.end_unread(if is_urgent { REVIEW_INTERVAL } else { CLOGGED_MAX }, is_slow, now);
+            self.end_unread(if is_urgent { REVIEW_INTERVAL } else { CLOGGED_MAX }, is_slow, now)?;
         }
         let is_urgent = self.review.lacked_for_requests && self.lacks_for_requests();
         self.end_uploads(if is_urgent { Some(REVIEW_INTERVAL) } else { self.large.first().map(|_| CLOGGED_MAX) }, now);
         Ok(())
     }
 
-    fn end_unread(&mut self, timeout: Duration, is_slow: bool, now: Duration) {
+    fn end_unread(&mut self, timeout: Duration, is_slow: bool, now: Duration) -> Result<(), Error> {
         let http2 = &self.http2;
         let has_stalled = |(stream, progress): (StreamId, &mut Progress)| {
             let stalled_for = progress.stalled_for(http2.queued(stream), now);
             (timeout <= stalled_for && (is_slow || http2.is_window_exhausted(stream))).then_some(stream)
         };
-        let answers = Vec::from_iter(self.in_flight.answers.progress().filter_map(has_stalled));
-        let responses = Vec::from_iter(self.in_flight.responses.progress().filter_map(has_stalled));
-        for stream in answers {
-            responses::cut(&mut self.http2, stream, &RequestError::NoMemoryForResponse.into());
+        let unsent = self.in_flight.answers.progress().chain(self.in_flight.responses.progress());
+        let stalled = Vec::from_iter(unsent.filter_map(has_stalled));
+        let (at_boundary, in_message): (Vec<_>, Vec<_>) =
+            stalled.into_iter().partition(|stream| self.is_between_messages(*stream));
+        at_boundary.into_iter().for_each(|stream| self.end_unread_stream(stream));
+        if !in_message.is_empty() && in_message.len() == self.http2.streams() {
             self.in_flight.bytes_reached();
-            self.forget(stream);
+            // The GOAWAY tells the client that calls which are still on their way were not processed and can be retried.
+            return Err(self.http2.abort(Error::Stalled));
         }
-        for stream in responses {
-            self.reset_unread(stream);
-        }
+        in_message.into_iter().for_each(|stream| self.end_unread_stream(stream));
+        Ok(())
     }
 
-    /// Resets a stream that is not being read. etcd's clients resume their watches after `INTERNAL_ERROR`.
-    pub(super) fn reset_unread(&mut self, stream: StreamId) {
-        self.http2.reset(stream, ErrorCode::InternalError);
+    fn is_between_messages(&self, stream: StreamId) -> bool {
+        let queued = self.http2.queued(stream);
+        [&self.in_flight.answers, &self.in_flight.responses].iter().any(|unsent| unsent.is_boundary(stream, queued))
+    }
+
+    /// Ends a stream that is not being read, and drops its queued bytes.
+    pub(super) fn end_unread_stream(&mut self, stream: StreamId) {
+        if self.is_between_messages(stream) {
+            responses::cut(&mut self.http2, stream, &RequestError::NoMemoryForResponse.into());
+        } else if self.in_flight.responses.contains(stream) {
+            // etcd's clients resume a watch after `Internal`, but give up after `ResourceExhausted`.
+            self.http2.reset(stream, ErrorCode::InternalError);
+        } else {
+            // gRPC maps this code to `ResourceExhausted`. Only `REFUSED_STREAM` maps to `Unavailable`, but it would make
+            // the client repeat a write that has been applied.
+            self.http2.reset(stream, ErrorCode::EnhanceYourCalm);
+        }
         self.in_flight.bytes_reached();
         self.forget(stream);
     }

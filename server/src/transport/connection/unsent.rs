@@ -22,21 +22,38 @@ pub(super) struct Unsent {
 struct Entry {
     bytes: usize,
     reservations: Vec<Reservation>,
+    /// The queue lengths at which the client has received only complete messages, in ascending order.
+    boundaries: Vec<usize>,
     progress: Progress,
 }
 
 impl Entry {
     fn unreserved_bytes(&self) -> usize {
-        ENTRY_BYTES + self.bytes.saturating_sub(self.reservations.iter().map(Reservation::bytes).sum())
+        let reserved = self.reservations.iter().map(Reservation::bytes).sum();
+        ENTRY_BYTES + size_of_val(&self.boundaries[..]) + self.bytes.saturating_sub(reserved)
     }
 }
 
 impl Unsent {
     /// Records that so many bytes are queued for a stream. Keeps the `reservations` for them until the stream is removed.
-    pub(super) fn set(&mut self, stream: StreamId, bytes: usize, reservations: impl Iterator<Item = Reservation>) {
+    /// `lengths` are those of the messages that the stream has just produced, if any. The queue ends with them.
+    pub(super) fn set(
+        &mut self,
+        stream: StreamId,
+        bytes: usize,
+        lengths: &[usize],
+        reservations: impl Iterator<Item = Reservation>,
+    ) {
         let mut entry = self.take(stream).unwrap_or_default();
         if 0 < bytes {
             entry.bytes = bytes;
+            if !lengths.is_empty() {
+                let boundaries = lengths.iter().rev().scan(0, |sum, len| {
+                    *sum += len;
+                    (*sum <= bytes).then_some(*sum)
+                });
+                entry.boundaries = boundaries.collect();
+            }
             entry.reservations.extend(reservations);
             self.by_size.insert((bytes, stream));
             self.bytes += bytes;
@@ -56,6 +73,15 @@ impl Unsent {
         self.bytes -= entry.bytes;
         self.unreserved_bytes -= entry.unreserved_bytes();
         Some(entry)
+    }
+
+    pub(super) fn contains(&self, stream: StreamId) -> bool {
+        self.entries.contains_key(&stream)
+    }
+
+    /// Returns whether the client has received only complete messages of a stream that has `queued` bytes left.
+    pub(super) fn is_boundary(&self, stream: StreamId, queued: usize) -> bool {
+        self.entries.get(&stream).is_some_and(|entry| entry.boundaries.binary_search(&queued).is_ok())
     }
 
     pub(super) fn len(&self) -> usize {
@@ -90,10 +116,19 @@ mod tests {
     fn one_answer_of_any_size_does_not_count() {
         let mut unsent = Unsent::default();
         let steps = [(1, 900), (3, 20), (5, 30), (1, 0), (5, 10)].map(|(stream, bytes)| {
-            unsent.set(StreamId(stream), bytes, std::iter::empty());
+            unsent.set(StreamId(stream), bytes, &[], std::iter::empty());
             (unsent.bytes(), unsent.largest().map(|stream| stream.0))
         });
         assert_eq!(steps, [(0, None), (20, Some(3)), (50, Some(5)), (20, Some(3)), (10, Some(5))]);
         assert_eq!(unsent.unreserved_bytes(), 30 + 2 * ENTRY_BYTES);
+    }
+
+    #[test]
+    fn message_boundaries_are_counted_from_the_end_of_the_queue() {
+        let mut unsent = Unsent::default();
+        unsent.set(StreamId(1), 55, &[10, 20, 30], std::iter::empty());
+        // Trailers that are queued later add no message.
+        unsent.set(StreamId(1), 52, &[], std::iter::empty());
+        assert_eq!(Vec::from_iter((1..=60).filter(|queued| unsent.is_boundary(StreamId(1), *queued))), [30, 50]);
     }
 }

@@ -13,7 +13,7 @@ use super::frames::{self, DATA, END_STREAM, HEADERS, frame, message};
 use super::misbehavior::{self, MISBEHAVIORS, Misbehavior, all, sorted, txn};
 use super::pages::once;
 use super::pressure::{comes_to_rest, peak_mebibytes};
-use super::raw::{Client, Socket, path, put, request};
+use super::raw::{Client, GO_AWAY, Socket, path, put, request};
 use super::{ours, tcp};
 use crate::support::{Cluster, TIMEOUT, library, reference};
 
@@ -219,6 +219,16 @@ fn clients_that_stall_lose_their_memory_to_one_that_needs_it_and_are_told_why() 
     assert!(3_000_000 < client.ok("KV/Range", "key: 'big/' range_end: 'big0' limit: 30").body.len());
     let trailers = stalled.find(|frame| frame.kind == HEADERS && frame.flags & END_STREAM != 0).unwrap().payload;
     assert!(String::from_utf8_lossy(&trailers).contains("no memory for the response"));
+}
+
+#[test]
+fn a_connection_whose_only_call_stalls_inside_a_message_is_closed_without_trailers() {
+    let cluster = filled(10);
+    let range = message(&pb::RangeRequest { limit: 30, ..all() });
+    let mut stalled = unread(&cluster, 1, &misbehavior::calls("KV/Range", None, 1, &range, END_STREAM, 0)).remove(0);
+    stalled.until(DATA);
+    assert!(3_000_000 < Client::to(&cluster).ok("KV/Range", "key: 'big/' range_end: 'big0' limit: 30").body.len());
+    assert_eq!(Vec::from_iter(stalled.map(|frame| frame.kind).filter(|kind| *kind != DATA)), [GO_AWAY]);
 }
 
 #[test]

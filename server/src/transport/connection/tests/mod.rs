@@ -5,3 +5,5 @@ mod checkpoints;
 mod counted;
 mod events;
 mod lists;
+mod stalls;
+mod watchers;
