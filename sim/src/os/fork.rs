@@ -263,8 +263,9 @@ fn child_main<R: Serialize>(output: &File, mut pipe: File, work: impl FnOnce() -
     unsafe { libc::_exit(code) }
 }
 
-/// Writes the profile counters of an instrumented build (`scripts/trained-sim`), because `_exit` skips the exit handler
-/// that would do so. In other builds the function is empty but still exists, so that its caller matches the profile.
+/// Writes the profile counters of an instrumented build (`scripts/trained-sim` and `scripts/coverage`), because `_exit`
+/// skips the exit handler that would do so. In other builds the function is empty but still exists, so that its caller
+/// matches the profile.
 #[inline(never)]
 fn write_counts() {
     #[cfg(profiled)]
