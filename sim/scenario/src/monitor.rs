@@ -173,7 +173,7 @@ impl Monitor {
             return Ok(Outcome::Violated(violation.clone()));
         }
         let held = |tested: &Option<VacuityTracker>| {
-            let missing = tested.as_ref().and_then(VacuityTracker::missing);
+            let missing = tested.as_ref().and_then(|tested| tested.missing(probes));
             missing.map_or(Outcome::Held, Outcome::Untested)
         };
         Ok(match &self.state {

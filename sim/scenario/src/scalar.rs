@@ -3,7 +3,7 @@
 use crate::decision::{between, nanos_between, unit};
 use crate::field::{Field, ResolveContext, Scalar, Setting, Spread, draw_setting, read_setting, setting_schema};
 use crate::read::Cx;
-use crate::time::Nanos;
+use crate::time::{Nanos, scaled, split_quantity};
 use crate::tree::{Node, Tree};
 use serde_json::{Value, json};
 
@@ -73,7 +73,10 @@ impl Scalar for f64 {
 
 impl Scalar for Nanos {
     const KIND: &'static str = "a duration such as \"10ms\"";
-    const END: Option<&'static str> = Some(r"-?[0-9]+(\.[0-9]{1,9})?(ns|us|µs|ms|s|m|h)");
+    const END: Option<&'static str> = Some(concat!(
+        r"-?([0-9]+(\.[0-9]{1,9})? *",
+        r"([nuµμm]?s|[num]sec|secs?|millis|(nano|micro|milli)?seconds?|m|mins?|minutes?|h|hrs?|hours?|d|days?) *)+"
+    ));
     fn single() -> Value {
         json!({ "type": "string", "pattern": format!("^{}$", Self::END.unwrap_or_default()) })
     }
@@ -111,7 +114,7 @@ impl Scalar for bool {
     }
 }
 
-/// A fraction or probability between 0 and 1.
+/// A fraction or probability between 0 and 1. A file can also give it as a percentage, such as `"5%"`.
 #[derive(Clone, Copy, Debug, PartialEq, PartialOrd)]
 pub struct Share(pub f64);
 
@@ -127,9 +130,9 @@ impl Share {
 
 impl Scalar for Share {
     const KIND: &'static str = "a fraction between 0 and 1";
-    const END: Option<&'static str> = f64::END;
+    const END: Option<&'static str> = Some(r"[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]+)?( *%)?");
     fn single() -> Value {
-        json!({ "type": "number", "minimum": 0, "maximum": 1 })
+        json!({ "type": ["number", "string"], "minimum": 0, "maximum": 1, "pattern": r"^[0-9]+(\.[0-9]+)? *%$" })
     }
     fn read_one(cx: &mut Cx<'_>, node: &Node) -> Option<Share> {
         match &node.tree {
@@ -137,11 +140,15 @@ impl Scalar for Share {
                 let number = f64::read_one(cx, node)?;
                 Share::check(number).map_err(|message| cx.problem(node.span.clone(), message)).ok()
             }
+            Tree::Text(text) if text.ends_with('%') => {
+                Share::range_end(text)?.map_err(|message| cx.problem(node.span.clone(), message)).ok()
+            }
             _ => cx.wrong_type(node, Self::KIND),
         }
     }
     fn range_end(text: &str) -> Option<Result<Share, String>> {
-        Some(f64::range_end(text)?.and_then(Share::check))
+        let (number, whole) = text.strip_suffix('%').map_or((text, 1.0), |percent| (percent.trim_end(), 100.0));
+        Some(f64::range_end(number)?.and_then(|number| Share::check(number / whole)))
     }
     fn between(drawn: u64, low: &Share, high: &Share) -> Share {
         Share(f64::between(drawn, &low.0, &high.0))
@@ -154,20 +161,27 @@ impl Scalar for Share {
     }
 }
 
-/// A number of bytes, written as a number or as text with `KiB` or `MiB`.
+/// A number of bytes, written as a number or as text with a unit. As in Kubernetes, `kB`, `MB`, `GB` and `TB` are
+/// powers of 1,000, `KiB`, `MiB`, `GiB` and `TiB` are powers of 1,024, and the `B` can be omitted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Bytes(pub u64);
 
 impl Bytes {
-    fn parse(text: &str) -> Result<Bytes, String> {
-        let split = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-        let scale = match text[split..].trim() {
-            "" | "B" => Some(1),
-            "KiB" => Some(1 << 10),
-            "MiB" => Some(1 << 20),
-            _ => None,
+    /// Parses a size such as `4096`, `1MB` or `1.5 KiB`. The error is a message for the user.
+    pub fn parse(text: &str) -> Result<Bytes, String> {
+        let (number, unit, rest) = split_quantity(text.trim());
+        let lowercase = unit.to_ascii_lowercase();
+        let prefix = lowercase.strip_suffix('b').unwrap_or(&lowercase);
+        let (letter, base) = prefix.strip_suffix('i').map_or((prefix, 1_000u64), |letter| (letter, 1_024));
+        let scale = match prefix {
+            "" | "byte" | "bytes" => (!number.contains('.')).then_some(1),
+            // A lone `m` means minutes.
+            _ if unit == "m" => None,
+            _ => (1..).zip(["k", "m", "g", "t"]).find(|(_, known)| *known == letter).map(|(power, _)| base.pow(power)),
         };
-        let size = scale.and_then(|scale: u64| text[..split].parse::<u64>().ok()?.checked_mul(scale));
+        let size = scale.filter(|_| rest.is_empty()).and_then(|scale| scaled(number, scale));
+        // A resolved scenario prints the size as a TOML integer.
+        let size = size.filter(|size| i64::try_from(*size).is_ok());
         size.map(Bytes).ok_or_else(|| {
             format!("bad size \"{text}\": write a number of bytes, or a size such as \"64KiB\" or \"1MiB\"")
         })
@@ -176,7 +190,7 @@ impl Bytes {
 
 impl Scalar for Bytes {
     const KIND: &'static str = "a size such as 4096 or \"64KiB\"";
-    const END: Option<&'static str> = Some(r"[0-9]+\s*(B|KiB|MiB)?");
+    const END: Option<&'static str> = Some(r"[0-9]+(\.[0-9]{1,9})?\s*([kKmMgGtT]i?[bB]?|[bB]|bytes?)?");
     fn single() -> Value {
         let text = format!(r"^{}\s*$", Self::END.unwrap_or_default());
         json!({ "anyOf": [{ "type": "integer", "minimum": 0 }, { "type": "string", "pattern": text }] })

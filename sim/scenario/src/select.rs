@@ -66,7 +66,8 @@ pub fn is_reserved(name: &str) -> bool {
     name == "random" || NAMED.iter().any(|(word, _)| *word == name) || node_number(name).is_some()
 }
 
-fn node_number(text: &str) -> Option<u64> {
+/// Returns the number in a member name such as `n2`.
+pub(crate) fn node_number(text: &str) -> Option<u64> {
     let digits = text.strip_prefix('n')?;
     if digits.is_empty() || !digits.bytes().all(|b| b.is_ascii_digit()) { None } else { digits.parse().ok() }
 }
@@ -103,6 +104,9 @@ impl Selector {
         }
         if let Some(bound) = bound.iter().find(|bound| bound.name == text) {
             return Ok(Selector::Bound(bound.clone()));
+        }
+        if is_reserved(&text.to_ascii_lowercase()) && text.contains(|c: char| c.is_ascii_uppercase()) {
+            return Selector::parse(&text.to_ascii_lowercase(), nodes, bound);
         }
         let own = bound.iter().map(|bound| bound.name.as_str());
         let names = NAMED.iter().map(|(name, _)| *name).chain(["n1", "random(2)"]).chain(own);
@@ -177,17 +181,26 @@ pub struct Link {
     pub from: Selector,
     /// The receivers.
     pub to: Selector,
-    /// Whether the link includes the opposite direction (`-/-`).
+    /// Whether the link includes the opposite direction (`<->` or `-/-`).
     pub both: bool,
 }
 
+/// The spellings of a link in both directions.
+const BOTH_WAYS: [&str; 7] = ["-/-", "<->", "<-->", "<-/->", "<=>", "--", "↔"];
+/// The spellings of a link from left to right.
+const RIGHTWARDS: [&str; 5] = ["->", "-->", "-/->", "=>", "→"];
+/// The spellings of a link from right to left.
+const LEFTWARDS: [&str; 4] = ["<-", "<--", "<-/-", "←"];
+
 impl Link {
     fn parse(text: &str, nodes: u64, bound: &[Bound]) -> Result<Link, String> {
-        let both = text.contains("-/-");
-        let (from, to) = text
-            .split_once(if both { "-/-" } else { "->" })
-            .filter(|_| !text.contains("<-"))
-            .ok_or_else(|| format!("bad link \"{text}\": write \"a -> b\" for one way or \"a -/- b\" for both ways"))?;
+        let is_name = |c: char| !"<>-/=↔→←".contains(c);
+        let arrow = text.trim_matches(is_name);
+        let (both, leftwards) = (BOTH_WAYS.contains(&arrow), LEFTWARDS.contains(&arrow));
+        let sides = text.split_once(arrow).filter(|_| both || leftwards || RIGHTWARDS.contains(&arrow));
+        let (left, right) = sides
+            .ok_or_else(|| format!("bad link \"{text}\": write \"a -> b\" for one way or \"a <-> b\" for both ways"))?;
+        let (from, to) = if leftwards { (right, left) } else { (left, right) };
         let (from, to) = (Selector::parse(from, nodes, bound)?, Selector::parse(to, nodes, bound)?);
         if from == to && from.is_single() {
             return Err(format!("the link \"{text}\" has the same member on both sides"));
@@ -224,7 +237,8 @@ impl Field for Link {
     }
 
     fn schema() -> Value {
-        let one = json!({ "type": "string", "pattern": r"^[^<]*\S\s*(->|-/-)\s*\S[^<]*$" });
+        let arrows = [&BOTH_WAYS[..], &RIGHTWARDS, &LEFTWARDS].concat().join("|");
+        let one = json!({ "type": "string", "pattern": format!(r"^[\w\s,()]+({arrows})[\w\s,()]+$") });
         let by = json!({ "type": "string", "description": "The matrix parameter that chooses the link." });
         let each = json!({
             "type": "object",

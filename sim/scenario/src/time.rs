@@ -1,21 +1,43 @@
 //! Simulated time. One signed type represents both durations and moments since the start of a run.
 //!
-//! A value is written as a number and a unit, such as `250us`, `1.5s` or `-20ms`. It is printed in the largest unit, up
-//! to seconds, that represents it exactly, so a printed value parses back to the same value.
+//! A value is written as a number and a unit, such as `250us`, `1.5s` or `-20ms`, or as several, such as `1min 30s`. It is
+//! printed in the largest unit, up to seconds, that represents it exactly, so a printed value parses back to the same
+//! value.
 
 use std::fmt;
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
-const UNITS: &[(&str, i64)] = &[
-    ("ns", 1),
-    ("us", 1_000),
-    ("µs", 1_000),
-    ("ms", 1_000_000),
-    ("s", 1_000_000_000),
-    ("m", 60_000_000_000),
-    ("h", 3_600_000_000_000),
+/// The spellings of each unit, and its length in nanoseconds.
+const UNITS: &[(&[&str], u64)] = &[
+    (&["ns", "nsec", "nanosecond", "nanoseconds"], 1),
+    (&["us", "µs", "μs", "usec", "microsecond", "microseconds"], 1_000),
+    (&["ms", "msec", "millis", "millisecond", "milliseconds"], 1_000_000),
+    (&["s", "sec", "secs", "second", "seconds"], 1_000_000_000),
+    (&["m", "min", "mins", "minute", "minutes"], 60_000_000_000),
+    (&["h", "hr", "hrs", "hour", "hours"], 3_600_000_000_000),
+    (&["d", "day", "days"], 86_400_000_000_000),
 ];
+
+/// The maximum number of digits after a decimal point.
+const DECIMALS_MAX: usize = 9;
+
+/// Splits `text` into its leading decimal number, the unit after it, and the rest. Spaces may surround the unit.
+pub(crate) fn split_quantity(text: &str) -> (&str, &str, &str) {
+    let (number, rest) = text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
+    let rest = rest.trim_start();
+    let (unit, rest) = rest.split_at(rest.find(|c: char| !c.is_alphabetic()).unwrap_or(rest.len()));
+    (number, unit, rest.trim_start())
+}
+
+/// Multiplies a decimal number such as `1.5` by `scale`, and rounds down. Returns `None` for an invalid number or on
+/// overflow.
+pub(crate) fn scaled(number: &str, scale: u64) -> Option<u64> {
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
+    let divisor = (fraction.len() <= DECIMALS_MAX).then(|| 10u128.pow(fraction.len() as u32))?;
+    let times = |digits: &str| digits.parse::<u64>().ok().map(|value| u128::from(value) * u128::from(scale));
+    u64::try_from(times(whole)? + times(fraction)? / divisor).ok()
+}
 
 /// A duration, or a moment since the start of the run, in nanoseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -37,26 +59,26 @@ impl Nanos {
         Nanos(secs * 1_000_000_000)
     }
 
-    /// Parses a duration such as `10ms`, `1.5s` or `-2us`. The error is a message for the user.
+    /// Parses a duration such as `10ms`, `1.5 s`, `1h30min` or `-2us`. The error is a message for the user.
     pub fn parse(text: &str) -> Result<Nanos, String> {
         let bad =
             || format!("bad duration \"{text}\": write a number and a unit, such as \"250us\", \"10ms\" or \"2s\"");
-        let (sign, digits) = match text.strip_prefix('-') {
+        let (sign, mut rest) = match text.trim().strip_prefix('-') {
             Some(rest) => (-1, rest),
-            None => (1, text),
+            None => (1, text.trim()),
         };
-        let unit_at = digits.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(bad)?;
-        let (number, unit) = digits.split_at(unit_at);
-        let (_, scale) = UNITS.iter().find(|(name, _)| *name == unit).ok_or_else(bad)?;
-        let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
-        if whole.is_empty() || fraction.is_empty() || fraction.contains('.') || fraction.len() > 9 {
-            return Err(bad());
+        let (mut total, mut larger) = (0i64, u64::MAX);
+        loop {
+            let (number, unit, after) = split_quantity(rest);
+            // Each unit must be smaller than the one before it, so that a mistyped range such as `1s 5s` is no sum.
+            let found = UNITS.iter().find(|(names, scale)| names.contains(&unit) && *scale < larger);
+            let (_, scale) = found.ok_or_else(bad)?;
+            total = scaled(number, *scale).and_then(|part| total.checked_add_unsigned(part)).ok_or_else(bad)?;
+            if after.is_empty() {
+                return Ok(Nanos(sign * total));
+            }
+            (rest, larger) = (after, *scale);
         }
-        let whole: i128 = whole.parse().map_err(|_| bad())?;
-        let divisor = 10i128.pow(u32::try_from(fraction.len()).expect("at most nine digits"));
-        let fraction: i128 = fraction.parse().map_err(|_| bad())?;
-        let total = whole.checked_mul(i128::from(*scale)).ok_or_else(bad)? + fraction * i128::from(*scale) / divisor;
-        i64::try_from(total).map(|nanos| Nanos(sign * nanos)).map_err(|_| bad())
     }
 
     /// Converts to a `Duration`. A negative value becomes zero.
@@ -129,6 +151,11 @@ mod tests {
             ("1.5s", 1_500_000_000, "1500ms"),
             ("-20us", -20_000, "-20us"),
             ("2m", 120_000_000_000, "120s"),
+            ("10min", 600_000_000_000, "600s"),
+            ("5 seconds", 5_000_000_000, "5s"),
+            ("1h30m", 5_400_000_000_000, "5400s"),
+            ("-1 min 500 ms", -60_500_000_000, "-60500ms"),
+            ("0.5d", 43_200_000_000_000, "43200s"),
             ("0s", 0, "0s"),
             ("0.000000001s", 1, "1ns"),
         ] {
@@ -149,7 +176,21 @@ mod tests {
 
     #[test]
     fn nonsense_is_not_a_duration() {
-        for text in ["", "5", "s", "5 s", "5sec", "1..5s", ".5s", "1.s", "--1s", "99999999999999h"] {
+        for text in [
+            "",
+            "5",
+            "s",
+            "5 parsecs",
+            "1s 5s",
+            "1m30",
+            "1s-5ms",
+            "1M",
+            "1..5s",
+            ".5s",
+            "1.s",
+            "--1s",
+            "99999999999999h",
+        ] {
             assert!(Nanos::parse(text).is_err(), "{text}");
         }
     }

@@ -1,6 +1,7 @@
 //! The lexer for expressions.
 
 use super::At;
+use crate::scalar::Bytes;
 use crate::time::Nanos;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -17,6 +18,9 @@ pub enum Token {
 /// Longer symbols come first, so that the longest match wins.
 const SYMBOLS: &[&str] =
     &["&&", "||", "==", "!=", "<=", ">=", "..", "(", ")", "[", "]", ",", ":", "<", ">", "+", "-", "*", "/", "!"];
+
+/// The only name that contains a hyphen. Failures print it for the check that `hash_agree` reports.
+pub const STATE_HASH: &str = "state-hash";
 
 /// Splits the text into tokens. The last token is `End`.
 pub fn lex(text: &str) -> Result<Vec<(Token, At)>, (At, String)> {
@@ -35,6 +39,8 @@ pub fn lex(text: &str) -> Result<Vec<(Token, At)>, (At, String)> {
                 Ok(found) => found,
                 Err((len, message)) => return fail(len, message),
             }
+        } else if rest.starts_with(STATE_HASH) {
+            (Token::Name(STATE_HASH.to_owned()), STATE_HASH.len())
         } else if first.is_ascii_alphabetic() || first == '_' {
             let len = name_len(rest);
             (Token::Name(rest[..len].to_owned()), len)
@@ -59,7 +65,7 @@ pub fn lex(text: &str) -> Result<Vec<(Token, At)>, (At, String)> {
     }
 }
 
-/// Reads a number or a duration, such as `5`, `0.95`, `95%` or `10s`.
+/// Reads a number, a duration or a size, such as `5`, `0.95`, `95%`, `10s` or `1 MiB`. A size is a number of bytes.
 fn number(text: &str) -> Result<(Token, usize), (usize, String)> {
     let digits = |text: &str| text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let mut len = digits(text);
@@ -70,12 +76,19 @@ fn number(text: &str) -> Result<(Token, usize), (usize, String)> {
     if text[len..].starts_with('%') {
         return Ok((Token::Number(value / 100.0), len + 1));
     }
-    let unit_len = text[len..].find(|c: char| !c.is_alphanumeric()).unwrap_or(text.len() - len);
-    if unit_len == 0 {
+    let spaces = text[len..].len() - text[len..].trim_start().len();
+    let whole = text[len + spaces..].find(|c: char| !c.is_alphanumeric() && c != '_');
+    let whole = whole.map_or(text.len(), |unit_len| len + spaces + unit_len);
+    if whole == len + spaces {
         return Ok((Token::Number(value), len));
     }
-    let whole = len + unit_len;
-    Nanos::parse(&text[..whole]).map(|duration| (Token::Duration(duration), whole)).map_err(|message| (whole, message))
+    let size = || Bytes::parse(&text[..whole]).map(|size| Token::Number(size.0 as f64));
+    match Nanos::parse(&text[..whole]).map(Token::Duration).or_else(|message| size().map_err(|_| message)) {
+        Ok(token) => Ok((token, whole)),
+        // The next word is an operator such as `during`, not a unit.
+        Err(_) if 0 < spaces => Ok((Token::Number(value), len)),
+        Err(message) => Err((whole, message)),
+    }
 }
 
 fn name_len(text: &str) -> usize {

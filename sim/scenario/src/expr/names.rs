@@ -1,6 +1,6 @@
 //! Parses the names in expressions (functions, probes, events and parameters) and their arguments.
 
-use super::lex::Token;
+use super::lex::{STATE_HASH, Token};
 use super::parse::{CONSTANTS, Fail, Mode, Parser, Typed};
 use super::types::{Ty, apply_type, known_value};
 use super::{Arg, At, EventFilter, Expr, ExprNode, Op, ProbeCall, STEP_EVENT, Test};
@@ -10,13 +10,17 @@ use crate::registry::{
     property_values,
 };
 use crate::renamed;
-use crate::select::Selector;
+use crate::select::{Selector, node_number};
 use crate::value::Value;
 use crate::verb;
 
 /// Actions and events that the first release did not have. If a file binds one of these names, the name refers to the
 /// bound members, so that older files keep their meaning.
 const LATER_WORDS: [&str; 4] = ["backup", "denied", "login", "users"];
+
+/// The names that failures print for checks, and the probes that report those checks.
+const CHECKS: [(&str, &str); 4] =
+    [("raft", "log_match"), ("watch", "watch_ok"), ("lease", "lease_ok"), (STATE_HASH, "hash_agree")];
 
 impl Parser<'_> {
     /// Parses a function, probe, event, matrix parameter or cluster setting.
@@ -86,8 +90,16 @@ impl Parser<'_> {
         if find_probe(renamed::PROBES.old(name)).is_some() {
             return self.probe(name);
         }
+        if let Some((_, probe)) = CHECKS.iter().find(|(check, _)| *check == name) {
+            return self.probe(probe);
+        }
         if find_event(renamed::EVENTS.old(name)).is_some() {
             return self.fail(of_step(name));
+        }
+        if node_number(name).is_some()
+            && let Err(message) = Selector::parse(name, self.names.nodes, &self.names.bound)
+        {
+            return self.fail(message);
         }
         self.fail(unknown("probe, event or function", name, self.valid_names().iter().map(String::as_str)))
     }
@@ -179,7 +191,7 @@ impl Parser<'_> {
             ));
         };
         let literal = Expr { node: ExprNode::Literal(value.clone()), at: self.at() };
-        known_value(&self.names.params, &Expr { node: ExprNode::Name(param), at: self.at() }, &literal)?;
+        known_value(self.names, &Expr { node: ExprNode::Name(param), at: self.at() }, &literal)?;
         self.next();
         self.need(":")?;
         Ok(Some(value))
@@ -266,7 +278,13 @@ impl Parser<'_> {
             self.need(")")?;
             text = format!("random({inner})");
         }
-        Selector::parse(&text, self.names.nodes, &self.names.bound).map_err(|message| (self.since(start), message))
+        let selector = match Selector::parse(&text, self.names.nodes, &self.names.bound) {
+            Ok(Selector::SelfNode) => {
+                Err("`self` selects a member only in a step's action: give that member a name with `bind`".to_owned())
+            }
+            parsed => parsed,
+        };
+        selector.map_err(|message| (self.since(start), message))
     }
 
     /// Returns whether a property test, such as `name: value` or `name != value`, comes next.
@@ -311,6 +329,12 @@ impl Parser<'_> {
         let (mut event, doc) = if self.names.steps.contains(&name) {
             (EventFilter { step: Some(name.clone()), ..EventFilter::named(STEP_EVENT) }, None)
         } else if let Some((step, doc)) = self.step_event(&name) {
+            let verb = self.names.steps.iter().zip(&self.names.verbs).find(|(id, _)| *id == step).map(|(_, verb)| verb);
+            // If a step lacks its action, which is an error of its own, the two lists do not correspond.
+            let is_aligned = self.names.steps.len() == self.names.verbs.len();
+            if doc.name == "swapped" && is_aligned && verb.is_some_and(|verb| verb != "roll") {
+                return Err((at, format!("the step {step} is not a `roll`, so this event can never occur")));
+            }
             (EventFilter { step: Some(step.to_owned()), ..EventFilter::named(doc.name) }, Some(doc))
         } else if let Some(doc) = find_event(&name).filter(|doc| !doc.of_step) {
             (EventFilter::named(doc.alias_of.unwrap_or(doc.name)), Some(doc))

@@ -217,7 +217,7 @@ impl<'a> Parser<'a> {
             let op_at = self.at();
             self.next();
             let (right, right_ty) = self.binary(op.strength() + 1)?;
-            let result = combine(&self.names.params, op, op_at, (&left, ty), (&right, right_ty))?;
+            let result = combine(self.names, op, op_at, (&left, ty), (&right, right_ty))?;
             if op.strength() == Op::Eq.strength()
                 && self.operator().is_some_and(|next| next.strength() == op.strength())
             {

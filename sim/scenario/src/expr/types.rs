@@ -2,9 +2,11 @@
 
 use super::parse::Fail;
 use super::{At, Expr, ExprNode, Op, ProbeCall};
-use crate::matrix::{Param, ParamValue};
+use crate::matrix::ParamValue;
 use crate::problem::unknown;
+use crate::read::Names;
 use crate::registry::{Function, Kind, find_probe};
+use crate::select::node_number;
 use crate::value::Value;
 
 /// The type of an expression.
@@ -39,7 +41,7 @@ pub fn condition(expr: &Expr, ty: Ty) -> Result<(), Fail> {
 }
 
 /// Checks the operands of a binary operator and returns the type of its result.
-pub fn combine(params: &[Param], op: Op, op_at: At, left: (&Expr, Ty), right: (&Expr, Ty)) -> Result<Ty, Fail> {
+pub fn combine(names: &Names, op: Op, op_at: At, left: (&Expr, Ty), right: (&Expr, Ty)) -> Result<Ty, Fail> {
     let ((a, a_ty), (b, b_ty)) = (left, right);
     let windowed = a_ty.windowed || b_ty.windowed;
     let many = a_ty.many || b_ty.many;
@@ -64,8 +66,10 @@ pub fn combine(params: &[Param], op: Op, op_at: At, left: (&Expr, Ty), right: (&
             Kind::Bool
         }
         Op::Eq | Op::Ne if a_ty.kind == b_ty.kind => {
-            known_value(params, a, b)?;
-            known_value(params, b, a)?;
+            for (of, value) in [(a, b), (b, a)] {
+                known_value(names, of, value)?;
+                possible_role(names, of, value)?;
+            }
             Kind::Bool
         }
         Op::Lt | Op::Le | Op::Gt | Op::Ge if a_ty.kind == b_ty.kind && a_ty.kind != Kind::Bool => Kind::Bool,
@@ -79,10 +83,8 @@ pub fn combine(params: &[Param], op: Op, op_at: At, left: (&Expr, Ty), right: (&
             if a_ty.kind != b_ty.kind {
                 return mismatch();
             }
-            known_value(params, b, a)?;
-            if let ExprNode::List(items) = &b.node {
-                items.iter().try_for_each(|item| known_value(params, a, item))?;
-            }
+            known_value(names, b, a)?;
+            known_value(names, a, b)?;
             return Ok(Ty { many: op == Op::In && a_ty.many, windowed, ..Ty::one(Kind::Bool) });
         }
         Op::Add | Op::Sub if a_ty.kind == b_ty.kind && matches!(a_ty.kind, Kind::Number | Kind::Duration) => a_ty.kind,
@@ -103,15 +105,26 @@ pub fn combine(params: &[Param], op: Op, op_at: At, left: (&Expr, Ty), right: (&
 
 /// Checks that a matrix parameter, or a probe with a fixed set of results, is compared only with a value that it can
 /// have. Otherwise, the expectation would pass or fail regardless of what happens in the run.
-pub fn known_value(params: &[Param], of: &Expr, value: &Expr) -> Result<(), Fail> {
-    let ExprNode::Literal(literal) = &value.node else { return Ok(()) };
-    let name = match &of.node {
-        ExprNode::Name(name) => name,
-        ExprNode::Within(of, _) => return known_value(params, of, value),
-        ExprNode::Probe(call) => return known_word(call, literal).map_err(|message| (value.at, message)),
+pub fn known_value(names: &Names, of: &Expr, value: &Expr) -> Result<(), Fail> {
+    let find_param = |name: &String| names.params.iter().find(|param| param.name == *name);
+    let (name, literal) = match (&of.node, &value.node) {
+        (_, ExprNode::List(items)) => return items.iter().try_for_each(|item| known_value(names, of, item)),
+        (ExprNode::Within(of, _) | ExprNode::Apply { function: Function::Min | Function::Max, of, .. }, _) => {
+            return known_value(names, of, value);
+        }
+        (ExprNode::Probe(call), ExprNode::Literal(literal)) => {
+            return known_word(names, call, literal).map_err(|message| (value.at, message));
+        }
+        // The expression may apply only in some cells, so one possible value of the parameter is enough.
+        (ExprNode::Probe(call), ExprNode::Name(name)) => {
+            let values = find_param(name).into_iter().flat_map(|param| &param.values);
+            let known = values.map(|it| known_word(names, call, &it.value)).reduce(Result::or);
+            return known.unwrap_or(Ok(())).map_err(|message| (value.at, message));
+        }
+        (ExprNode::Name(name), ExprNode::Literal(literal)) => (name, literal),
         _ => return Ok(()),
     };
-    let Some(param) = params.iter().find(|param| param.name == *name) else { return Ok(()) };
+    let Some(param) = find_param(name) else { return Ok(()) };
     if param.values.iter().any(|known| known.value == *literal) {
         return Ok(());
     }
@@ -123,10 +136,26 @@ pub fn known_value(params: &[Param], of: &Expr, value: &Expr) -> Result<(), Fail
     Err((value.at, unknown(&format!("value of the matrix parameter {name}"), &plain, known.iter().map(String::as_str))))
 }
 
-fn known_word(call: &ProbeCall, literal: &Value) -> Result<(), String> {
+/// Rejects a test for the role of a learner if no step can add one.
+fn possible_role(names: &Names, of: &Expr, value: &Expr) -> Result<(), Fail> {
+    let is_role = matches!(&of.node, ExprNode::Probe(call) if call.name == "role");
+    let is_learner = matches!(&value.node, ExprNode::Literal(Value::Text(role)) if role == "learner");
+    if is_role && is_learner && !names.verbs.iter().any(|verb| verb == "member") {
+        return Err((value.at, "no member can be a learner, because no `member` step adds one".to_owned()));
+    }
+    Ok(())
+}
+
+fn known_word(names: &Names, call: &ProbeCall, literal: &Value) -> Result<(), String> {
     let (Some(probe), Value::Text(text)) = (find_probe(call.name), literal) else { return Ok(()) };
-    if call.name == "leader" && text.strip_prefix('n').is_none_or(|number| number.parse::<u64>().is_err()) {
-        return Err(format!("the leader is a member such as 'n2', never {text:?}"));
+    if let "leader" | "who" = call.name {
+        let most = names.nodes;
+        return match node_number(text).filter(|number| *text == format!("n{number}")) {
+            Some(number) if (1..=most).contains(&number) => Ok(()),
+            Some(_) => Err(format!("there is no member {text}: the cluster has at most {most} members")),
+            None if call.name == "leader" => Err(format!("the leader is a member such as 'n2', never {text:?}")),
+            None => Err(format!("a member has a name such as 'n2', never {text:?}")),
+        };
     }
     if probe.values.is_empty() || probe.values.contains(&text.as_str()) {
         return Ok(());

@@ -1,9 +1,22 @@
 //! Detects expectations that pass vacuously. A passing expectation proves nothing if its condition never applied, if
-//! the list that it examines was always empty, or if the value that it bounds stayed far below the bound.
+//! the list that it examines was always empty, if the value that it bounds stayed far below the bound, or if it is about
+//! a member or a time window that the run never had.
+//!
+//! A low count is often the very result that an expectation asks for. A count therefore needs to reach only the whole
+//! part of a tenth of its bound, which is 0 for a bound below 10. A bound on the successful requests of clients is also
+//! tested if no request succeeded or some failed.
 
 use crate::expr::eval::{self, EvalError, Memory, Probes};
-use crate::expr::{Expr, ExprNode, Op};
+use crate::expr::{Arg, EventFilter, Expr, ExprNode, Op, ProbeCall, Window};
+use crate::registry::Function;
+use crate::select::{Selector, node_number};
 use crate::value::Value;
+
+/// The probes that count the successful requests of clients.
+const SUCCESSES: [&str; 3] = ["reads", "writes", "acks"];
+
+/// The event that shows that a member exists.
+const BOOT: &str = "boot";
 
 /// The fraction of its bound that a value must reach for the bound to count as tested.
 const NEAR: f64 = 0.1;
@@ -59,7 +72,11 @@ impl VacuityTracker {
                     };
                     let limit = eval::value(limit, probes, memory)?;
                     *most = values.iter().filter_map(|value| share(value, &limit)).chain(*most).reduce(f64::max);
-                    most.is_some_and(|most| NEAR <= most)
+                    let enough = match limit {
+                        Value::Number(limit) if 0.0 < limit && is_whole(value) => (NEAR * limit).floor() / limit,
+                        _ => NEAR,
+                    };
+                    most.is_some_and(|most| enough <= most)
                 }
                 Needs::Element(list) => {
                     !matches!(eval::value(list, probes, memory)?, Value::List(items) if items.is_empty())
@@ -69,11 +86,21 @@ impl VacuityTracker {
         Ok(())
     }
 
-    /// Describes the first part that the run did not test, if there is one.
-    pub fn missing(&self) -> Option<String> {
-        let part = self.parts.iter().find(|part| !part.is_tested)?;
-        let claim = &part.claim;
-        Some(match &part.needs {
+    /// At the end of a run, describes the first part that the run did not test, if there is one.
+    pub fn missing(&self, probes: &dyn Probes) -> Option<String> {
+        self.parts.iter().find_map(|part| {
+            let absent = absent_member(&part.claim, probes).or_else(|| absent_window(&part.claim, probes));
+            absent.map(|why| format!("`{}`: {why}", part.claim)).or_else(|| part.missing(probes))
+        })
+    }
+}
+
+impl Part {
+    fn missing(&self, probes: &dyn Probes) -> Option<String> {
+        let claim = &self.claim;
+        Some(match &self.needs {
+            _ if self.is_tested => return None,
+            Needs::Near { value, most: Some(most), .. } if clients_were_hindered(value, *most, probes) => return None,
             Needs::Moment => format!("`{claim}`: the condition never applied"),
             Needs::Near { value, most: None, .. } => format!("`{claim}`: `{value}` never had a value"),
             Needs::Near { value, most: Some(most), .. } => {
@@ -82,6 +109,68 @@ impl VacuityTracker {
             Needs::Element(list) => format!("`{claim}`: `{list}` was always empty"),
         })
     }
+}
+
+/// Returns whether `value` counts successful requests of clients, of which none succeeded or some failed.
+fn clients_were_hindered(value: &Expr, most: f64, probes: &dyn Probes) -> bool {
+    let mut hindered = false;
+    value.walk(&mut |part| {
+        if let ExprNode::Probe(call) = &part.node
+            && SUCCESSES.contains(&call.name)
+        {
+            let errors = probes.value(&ProbeCall { name: "errors", ..call.clone() });
+            // Errors are discarded only if there are very many.
+            let failed = errors.map_or_else(|error| matches!(error, EvalError::Forgotten(_)), |kinds| kinds.is_true());
+            hindered |= most == 0.0 || failed;
+        }
+    });
+    hindered
+}
+
+/// Describes a member that `claim` is about and that the run never had.
+fn absent_member(claim: &Expr, probes: &dyn Probes) -> Option<String> {
+    let mut named = Vec::new();
+    claim.walk(&mut |part| match &part.node {
+        // An expectation may state that a member never starts.
+        ExprNode::Event(event) | ExprNode::Count(event) if event.name != BOOT => named.extend(event.node.clone()),
+        ExprNode::Probe(call) => named.extend(call.nodes().cloned()),
+        ExprNode::Literal(Value::Text(text)) => named.extend(node_number(text).map(Selector::Node)),
+        _ => {}
+    });
+    let booted = |node| !probes.events(&EventFilter { node, ..EventFilter::named(BOOT) }, Window::ALL).is_empty();
+    named.into_iter().find_map(|member| match &member {
+        Selector::Node(_) if !booted(Some(member.clone())) && booted(None) => Some(format!("{member} never started")),
+        Selector::Bound(bound) => {
+            let who =
+                ProbeCall { name: "who", args: vec![Arg::Nodes(member.clone())], tests: Vec::new(), window: None };
+            let is_unbound = probes.value(&who).is_ok_and(|members| !members.is_true());
+            is_unbound.then(|| format!("{} was never bound to a member", bound.name))
+        }
+        _ => None,
+    })
+}
+
+/// Says so if `claim` has time windows and the run ended before the first of them. A window around a state is not
+/// counted, because the state simply does not apply outside it.
+fn absent_window(claim: &Expr, probes: &dyn Probes) -> Option<String> {
+    let mut starts = Vec::new();
+    claim.walk(&mut |part| match &part.node {
+        ExprNode::Within(inner, window) if !eval::is_state(inner) => starts.push(window.from),
+        _ => {}
+    });
+    let first = starts.into_iter().min().filter(|first| probes.now() < *first)?;
+    Some(format!("the run ended before {first}"))
+}
+
+/// Returns whether a numeric expression can have only whole values.
+fn is_whole(expr: &Expr) -> bool {
+    let mut whole = true;
+    expr.walk(&mut |part| match &part.node {
+        ExprNode::Binary(Op::Div, ..) | ExprNode::Apply { function: Function::Mean, .. } => whole = false,
+        ExprNode::Literal(Value::Number(number)) => whole &= number.fract() == 0.0,
+        _ => {}
+    });
+    whole
 }
 
 fn split(claim: &Expr, by: Op, part: &mut dyn FnMut(&Expr)) {

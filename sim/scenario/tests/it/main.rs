@@ -8,4 +8,6 @@ mod refused;
 mod refused_expressions;
 mod renamed;
 mod schema;
+mod spellings;
+mod vacuity;
 mod verdicts;

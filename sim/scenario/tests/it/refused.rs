@@ -177,10 +177,10 @@ fn clusters_with_wrong_keys_types_and_sizes() {
                |           ^^^^^"#]],
     );
     check_in(
-        "[cluster]\nsegment_bytes = \"1GB\"",
+        "[cluster]\nsegment_bytes = \"1XB\"",
         expect![[r#"
-            x.toml:4:17: bad size "1GB": write a number of bytes, or a size such as "64KiB" or "1MiB"
-             4 | segment_bytes = "1GB"
+            x.toml:4:17: bad size "1XB": write a number of bytes, or a size such as "64KiB" or "1MiB"
+             4 | segment_bytes = "1XB"
                |                 ^^^^^"#]],
     );
     check_in(
@@ -440,10 +440,10 @@ fn selectors_links_and_message_types() {
            |        ^^^^^^^^^^^^^"#]],
     );
     check_step(
-        "at = \"1s\"\ndo = \"cut\"\nlink = \"n1 <-> n2\"",
+        "at = \"1s\"\ndo = \"cut\"\nlink = \"n1 >-< n2\"",
         expect![[r#"
-            x.toml:6:8: bad link "n1 <-> n2": write "a -> b" for one way or "a -/- b" for both ways
-             6 | link = "n1 <-> n2"
+            x.toml:6:8: bad link "n1 >-< n2": write "a -> b" for one way or "a <-> b" for both ways
+             6 | link = "n1 >-< n2"
                |        ^^^^^^^^^^^"#]],
     );
     check_step(

@@ -30,11 +30,44 @@ fn words_that_a_probe_never_gives() {
         ("any(errors(w) in 1s..2s == 'lost')", "unknown value of errors \"lost\""),
         ("cluster_version == '3.8'", "unknown value of cluster_version \"3.8\", expected one of: 3.5, 3.6, 3.7"),
         ("leader == 'follower'", "the leader is a member such as 'n2', never \"follower\""),
+        ("leader == 'n9'", "there is no member n9: the cluster has at most 3 members"),
+        ("'n0' != leader", "there is no member n0"),
+        ("leader == 'n01'", "the leader is a member such as 'n2', never \"n01\""),
+        ("leader in ['n1', 'n4']", "there is no member n4"),
+        ("leader == n9", "there is no member n9"),
+        ("who(follower) != 'n9'", "there is no member n9"),
+        ("['n9'] subset who", "there is no member n9"),
+        ("n1 == 'leader'", "a member has a name such as 'n2', never \"leader\""),
+        ("max(release) == '3.8'", "unknown value of release \"3.8\""),
+        ("any(role == 'learner')", "no member can be a learner"),
+        ("term(self) < 5", "`self` selects a member only in a step's action"),
         ("count(elected(release: '4.0')) < 1", "unknown value of release \"4.0\""),
     ] {
         let claim = format!("[[expect]]\nid = \"e\"\nalways = \"{expr}\"\n[[client]]\nid = \"w\"");
         let problems = Scenario::parse(&format!("scn = 1\nname = \"x\"\n{claim}"), "x.toml").expect_err(expr);
         assert!(problems[0].to_string().contains(told), "{expr}: {}", problems[0]);
+    }
+}
+
+#[test]
+fn what_can_exist_depends_on_the_steps_and_the_matrix() {
+    let step = |keys: &str| format!("[[step]]\nid = 's'\nat = '1s'\n{keys}");
+    let learner = step("do = 'member'\nchange = 'add-learner'");
+    for (sections, expr, problem) in [
+        (learner.as_str(), "leader != 'n4' && role(n4) == 'learner'", None),
+        (&learner, "leader != 'n5'", Some("there is no member n5: the cluster has at most 4 members")),
+        (&learner, "!s.swapped(1)", Some("the step s is not a `roll`, so this event can never occur")),
+        (&step("do = 'roll'\nto = '3.7'"), "!s.swapped(1)", None),
+        ("[matrix]\ntarget = ['n1', 'n2']", "leader != target", None),
+        (
+            "[matrix]\ntarget = ['n9']",
+            "leader != target",
+            Some("there is no member n9: the cluster has at most 3 members"),
+        ),
+    ] {
+        let text = format!("scn = 1\nname = 'x'\n{sections}\n[[expect]]\nid = 'e'\nalways = \"{expr}\"");
+        let found = Scenario::parse(&text, "x.toml").err().map(|problems| problems[0].message.clone());
+        assert_eq!(found.as_deref(), problem, "{text}");
     }
 }
 
@@ -259,10 +292,10 @@ fn expressions_with_broken_grammar() {
            |                             ^^^^^^^^"#]],
     );
     check_expr(
-        "stall(w) < 5sec",
+        "stall(w) < 5sek",
         expect![[r#"
-        x.toml:5:22: bad duration "5sec": write a number and a unit, such as "250us", "10ms" or "2s"
-         5 | always = "stall(w) < 5sec"
+        x.toml:5:22: bad duration "5sek": write a number and a unit, such as "250us", "10ms" or "2s"
+         5 | always = "stall(w) < 5sek"
            |                      ^^^^"#]],
     );
     check_expr(

@@ -111,7 +111,7 @@ fn slips_are_refused_where_they_stand() {
         ("[cluster]\ntick = 100\n".to_owned(), "/cluster/tick"),
         ("[cluster]\ntick = \"100\"\n".to_owned(), "/cluster/tick"),
         ("[cluster]\nrelease = \"3.4\"\n".to_owned(), "/cluster/release"),
-        ("[cluster]\nsegment_bytes = \"1GB\"\n".to_owned(), "/cluster/segment_bytes"),
+        ("[cluster]\nsegment_bytes = \"1XB\"\n".to_owned(), "/cluster/segment_bytes"),
         ("[cluster.net]\nloss = 1.5\n".to_owned(), "/cluster/net/loss"),
         ("[cluster]\nmutants = [{ on = \"n2\" }]\n".to_owned(), "/cluster/mutants/0"),
         ("[seeds]\nfirst = 3\n".to_owned(), "/seeds"),

@@ -3,7 +3,7 @@
 use evenkeel_scenario::expr::{Event, ExprNode};
 use evenkeel_scenario::{
     Decisions, EvalError, EventFilter, Expect, ExpectKind, Expr, Nanos, Occurrence, ProbeCall, Probes, Resolved,
-    Scenario, Value, Window,
+    Scenario, Selector, Value, Window,
 };
 use std::collections::BTreeMap;
 
@@ -72,8 +72,9 @@ impl Probes for Run {
     }
 
     fn events(&self, filter: &EventFilter, window: Window) -> Vec<Occurrence> {
+        let members = |selector: &Selector| vec![if let Selector::Node(number) = selector { *number } else { 1 }];
         let meant =
-            |event: &&Event| window.contains(event.at) && event.at <= self.now && filter.matches(event, |_| vec![1]);
+            |event: &&Event| window.contains(event.at) && event.at <= self.now && filter.matches(event, members);
         self.events.iter().filter(meant).map(|event| Occurrence { at: event.at, until: event.until }).collect()
     }
 }
