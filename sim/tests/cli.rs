@@ -5,6 +5,11 @@
 
 #![allow(clippy::disallowed_methods, reason = "real files and real time, outside every run")]
 
+#[path = "cli/options.rs"]
+mod options;
+#[path = "cli/sampling.rs"]
+mod sampling;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
@@ -592,7 +597,7 @@ const PROGRAM: &str = "program";
 
 /// Each with its name.
 macro_rules! claims {
-    ($($claim:ident,)*) => { &[$((stringify!($claim), $claim)),*] };
+    ($($claim:path,)*) => { &[$((stringify!($claim), $claim)),*] };
 }
 
 fn main() -> ExitCode {
@@ -615,6 +620,12 @@ fn main() -> ExitCode {
         what_fuzz_keeps_says_where_another_run_parts,
         a_shrunk_failure_keeps_the_seeds_draws_only_where_it_hangs_on_them,
         one_seed_says_nothing_about_shares,
+        sampling::too_few_seeds_leave_an_expectation_undecided,
+        sampling::sampling_stops_at_the_verdict_with_any_number_of_jobs,
+        sampling::decide_adds_seeds_only_for_expectations_in_doubt,
+        options::seeds_are_a_number_or_a_range,
+        options::times_have_units_and_cells_are_read_as_printed,
+        options::every_command_that_runs_a_scenario_takes_a_mutant,
         a_trace_holds_every_event_of_the_only_run,
         wrong_files_and_wrong_words_are_refused_with_exit_code_2,
         equal_runs_in_two_processes_are_the_same,

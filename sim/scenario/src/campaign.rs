@@ -1,11 +1,18 @@
 //! Evaluates expectations over many runs: violations, `ratio`, `sometimes` and comparisons between cells.
+//!
+//! With fewer seeds than the file asks for, a statement about many runs holds or fails only if the runs are conclusive,
+//! and is undecided otherwise. The tests for that are confidence sequences, so the caller may evaluate the runs as
+//! often as it likes and stop at the first verdict.
+
+mod interval;
 
 use crate::expect::{Bound, Comparison, ExpectKind, ExpectKindSpec};
 use crate::expr::{Expr, ExprNode, eval};
 use crate::matrix::Cell;
 use crate::monitor::Outcome;
+use crate::registry::Function;
 use crate::scenario::Scenario;
-use crate::stats::{Proportion, aggregate};
+use crate::stats::{Proportion, RISK, UNKNOWN, aggregate, aggregate_interval};
 use crate::value::Value;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -41,22 +48,71 @@ pub struct ExpectationVerdict {
 #[doc(hidden)]
 pub use self::ExpectationVerdict as Judgement;
 
-impl fmt::Display for ExpectationVerdict {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl ExpectationVerdict {
+    fn write(&self, word: &str, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let cell = self.cell.as_ref().map(Cell::to_string).filter(|cell| !cell.is_empty());
         let cell = cell.map(|cell| format!(" [{cell}]")).unwrap_or_default();
+        write!(f, "{word} {}{cell}: {}", self.expect, self.detail)
+    }
+}
+
+impl fmt::Display for ExpectationVerdict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let word = match (self.holds, self.asked) {
             (false, _) => "FAILS",
             (true, true) => "holds",
             (true, false) => "NEVER TESTED",
         };
-        write!(f, "{word} {}{cell}: {}", self.expect, self.detail)
+        self.write(word, f)
     }
+}
+
+/// The number of seeds in a cell at which an expectation gets a verdict even if the runs are not conclusive.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SampleSize {
+    /// The number of seeds that the file asks for. From this number on, the observed values decide, except for a `ratio`
+    /// whose observed share misses the expected range by less than the sampling error.
+    pub planned: u64,
+    /// The number of seeds up to which such a `ratio` stays undecided, because the caller will run more of them.
+    pub limit: u64,
+}
+
+/// The state of one expectation after some runs.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Assessment {
+    /// The verdict. An undecided expectation has not failed, so its `holds` is true.
+    pub verdict: ExpectationVerdict,
+    /// Whether there are enough runs for a verdict.
+    pub decided: bool,
+    /// Whether the observed values meet the expectation, regardless of how conclusive they are.
+    pub met_so_far: bool,
+    /// The cells whose runs bear on the expectation.
+    pub cells: Vec<Cell>,
+}
+
+impl Assessment {
+    /// Assesses a statement about many runs. `holds` is `None` if it is undecided.
+    fn new(id: &str, cell: Option<&Cell>, holds: Option<bool>, met_so_far: bool, detail: String) -> Assessment {
+        let (decided, holds) = (holds.is_some(), holds.unwrap_or(true));
+        let verdict = ExpectationVerdict { expect: id.to_owned(), cell: cell.cloned(), holds, asked: true, detail };
+        Assessment { verdict, decided, met_so_far, cells: cell.into_iter().cloned().collect() }
+    }
+}
+
+impl fmt::Display for Assessment {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.decided { self.verdict.fmt(f) } else { self.verdict.write("undecided", f) }
+    }
+}
+
+/// Works like [`assess`], but treats `runs` as all the runs that there will be, so that every expectation gets a verdict.
+pub fn judge(scenario: &Scenario, runs: &[RunSummary]) -> Vec<ExpectationVerdict> {
+    assess(scenario, runs, SampleSize::default()).into_iter().map(|assessment| assessment.verdict).collect()
 }
 
 /// Evaluates every expectation for which `runs` have an outcome. Cells and expectations are returned in the order of
 /// their first appearance in the runs.
-pub fn judge(scenario: &Scenario, runs: &[RunSummary]) -> Vec<ExpectationVerdict> {
+pub fn assess(scenario: &Scenario, runs: &[RunSummary], size: SampleSize) -> Vec<Assessment> {
     let mut judgements = Vec::new();
     let mut ids: Vec<&str> = Vec::new();
     for (id, _) in runs.iter().flat_map(|run| &run.outcomes) {
@@ -68,10 +124,10 @@ pub fn judge(scenario: &Scenario, runs: &[RunSummary]) -> Vec<ExpectationVerdict
         let spec = scenario.expects.iter().find(|spec| spec.id == id);
         match spec.map(|spec| &spec.kind) {
             Some(ExpectKindSpec::Run { kind: ExpectKind::Sometimes(conditions), .. }) => {
-                judgements.push(judge_sometimes(id, conditions, runs));
+                judgements.push(judge_sometimes(id, conditions, runs, size));
             }
             Some(ExpectKindSpec::Run { kind: ExpectKind::Ratio { bound, .. }, .. }) => {
-                judgements.extend(cells(runs).into_iter().filter_map(|cell| judge_ratio(id, cell, *bound, runs)));
+                judgements.extend(cells(runs).into_iter().filter_map(|cell| judge_ratio(id, cell, *bound, runs, size)));
             }
             _ => judgements.extend(cells(runs).into_iter().filter_map(|cell| judge_runs(id, cell, runs))),
         }
@@ -84,13 +140,13 @@ pub fn judge(scenario: &Scenario, runs: &[RunSummary]) -> Vec<ExpectationVerdict
                     .all(|only| Scenario::takes_part(only, &run.cell))
             };
             let runs: Vec<&RunSummary> = runs.iter().filter(wanted).collect();
-            judgements.extend(judge_across(&spec.id, comparison, &runs, &scenario.constants));
+            judgements.extend(judge_across(&spec.id, comparison, &runs, &scenario.constants, size));
         }
     }
     judgements
 }
 
-fn cells(runs: &[RunSummary]) -> Vec<&Cell> {
+fn cells<'r>(runs: impl IntoIterator<Item = &'r RunSummary>) -> Vec<&'r Cell> {
     let mut cells: Vec<&Cell> = Vec::new();
     for run in runs {
         if !cells.contains(&&run.cell) {
@@ -100,12 +156,16 @@ fn cells(runs: &[RunSummary]) -> Vec<&Cell> {
     cells
 }
 
+fn seeds_in<'r>(cell: &Cell, runs: impl IntoIterator<Item = &'r RunSummary>) -> u64 {
+    runs.into_iter().filter(|run| run.cell == *cell).count() as u64
+}
+
 fn outcomes<'r>(id: &'r str, cell: &'r Cell, runs: &'r [RunSummary]) -> impl Iterator<Item = (u64, &'r Outcome)> {
     let of_cell = runs.iter().filter(move |run| run.cell == *cell);
     of_cell.flat_map(move |run| run.outcomes.iter().filter(move |(name, _)| name == id).map(|(_, o)| (run.seed, o)))
 }
 
-fn judge_runs(id: &str, cell: &Cell, runs: &[RunSummary]) -> Option<ExpectationVerdict> {
+fn judge_runs(id: &str, cell: &Cell, runs: &[RunSummary]) -> Option<Assessment> {
     let (mut all, mut vacuous, mut untested, mut bad) = (0u64, 0u64, Vec::new(), Vec::new());
     for (seed, outcome) in outcomes(id, cell, runs) {
         all += 1;
@@ -126,16 +186,12 @@ fn judge_runs(id: &str, cell: &Cell, runs: &[RunSummary]) -> Option<ExpectationV
         None if vacuous > 0 => format!("in {vacuous} of {all} runs the `after` event did not occur"),
         None => format!("{all} runs"),
     };
-    Some(ExpectationVerdict {
-        expect: id.to_owned(),
-        cell: Some(cell.clone()),
-        holds: bad.is_empty(),
-        asked: vacuous + (untested.len() as u64) < all,
-        detail,
-    })
+    let mut assessment = Assessment::new(id, Some(cell), Some(bad.is_empty()), bad.is_empty(), detail);
+    assessment.verdict.asked = vacuous + (untested.len() as u64) < all;
+    Some(assessment)
 }
 
-fn judge_sometimes(id: &str, conditions: &[Expr], runs: &[RunSummary]) -> ExpectationVerdict {
+fn judge_sometimes(id: &str, conditions: &[Expr], runs: &[RunSummary], size: SampleSize) -> Assessment {
     let seen_by = |index: usize| {
         let seen = |run: &&RunSummary| {
             run.outcomes.iter().any(|(name, outcome)| {
@@ -145,21 +201,23 @@ fn judge_sometimes(id: &str, conditions: &[Expr], runs: &[RunSummary]) -> Expect
         runs.iter().filter(seen).count()
     };
     let counts: Vec<usize> = (0..conditions.len()).map(seen_by).collect();
-    let all = runs.iter().filter(|run| run.outcomes.iter().any(|(name, _)| name == id)).count();
+    let applies = |run: &&RunSummary| run.outcomes.iter().any(|(name, _)| name == id);
+    let (all, cells) = (runs.iter().filter(applies).count(), cells(runs.iter().filter(applies)));
+    let complete = cells.iter().all(|cell| size.planned <= seeds_in(cell, runs));
     let parts = conditions.iter().zip(&counts).map(|(condition, count)| match count {
-        0 => format!("`{condition}` was never seen in {all} runs: the scenario does not reach this situation"),
+        0 if complete => {
+            format!("`{condition}` was never seen in {all} runs: the scenario does not reach this situation")
+        }
         _ => format!("`{condition}` in {count} of {all} runs"),
     });
-    ExpectationVerdict {
-        expect: id.to_owned(),
-        cell: None,
-        holds: counts.iter().all(|count| *count > 0),
-        asked: true,
-        detail: parts.collect::<Vec<_>>().join(", "),
-    }
+    let met = counts.iter().all(|count| *count > 0);
+    let detail = parts.collect::<Vec<_>>().join(", ");
+    let cells = cells.into_iter().cloned().collect();
+    Assessment { cells, ..Assessment::new(id, None, (met || complete).then_some(met), met, detail) }
 }
 
-fn judge_ratio(id: &str, cell: &Cell, bound: Bound, runs: &[RunSummary]) -> Option<ExpectationVerdict> {
+/// A ratio fails only if its confidence interval lies outside the expected range.
+fn judge_ratio(id: &str, cell: &Cell, bound: Bound, runs: &[RunSummary], size: SampleSize) -> Option<Assessment> {
     let mut proportion = Proportion { hits: 0, runs: 0 };
     for (_, outcome) in outcomes(id, cell, runs) {
         if let Outcome::Counts(counts) = outcome {
@@ -170,16 +228,27 @@ fn judge_ratio(id: &str, cell: &Cell, bound: Bound, runs: &[RunSummary]) -> Opti
     if proportion.runs == 0 {
         return None;
     }
-    let (low, high) = proportion.interval();
-    let detail = format!(
+    let seeds = seeds_in(cell, runs);
+    let is_last_look = size.planned.max(size.limit) <= seeds;
+    let (low, high) = if is_last_look { proportion.interval() } else { proportion.sequential_interval() };
+    let mut detail = format!(
         "{:.3} of {} runs (95 % interval {low:.3} to {high:.3}), expected {:.3} to {:.3}",
         proportion.share(),
         proportion.runs,
         bound.low,
         bound.high
     );
-    let holds = (bound.low..=bound.high).contains(&proportion.share());
-    Some(ExpectationVerdict { expect: id.to_owned(), cell: Some(cell.clone()), holds, asked: true, detail })
+    let met = (bound.low..=bound.high).contains(&proportion.share());
+    let holds = if high < bound.low || bound.high < low {
+        Some(false)
+    } else {
+        let is_inside = bound.low <= low && high <= bound.high;
+        (is_inside || is_last_look || met && size.planned <= seeds).then_some(true)
+    };
+    if holds == Some(true) && !met {
+        detail += "; the difference is within the sampling error";
+    }
+    Some(Assessment::new(id, Some(cell), holds, met, detail))
 }
 
 /// Returns one verdict for each group of cells that differ only in the compared parameter.
@@ -188,7 +257,8 @@ fn judge_across(
     comparison: &Comparison,
     runs: &[&RunSummary],
     constants: &BTreeMap<String, Value>,
-) -> Vec<ExpectationVerdict> {
+    size: SampleSize,
+) -> Vec<Assessment> {
     let rest = |cell: &Cell| Cell(cell.0.iter().filter(|(name, _)| *name != comparison.param).cloned().collect());
     let mut groups: Vec<(Cell, Vec<&RunSummary>)> = Vec::new();
     for run in runs {
@@ -198,21 +268,31 @@ fn judge_across(
             None => groups.push((key, vec![run])),
         }
     }
-    let judge_group = |(cell, members): (Cell, Vec<&RunSummary>)| {
-        let filled = fill(&comparison.compare.substitute(constants), &comparison.param, &members);
-        let nothing = BTreeMap::new();
-        ExpectationVerdict {
-            expect: id.to_owned(),
-            cell: Some(cell),
-            holds: eval::cell_condition(&filled, &nothing),
-            asked: true,
-            detail: format!(
-                "{} ({}) in {} runs",
-                effects(comparison, &members).join("; "),
-                with_rounded_durations(&filled),
-                members.len()
-            ),
-        }
+    let compare = comparison.compare.substitute(constants);
+    let mut aggregates = 0.0;
+    compare.walk(&mut |part| aggregates += f64::from(matches!(part.node, ExprNode::Apply { label: Some(_), .. })));
+    let judge_group = |(cell, mut members): (Cell, Vec<&RunSummary>)| {
+        let cells: Vec<Cell> = cells(members.iter().copied()).into_iter().cloned().collect();
+        // Some cells may have run more seeds for another expectation. The comparison uses the seeds that all have.
+        let last_seed = |cell: &Cell| members.iter().filter(|run| run.cell == *cell).map(|run| run.seed).max();
+        let last_common = cells.iter().map(last_seed).min().flatten();
+        members.retain(|run| Some(run.seed) <= last_common);
+        let filled = compare.rewrite(&|part| {
+            let (function, values) = aggregated(part, &comparison.param, &members)?;
+            Some(Expr::literal(aggregate(function, &values)))
+        });
+        let met = eval::cell_condition(&filled, &BTreeMap::new());
+        let holds = if cells.iter().all(|cell| size.planned <= seeds_in(cell, members.iter().copied())) {
+            Some(met)
+        } else {
+            interval::truth(&compare, &|part| match aggregated(part, &comparison.param, &members) {
+                Some((function, values)) => aggregate_interval(function, &values, size.planned, RISK / aggregates),
+                None => UNKNOWN,
+            })
+        };
+        let (effects, filled) = (effects(comparison, &members).join("; "), with_rounded_durations(&filled));
+        let detail = format!("{effects} ({filled}) in {} runs", members.len());
+        Assessment { cells, ..Assessment::new(id, Some(&cell), holds, met, detail) }
     };
     groups.into_iter().map(judge_group).collect()
 }
@@ -265,15 +345,12 @@ fn effects(comparison: &Comparison, runs: &[&RunSummary]) -> Vec<String> {
     comparison.metrics().iter().map(effect).collect()
 }
 
-/// Replaces every aggregate over runs with its value.
-fn fill(expr: &Expr, param: &str, runs: &[&RunSummary]) -> Expr {
-    expr.rewrite(&|part| {
-        let ExprNode::Apply { function, label: Some(label), of } = &part.node else { return None };
-        let name = of.to_string();
-        let of_cell = runs.iter().filter(|run| run.cell.get(param).is_some_and(|value| value.value == *label));
-        let values: Vec<Value> = of_cell.map(|run| run.metrics.get(&name).cloned().unwrap_or(Value::Missing)).collect();
-        Some(Expr::literal(aggregate(*function, &values)))
-    })
+/// If `expr` is an aggregate over the runs of a cell, returns its function and the values of those runs.
+fn aggregated(expr: &Expr, param: &str, runs: &[&RunSummary]) -> Option<(Function, Vec<Value>)> {
+    let ExprNode::Apply { function, label: Some(label), of } = &expr.node else { return None };
+    let name = of.to_string();
+    let of_cell = runs.iter().filter(|run| run.cell.get(param).is_some_and(|value| value.value == *label));
+    Some((*function, of_cell.map(|run| run.metrics.get(&name).cloned().unwrap_or(Value::Missing)).collect()))
 }
 
 impl Comparison {

@@ -79,6 +79,25 @@ impl Proportion {
         (low, high)
     }
 
+    /// Returns a 95% confidence sequence of the true proportion: an interval that may be examined after every run. The
+    /// probability that it ever misses the true proportion is at most 5%. It is wider than [`Proportion::interval`],
+    /// which is valid only for a number of runs that was fixed in advance.
+    pub fn sequential_interval(self) -> (f64, f64) {
+        let share = self.share();
+        let low = if self.hits == 0 { 0.0 } else { bisect(|p| p < share && self.rules_out(p, RISK)) };
+        let high = if self.hits == self.runs { 1.0 } else { bisect(|p| p < share || !self.rules_out(p, RISK)) };
+        (low, high)
+    }
+
+    /// Returns whether the runs rule out the true proportion `p`. This is Robbins's mixture likelihood ratio test with
+    /// the Jeffreys prior. By Ville's inequality, it ever rules out the true proportion with probability `risk` at most.
+    fn rules_out(self, p: f64, risk: f64) -> bool {
+        let misses = self.runs - self.hits;
+        let log_rising = |from: f64, count: u64| (0..count).map(|i| (from + i as f64).ln()).sum::<f64>();
+        let log_mixture = log_rising(0.5, self.hits) + log_rising(0.5, misses) - log_rising(1.0, self.runs);
+        self.hits as f64 * p.ln() + misses as f64 * (1.0 - p).ln() < log_mixture + risk.ln()
+    }
+
     /// Returns the probability of at most `hits` hits if the true proportion is `p`.
     fn at_most(self, hits: u64, p: f64) -> f64 {
         if p <= 0.0 {
@@ -95,6 +114,65 @@ impl Proportion {
             log_choose += ((self.runs - k) as f64).ln() - ((k + 1) as f64).ln();
         }
         sum.min(1.0)
+    }
+}
+
+/// The probability that a confidence sequence ever misses the true value.
+pub(crate) const RISK: f64 = 0.05;
+
+/// The interval of a value about which nothing is known.
+pub(crate) const UNKNOWN: (f64, f64) = (f64::NEG_INFINITY, f64::INFINITY);
+
+/// The minimum number of values from which a mean is estimated. Fewer values say too little about their variance.
+const MEAN_VALUES_MIN: usize = 20;
+
+/// Returns a confidence sequence of the aggregate of `total` runs, of which `items` are the first. Durations are in
+/// seconds.
+pub(crate) fn aggregate_interval(function: Function, items: &[Value], total: u64, risk: f64) -> (f64, f64) {
+    let mut values: Vec<f64> = items.iter().map(|item| item.as_f64().unwrap_or(f64::INFINITY)).collect();
+    values.sort_by(f64::total_cmp);
+    let complete = values.last().is_some_and(|last| last.is_finite());
+    match function {
+        Function::Min if complete => (f64::NEG_INFINITY, values[0]),
+        Function::Max if complete => (values[values.len() - 1], f64::INFINITY),
+        Function::Mean if complete => mean_interval(&values, risk),
+        Function::Sum if complete => {
+            let (low, high) = mean_interval(&values, risk);
+            (low * total as f64, high * total as f64)
+        }
+        Function::P50 => quantile_interval(&values, 0.50, risk),
+        Function::P99 => quantile_interval(&values, 0.99, risk),
+        _ => UNKNOWN,
+    }
+}
+
+/// Returns the confidence sequence of a sequential t-test, which assumes that the values are roughly normally
+/// distributed (Wang and Ramdas, "Anytime-valid t-tests and confidence sequences for Gaussian means with unknown
+/// variance", 2023).
+fn mean_interval(values: &[f64], risk: f64) -> (f64, f64) {
+    if values.len() < MEAN_VALUES_MIN {
+        return UNKNOWN;
+    }
+    let count = values.len() as f64;
+    let mean = values.iter().sum::<f64>() / count;
+    let variance = values.iter().map(|value| (value - mean).powi(2)).sum::<f64>() / count;
+    let threshold = ((count + 1.0) / risk.powi(2)).powf(1.0 / count);
+    let radius = (variance * (count + 1.0) * (threshold - 1.0) / (count + 1.0 - threshold)).sqrt();
+    (mean - radius, mean + radius)
+}
+
+/// Returns a confidence sequence of a quantile, from the plausible numbers of values below it. Missing values are
+/// infinite in `sorted`.
+fn quantile_interval(sorted: &[f64], share: f64, risk: f64) -> (f64, f64) {
+    let runs = sorted.len() as u64;
+    let plausible = |hits: &u64| !Proportion { hits: *hits, runs }.rules_out(share, risk);
+    let (Some(fewest), Some(most)) = ((0..=runs).find(plausible), (0..=runs).rfind(plausible)) else { return UNKNOWN };
+    let low = fewest.checked_sub(1).map_or(f64::NEG_INFINITY, |place| sorted[place as usize]);
+    match sorted.get(most as usize).or(sorted.last()) {
+        // The quantile may be a missing value, with which every comparison is false.
+        Some(high) if high.is_infinite() => UNKNOWN,
+        Some(high) if most < runs => (low, *high),
+        _ => (low, f64::INFINITY),
     }
 }
 
@@ -125,6 +203,50 @@ mod tests {
             assert!((l - low).abs() < 1e-3, "{hits}/{runs}: {l} is not {low}");
             assert!((h - high).abs() < 1e-3, "{hits}/{runs}: {h} is not {high}");
         }
+    }
+
+    /// Sums the exact probability of all sequences of runs in which the true proportion is ever ruled out.
+    #[test]
+    fn looking_after_every_run_keeps_the_risk() {
+        for p in [0.05, 0.2, 0.5, 0.95] {
+            let (mut by_hits, mut wrong) = (vec![1.0], 0.0);
+            for runs in 1..=200 {
+                let at = |hits: Option<usize>| hits.and_then(|hits| by_hits.get(hits)).copied().unwrap_or(0.0);
+                by_hits = (0..=runs).map(|hits| at(Some(hits)) * (1.0 - p) + at(hits.checked_sub(1)) * p).collect();
+                for (hits, probability) in (0..).zip(&mut by_hits) {
+                    if (Proportion { hits, runs: runs as u64 }).rules_out(p, RISK) {
+                        wrong += std::mem::take(probability);
+                    }
+                }
+            }
+            assert!(0.005 < wrong && wrong <= RISK, "{p}: {wrong}");
+        }
+    }
+
+    #[test]
+    fn a_sequential_interval_contains_the_fixed_one() {
+        for runs in [2, 3, 8, 20, 60] {
+            for hits in 0..=runs {
+                let proportion = Proportion { hits, runs };
+                let (fixed, sequential) = (proportion.interval(), proportion.sequential_interval());
+                assert!(sequential.0 <= fixed.0 && fixed.1 <= sequential.1, "{hits}/{runs}: {sequential:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_interval_of_an_aggregate_narrows_around_its_true_value() {
+        // The numbers from 0 to 100, in a scattered order.
+        let items = |count: u32| (0..count).map(|i| Value::Number(f64::from(i * 37 % 101))).collect::<Vec<_>>();
+        for function in [Function::Mean, Function::P50] {
+            let interval = |count| aggregate_interval(function, &items(count), 1_000, RISK);
+            let (few, many) = (interval(30), interval(303));
+            assert_eq!(interval(3), UNKNOWN);
+            assert!(few.0 < many.0 && (35.0..50.0).contains(&many.0), "{few:?} {many:?}");
+            assert!(many.1 < few.1 && (50.0..65.0).contains(&many.1), "{few:?} {many:?}");
+            assert_eq!(aggregate_interval(function, &vec![Value::Missing; 30], 1_000, RISK), UNKNOWN);
+        }
+        assert_eq!(aggregate_interval(Function::Max, &items(3), 1_000, RISK), (74.0, f64::INFINITY));
     }
 
     #[test]

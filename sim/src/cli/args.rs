@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use evenkeel::release::EVENKEEL;
+use evenkeel_scenario::Nanos;
 
 use super::commands::bench::BenchArgs;
 use super::commands::determinism::CheckArgs;
@@ -117,12 +118,24 @@ pub struct Selection {
     /// A scenario file, a repro file, a directory of such files, or the name of a scenario
     #[arg(value_name = "PATH")]
     pub paths: Vec<String>,
-    /// Run the seeds from A up to, but not including, B (default: the seeds that each file specifies)
-    #[arg(long, value_name = "A..B", value_parser = seed_range)]
+    /// Run the N seeds from 0, or the seeds from A up to, but not including, B (default: the seeds that each file
+    /// specifies)
+    #[arg(long, value_name = "N|A..B", value_parser = seed_range)]
     pub seeds: Option<Range<u64>>,
     /// Run only this seed
     #[arg(long, value_name = "N", conflicts_with = "seeds", value_parser = clap::value_parser!(u64).range(..u64::MAX))]
     pub seed: Option<u64>,
+    /// The mutants to enable.
+    #[command(flatten)]
+    pub mutants: Mutants,
+}
+
+/// The `--mutant` option.
+#[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
+pub struct Mutants {
+    /// Enable this mutant (injected bug) in every member; can be repeated
+    #[arg(id = "mutant", long = "mutant", alias = "mutants", value_name = "NAME", value_delimiter = ',')]
+    pub names: Vec<String>,
 }
 
 impl Selection {
@@ -141,7 +154,7 @@ impl Selection {
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub struct Parallel {
     /// Number of runs to execute in parallel (default: one per CPU core)
-    #[arg(long, value_name = "N")]
+    #[arg(long, short, value_name = "N")]
     jobs: Option<std::num::NonZeroUsize>,
 }
 
@@ -152,39 +165,49 @@ impl Parallel {
     }
 }
 
-/// Parses `A..B`.
+/// Parses a number of seeds, which start at 0, or a range: `A..B` excludes B, whereas `A..=B` and `A-B` include it.
 pub fn seed_range(value: &str) -> Result<Range<u64>, String> {
-    let bad = || "expected a range such as 0..100".to_owned();
-    let (start, end) = value.split_once("..").ok_or_else(bad)?;
-    let (start, end) = (start.parse().map_err(|_| bad())?, end.parse().map_err(|_| bad())?);
-    if end <= start {
-        return Err("the range is empty, because its end is exclusive".to_owned());
+    let bad = || "expected a number of seeds such as 100, or a range such as 100..200".to_owned();
+    let number = |text: &str| text.trim().replace('_', "").parse::<u64>().map_err(|_| bad());
+    let seeds = if let Some((first, last)) = value.split_once("..=").or(value.split_once('-')) {
+        number(first)?..number(last)?.checked_add(1).ok_or_else(bad)?
+    } else if let Some((start, end)) = value.split_once("..") {
+        number(if start.is_empty() { "0" } else { start })?..number(end)?
+    } else {
+        0..number(value)?
+    };
+    if seeds.is_empty() {
+        return Err("this selects no seed; a range starts with its lower end, and A..B excludes B".to_owned());
     }
-    Ok(start..end)
+    Ok(seeds)
 }
 
 /// The largest accepted number of seconds. It can be added to any instant without overflow.
 pub const SECONDS_MAX: u64 = 365 * 24 * 3600;
 
-/// Parses a number of seconds.
+/// Parses a number of seconds, or a duration with a unit.
 pub fn seconds(text: &str) -> Result<u64, String> {
-    let seconds: u64 = text.parse().map_err(|_| "expected a whole number of seconds".to_owned())?;
+    let whole = |time: &Nanos| Nanos::ZERO <= *time && time.to_std().subsec_nanos() == 0;
+    let with_unit = || Nanos::parse(text).ok().filter(whole).map(|time| time.to_std().as_secs());
+    let seconds = text.parse().ok().or_else(with_unit);
+    let seconds = seconds.ok_or("expected a whole number of seconds, or a duration such as 2min")?;
     if seconds <= SECONDS_MAX { Ok(seconds) } else { Err(format!("expected at most {SECONDS_MAX} seconds (a year)")) }
 }
 
-/// Parses a number of minutes.
+/// Parses a number of minutes, or a duration with a unit.
 pub fn minutes(text: &str) -> Result<Duration, String> {
     let most = SECONDS_MAX as f64 / 60.0;
-    match text.parse::<f64>() {
+    match text.parse::<f64>().or_else(|_| Nanos::parse(text).map(|time| time.as_secs_f64() / 60.0)) {
         Ok(minutes) if 0.0 < minutes && minutes <= most => Ok(Duration::from_secs_f64(minutes * 60.0)),
-        _ => Err(format!("expected a number of minutes above 0 and at most {most}")),
+        _ => Err(format!("expected a number of minutes above 0 and at most {most}, or a duration such as 2h")),
     }
 }
 
-/// Parses a matrix cell such as `a=1,b=two`, which is how a failure prints it.
+/// Parses a matrix cell as a failed run prints it (`a=1,b=two`) or as an expectation prints it (`a=1 b=two`).
 pub fn cell(text: &str) -> Result<CellChoice, String> {
-    let pairs = text.split(',').map(|pair| match pair.split_once('=') {
-        Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
+    let has_spaces_between = !text.contains(',') && 1 < text.matches('=').count() && text.contains(' ');
+    let pairs = text.split(if has_spaces_between { ' ' } else { ',' }).map(|pair| match pair.split_once('=') {
+        Some((name, value)) if !name.is_empty() => Ok((name.trim().to_owned(), value.to_owned())),
         _ => Err("expected NAME=VALUE,…".to_owned()),
     });
     pairs.collect::<Result<_, _>>().map(CellChoice)
@@ -247,8 +270,9 @@ mod tests {
             ("lint --jobs 1", "unexpected argument '--jobs'"),
             ("run --seed", "a value is required for '--seed <N>'"),
             ("run --seed x", "invalid digit"),
-            ("run --seeds 5", "expected a range such as 0..100"),
-            ("run --seeds 5..5", "its end is exclusive"),
+            ("run --seeds 1,2", "expected a number of seeds such as 100, or a range such as 100..200"),
+            ("run --seeds 5..5", "this selects no seed"),
+            ("run --mutant canary --real server", "cannot be used with"),
             ("run --seed 1 --seeds 1..2", "cannot be used with"),
             ("run --jobs 0", "non-zero"),
             ("run --format jsn", "a similar value exists: 'json'"),
@@ -258,7 +282,7 @@ mod tests {
             ("fuzz --minutes inf", "a number of minutes above 0"),
             ("fuzz --minutes=-1", "a number of minutes above 0"),
             ("fuzz --minutes 0", "a number of minutes above 0"),
-            ("fuzz --seeds 0", "0 is not in 1.."),
+            ("fuzz --seeds 0", "this selects no seed"),
             ("fuzz --minutes 1e300", "a number of minutes above 0"),
             ("fuzz --shrink-seconds 18446744073709551615", "at most 31536000 seconds"),
             ("shrink a.toml --seconds 18446744073709551615", "at most 31536000 seconds"),

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use evenkeel_scenario::campaign::{Assessment, SampleSize, assess};
 use evenkeel_scenario::expect::{ExpectKind, ExpectKindSpec};
-use evenkeel_scenario::{Cell, ExpectationVerdict, Outcome, RunSummary, Value, judge};
+use evenkeel_scenario::{Cell, Outcome, RunSummary, Value};
 
 use super::plan::PlannedFile;
 use crate::record::RunReport;
@@ -16,12 +17,14 @@ pub struct Scope {
     pub many_seeds: bool,
     /// Whether every matrix cell was run, which comparisons between cells require.
     pub all_cells: bool,
+    /// The number of seeds at which an expectation over many runs gets a verdict.
+    pub size: SampleSize,
 }
 
 /// The result of one expectation, with what is needed to decide whether to print it.
 pub struct Evaluation {
     /// The result of the expectation.
-    pub judgement: ExpectationVerdict,
+    pub assessment: Assessment,
     /// Whether the expectation spans several runs.
     about_many: bool,
     /// Whether the scenario defines the expectation itself, as opposed to a default expectation.
@@ -31,18 +34,19 @@ pub struct Evaluation {
 impl Evaluation {
     /// Whether this is one of the scenario's own expectations and no run exercised it.
     pub fn is_untested(&self) -> bool {
-        self.own && self.judgement.holds && !self.judgement.asked
+        self.own && self.assessment.verdict.holds && !self.assessment.verdict.asked
     }
 
     /// Whether the result should be printed: it failed, it spans several runs, or no run exercised it.
     pub fn is_worth_it(&self) -> bool {
-        !self.judgement.holds || self.about_many || (self.own && !self.judgement.asked)
+        !self.assessment.verdict.holds || self.about_many || (self.own && !self.assessment.verdict.asked)
     }
 }
 
 /// Evaluates the expectations of one file, as far as `scope` allows.
 pub fn judge_file(file: &PlannedFile, runs: &[RunSummary], scope: Scope) -> Vec<Evaluation> {
-    let tell = |judgement: ExpectationVerdict| {
+    let tell = |assessment: Assessment| {
+        let judgement = &assessment.verdict;
         let spec = file.scenario.expects.iter().find(|spec| spec.id == judgement.expect);
         let kind = spec.map(|spec| &spec.kind);
         let across = matches!(kind, Some(ExpectKindSpec::Across(_)));
@@ -52,9 +56,9 @@ pub fn judge_file(file: &PlannedFile, runs: &[RunSummary], scope: Scope) -> Vec<
         // Steps that `[swarm]` generated do not count as the scenario's own.
         let step = judgement.expect.strip_prefix(STEP_CLAIM);
         let own = spec.is_some() || file.scenario.steps.iter().any(|own| Some(own.id.as_str()) == step);
-        possible.then_some(Evaluation { judgement, about_many: across || over_seeds, own })
+        possible.then_some(Evaluation { assessment, about_many: across || over_seeds, own })
     };
-    judge(&file.scenario, runs).into_iter().filter_map(tell).collect()
+    assess(&file.scenario, runs, scope.size).into_iter().filter_map(tell).collect()
 }
 
 /// Extracts the parts of a report that are needed to evaluate expectations.

@@ -2,11 +2,12 @@
 
 use std::ops::Range;
 
-use evenkeel_scenario::{Cell, Decisions, Problem, Scenario};
+use evenkeel_scenario::{Cell, Decisions, MutantList, MutantSelection, Problem, Scenario, Selector, nearest};
 
 use super::input::{self, OUTAGES_DIR, SCENARIOS_DIR, read_text};
 use super::repro_file::Repro;
 use crate::error::Error;
+use crate::os::program::SIM;
 use crate::record::World;
 
 /// The maximum number of matrix cells that an error message lists.
@@ -55,6 +56,8 @@ impl PlannedFile {
 pub struct Plan {
     /// The files, in order.
     pub files: Vec<PlannedFile>,
+    /// The mutants that the command line enables in every file.
+    pub mutants: Vec<String>,
 }
 
 impl Plan {
@@ -93,7 +96,17 @@ impl Plan {
             return Err(Error::Usage(no_such_cell(cell, &scenarios)));
         }
         files.retain(|file| !file.chosen.is_empty());
-        Ok(Plan { files })
+        Ok(Plan { files, mutants: Vec::new() })
+    }
+
+    /// Enables the mutants with these names in every member of every file.
+    pub fn enable(&mut self, names: &[String], world: &World) -> Result<(), Error> {
+        let mutants = mutants(names, world)?;
+        for file in &mut self.files {
+            file.scenario.cluster.mutants.0.extend_from_slice(&mutants.0);
+        }
+        self.mutants.extend_from_slice(names);
+        Ok(())
     }
 
     /// Returns the runs, ordered by file, then by seed, then by cell.
@@ -105,6 +118,20 @@ impl Plan {
         };
         self.files.iter().enumerate().flat_map(of_file).collect()
     }
+}
+
+/// Selects the mutants with these names for every member, and rejects unknown names.
+pub fn mutants(names: &[String], world: &World) -> Result<MutantList, Error> {
+    let known = (world.mutants)();
+    let select = |name: &String| {
+        if known.contains(&name.as_str()) {
+            return Ok(MutantSelection::new(name.clone(), Selector::All));
+        }
+        let near = nearest(name, known.iter().copied());
+        let hint = near.map_or(String::new(), |near| format!(", did you mean \"{near}\"?"));
+        Err(Error::Usage(format!("unknown mutant \"{name}\"{hint}; list the mutants with: {SIM} mutants --list")))
+    };
+    names.iter().map(select).collect::<Result<_, _>>().map(MutantList)
 }
 
 /// Expands files and directories into scenario files. The default is `scenarios/` and `scenarios/outages/`.
@@ -138,11 +165,15 @@ pub fn load(path: &str, world: &World) -> Result<Checked, Error> {
 /// Works like [`load`], and also returns the random choices of a repro file.
 fn load_recorded(path: &str, world: &World) -> Result<(Checked, Option<Decisions>), Error> {
     let (text, recorded) = read(path)?;
-    let checked = check(&text, path, world).and_then(|scenario| {
-        let late = if recorded.is_none() { scenario.check_unreachable_steps() } else { Vec::new() };
-        if late.is_empty() { Ok(scenario) } else { Err(late) }
-    });
+    let checked = if recorded.is_some() { check(&text, path, world) } else { lint(&text, path, world) };
     Ok((checked, recorded))
+}
+
+/// Works like [`check`], and also rejects steps that never fire. Only a saved run may have such steps.
+pub fn lint(text: &str, path: &str, world: &World) -> Checked {
+    let scenario = check(text, path, world)?;
+    let late = scenario.check_unreachable_steps();
+    if late.is_empty() { Ok(scenario) } else { Err(late) }
 }
 
 /// Reads a file, or the scenario with this name. If neither exists, the error suggests a similar name.

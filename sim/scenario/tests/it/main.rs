@@ -7,6 +7,7 @@ mod files;
 mod refused;
 mod refused_expressions;
 mod renamed;
+mod sampling;
 mod schema;
 mod spellings;
 mod vacuity;

@@ -45,9 +45,11 @@ pub struct CheckArgs {
 
 /// Runs the selection twice. Returns true if every run was identical both times.
 pub fn check(args: &CheckArgs, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
-    let plan = Plan::new(&args.selection.paths, args.selection.seeds(), world)?;
+    let mut plan = Plan::new(&args.selection.paths, args.selection.seeds(), world)?;
+    plan.enable(&args.selection.mutants.names, world)?;
     let orders = WorkerInput {
         files: plan.files.iter().map(|file| file.path.clone()).collect(),
+        mutants: plan.mutants.clone(),
         jobs: plan.jobs().into_iter().map(|job| (job.file, job.cell, job.seed)).collect(),
         parallel: args.parallel.jobs().div_ceil(2),
         window: None,
@@ -240,7 +242,7 @@ impl Worker {
 /// Prints where two runs of one seed diverged.
 fn tell(orders: &WorkerInput, first: &Answer, second: &Answer, out: &mut dyn Write) -> Result<(), Error> {
     if matches!(first.report.verdict, Verdict::Error { .. }) {
-        out.write_all(failure(&first.report).as_bytes())?;
+        out.write_all(failure(&first.report, &orders.mutants).as_bytes())?;
         return Ok(());
     }
     let report = &first.report;
@@ -264,7 +266,7 @@ fn tell(orders: &WorkerInput, first: &Answer, second: &Answer, out: &mut dyn Wri
         let Some((a, b)) = twins else { continue };
         if let Some(lines) = first_difference(&a.window, &b.window, window.start) {
             lines.iter().try_for_each(|line| writeln!(out, "  {line}"))?;
-            writeln!(out, "  replay: {}\n", replay_command(report))?;
+            writeln!(out, "  replay: {}\n", replay_command(report, &orders.mutants))?;
             return Ok(());
         }
         // The difference may be at another event this time.
@@ -275,7 +277,7 @@ fn tell(orders: &WorkerInput, first: &Answer, second: &Answer, out: &mut dyn Wri
     writeln!(
         out,
         "  the difference did not recur in {LOOKS_MAX} further pairs of runs\n  replay: {}\n",
-        replay_command(report)
+        replay_command(report, &orders.mutants)
     )?;
     Ok(())
 }

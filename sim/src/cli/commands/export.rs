@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 
 use super::merge;
-use crate::cli::args::Selection;
+use crate::cli::args::{Mutants, Selection};
 use crate::cli::output::campaign::wanted;
 use crate::error::Error;
 use crate::os::output::{note, unwritable, writable};
@@ -36,6 +36,8 @@ pub struct ExportArgs {
     /// Matrix cell to run, if the scenario has a matrix
     #[arg(long, value_name = "NAME=VALUE,…", value_parser = crate::cli::args::cell)]
     cell: Option<CellChoice>,
+    #[command(flatten)]
+    mutants: Mutants,
     /// Write to this file instead of standard output
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
@@ -49,8 +51,10 @@ pub fn export(args: &ExportArgs, world: &World, out: &mut dyn Write) -> Result<b
         let path = scratch.path().join("trace.ndjson");
         play(args, &path, world)?;
         path
-    } else {
+    } else if args.mutants.names.is_empty() {
         args.file.clone()
+    } else {
+        return Err(Error::Usage("--mutant requires a scenario or repro file (*.toml), not a trace".to_owned()));
     };
     let refused = |error: std::io::Error| Error::Usage(format!("{}: {error}", args.file.display()));
     let model = parse_trace(&trace_reader::read(&traced).map_err(refused)?);
@@ -68,7 +72,8 @@ pub fn export(args: &ExportArgs, world: &World, out: &mut dyn Write) -> Result<b
 fn play(args: &ExportArgs, path: &Path, world: &World) -> Result<(), Error> {
     let mut selection = Selection::of(vec![args.file.display().to_string()]);
     selection.seed = args.seed;
-    let plan = Plan::of_cells(&selection.paths, selection.seeds(), &args.cell.clone().unwrap_or_default(), world)?;
+    let mut plan = Plan::of_cells(&selection.paths, selection.seeds(), &args.cell.clone().unwrap_or_default(), world)?;
+    plan.enable(&args.mutants.names, world)?;
     let (file, jobs) = (&plan.files[0], plan.jobs());
     // A repro file has one seed. For a scenario, the default is its first seed.
     let jobs: Vec<_> = jobs.into_iter().filter(|job| args.seed.is_some() || job.seed == file.seeds.start).collect();

@@ -14,10 +14,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use evenkeel_scenario::cluster::{MutantList, MutantSelection};
-use evenkeel_scenario::{Selector, nearest};
-
-use crate::cli::args::{self, Parallel};
+use crate::cli::args::{self, Mutants, Parallel};
 use crate::cli::output::campaign;
 use crate::cli::output::progress::Progress;
 use crate::error::Error;
@@ -25,9 +22,9 @@ use crate::generate::scenario::parse;
 use crate::generate::{Draft, Guide, Guided, Profile, draft, generate};
 use crate::os::interrupt;
 use crate::os::output::note;
-use crate::os::program::SIM;
 use crate::record::{RunReport, World};
 use crate::runner::order::InOrder;
+use crate::runner::plan;
 use crate::runner::pool::{Generated, run_generated};
 use crate::runner::repro_file::Build;
 use crate::search::corpus_files;
@@ -85,25 +82,8 @@ pub struct Source {
     /// Generator profile, which determines the kind of scenarios
     #[arg(long, value_name = "NAME", default_value = "default", value_parser = Profile::find)]
     profile: &'static Profile,
-    /// Enable this mutant (injected bug) in every member; can be repeated
-    #[arg(long, value_name = "NAME")]
-    mutant: Vec<String>,
-}
-
-impl Source {
-    /// Resolves the mutant names, and rejects unknown ones.
-    fn planted(&self, world: &World) -> Result<MutantList, Error> {
-        let known = (world.mutants)();
-        let plant = |name: &String| {
-            if known.contains(&name.as_str()) {
-                return Ok(MutantSelection::new(name.clone(), Selector::All));
-            }
-            let hint = nearest(name, known.iter().copied())
-                .map_or(String::new(), |near| format!(", did you mean \"{near}\"?"));
-            Err(Error::Usage(format!("unknown mutant \"{name}\"{hint}; list the mutants with: {SIM} mutants --list")))
-        };
-        self.mutant.iter().map(plant).collect::<Result<_, _>>().map(MutantList)
-    }
+    #[command(flatten)]
+    mutants: Mutants,
 }
 
 /// Arguments of `sim fuzz`.
@@ -111,9 +91,9 @@ impl Source {
 pub struct FuzzArgs {
     #[command(flatten)]
     source: Source,
-    /// Number of seeds to run (default: 1000, unless --minutes is given)
-    #[arg(long, value_name = "N", conflicts_with = "minutes", value_parser = clap::value_parser!(u64).range(1..))]
-    seeds: Option<u64>,
+    /// Number of seeds to run, or the seeds from A up to, but not including, B (default: 1000, unless --minutes is given)
+    #[arg(long, value_name = "N|A..B", conflicts_with = "minutes", value_parser = args::seed_range)]
+    seeds: Option<Range<u64>>,
     /// First seed to run
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u64).range(..=SEEDS_MAX))]
     first: u64,
@@ -142,9 +122,23 @@ pub struct FuzzArgs {
     corpus: Vec<PathBuf>,
 }
 
+impl FuzzArgs {
+    /// The seeds of all shards.
+    fn seeds(&self) -> Range<u64> {
+        let seeds = self.seeds.clone().unwrap_or(0..if self.minutes.is_some() { SEEDS_MAX } else { SEEDS });
+        self.first.saturating_add(seeds.start)..self.first.saturating_add(seeds.end)
+    }
+}
+
 /// Runs a campaign. Returns true if no run failed and the campaign was not interrupted.
 pub fn fuzz(args: &FuzzArgs, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
-    let planted = args.source.planted(world)?;
+    let planted = plan::mutants(&args.source.mutants.names, world)?;
+    if 0 < args.first && args.seeds().start != args.first {
+        return Err(Error::Usage("both --first and the range in --seeds set the first seed: omit --first".to_owned()));
+    }
+    if SEEDS_MAX < args.seeds().start {
+        return Err(Error::Usage(format!("the first seed must be at most {SEEDS_MAX}")));
+    }
     let profile = args.source.profile;
     let begin = || Ok::<_, Error>(Guide::new(profile, &planted, corpus_files::load(&args.corpus)?));
     let guide = args.guided.then(begin).transpose()?;
@@ -218,15 +212,14 @@ struct Search<'a> {
 
 impl<'a> Search<'a> {
     fn new(args: &'a FuzzArgs, guide: Option<Guide<'a>>, keep: ResultWriter) -> Search<'a> {
-        let seeds = args.seeds.unwrap_or(if args.minutes.is_some() { SEEDS_MAX } else { SEEDS });
-        let seeds = args.first..args.first.saturating_add(seeds);
+        let seeds = args.seeds();
         let total = if args.minutes.is_some() { 0 } else { args.shard.count(&seeds) };
         Search {
             args,
             campaign: Campaign {
                 profile: args.source.profile.name.to_owned(),
                 guided: args.guided,
-                mutants: args.source.mutant.join(","),
+                mutants: args.source.mutants.names.join(","),
             },
             start: Instant::now(),
             shrinking: Duration::ZERO,
@@ -329,7 +322,7 @@ impl<'a> Search<'a> {
     fn save(&mut self) -> Result<(), Error> {
         std::mem::replace(&mut self.written, Ok(()))?;
         let Shard { index, of } = self.args.shard;
-        let shard = result_footer::Shard { campaign: self.campaign.clone(), first: self.args.first, of, index };
+        let shard = result_footer::Shard { campaign: self.campaign.clone(), first: self.args.seeds().start, of, index };
         let shards = Vec::from_iter((1 < of).then_some(shard));
         match self.is_cut {
             // Omit the closing line, so that `merge` reports the file as incomplete.
@@ -355,7 +348,7 @@ pub struct GenerateArgs {
 
 /// Prints the scenario of a seed.
 pub fn print(args: &GenerateArgs, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
-    let planted = args.source.planted(world)?;
+    let planted = plan::mutants(&args.source.mutants.names, world)?;
     out.write_all(draft(args.source.profile, args.seed, &planted).text().as_bytes())?;
     Ok(true)
 }

@@ -35,10 +35,10 @@ use crate::search::mutant_trial::{CheckerMode, Effort, Score, Source, TRIAL_SEED
 #[derive(Args, Clone, Debug)]
 pub struct MutantsArgs {
     /// Test only this mutant; can be repeated
-    #[arg(long, value_name = "NAME", value_parser = planted)]
+    #[arg(long, alias = "mutant", value_name = "NAME", value_delimiter = ',', value_parser = planted)]
     only: Vec<&'static MutantInfo>,
     /// CPU time limit for each trial, in seconds
-    #[arg(long, value_name = "N", default_value_t = 60)]
+    #[arg(long, value_name = "N", default_value_t = 60, value_parser = crate::cli::args::seconds)]
     seconds: u64,
     /// Number of trials for each mutant; each trial uses different seeds
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..))]

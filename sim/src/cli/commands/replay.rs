@@ -10,7 +10,7 @@ use evenkeel_scenario::Decisions;
 use evenkeel_scenario::cluster::MutantList;
 
 use self::until::Until;
-use crate::cli::args::Parallel;
+use crate::cli::args::{Mutants, Parallel};
 use crate::cli::output::page::{self, PageArgs, Shown};
 use crate::cli::output::text::{quoted, what_and_when, what_and_where};
 use crate::error::Error;
@@ -40,8 +40,8 @@ pub struct ReplayArgs {
     /// A repro file, or a directory whose repro files are all replayed and summarized in a table
     #[arg(value_name = "PATH")]
     pub file: String,
-    /// Print the events that lead up to EVENT: an event number, `failure`, a time such as `1.2s`, or an event name such
-    /// as `elected` (its first occurrence)
+    /// Print the events that lead up to EVENT: an event number, `failure` or the name of the failed check, a time such
+    /// as `1.2s`, or an event name such as `elected` (its first occurrence)
     #[arg(long, value_name = "EVENT", value_parser = until::until)]
     pub until: Option<Until>,
     /// Write every event of the run to this file, as JSON lines
@@ -67,6 +67,9 @@ pub struct OneRun {
     /// Matrix cell to run, if the scenario has a matrix
     #[arg(long, value_name = "NAME=VALUE,…", value_parser = crate::cli::args::cell)]
     pub cell: Option<CellChoice>,
+    /// The mutants to enable.
+    #[command(flatten)]
+    pub mutants: Mutants,
 }
 
 /// Replays a repro file and compares the run with the recording. Returns true if the run has the expected outcome, and
@@ -217,13 +220,17 @@ pub fn load(path: &str) -> Result<Repro, Error> {
 
 /// Resolves the arguments to one run. As in `sim run`, a repro file with a different seed is a new run of its scenario.
 pub fn attempt(run: &OneRun, world: &World) -> Result<Attempt, Error> {
-    let OneRun { file: path, seed, cell } = run;
+    let OneRun { file: path, seed, cell, mutants } = run;
     let (text, recorded) = plan::read(path)?;
-    let scenario = checked(&text, path, world)?;
+    let mut scenario = checked(&text, path, world)?;
+    scenario.cluster.mutants.0.extend(plan::mutants(&mutants.names, world)?.0);
     let cell = one_cell(&scenario, cell.as_ref(), path)?;
     let decisions = match (recorded, seed) {
         (Some(recorded), seed) if seed.is_none_or(|seed| seed == recorded.seed()) => {
-            return Ok(Attempt { text, file: path.to_owned(), decisions: recorded });
+            if mutants.names.is_empty() {
+                return Ok(Attempt { text, file: path.to_owned(), decisions: recorded });
+            }
+            recorded
         }
         (Some(recorded), Some(seed)) => {
             let recorded = recorded.seed();

@@ -15,9 +15,10 @@ use crate::cli::output::{json, text};
 use crate::error::Error;
 use crate::os::output::{note, writable};
 use crate::record::{RunReport, World};
-use crate::runner::aggregate::{Evaluation, Scope, judge_file, means, summary};
-use crate::runner::plan::{CellChoice, Job, Plan};
+use crate::runner::aggregate::{Evaluation, means, summary};
+use crate::runner::plan::{CellChoice, Job, Plan, PlannedFile};
 use crate::runner::pool::{Extras, run_jobs};
+use crate::runner::sampling::{Policy, Sampling};
 
 /// Sums over runs.
 #[derive(Clone, Copy, Debug, Default)]
@@ -60,26 +61,42 @@ pub struct FileResult {
     pub total: Tally,
     /// By cell, in the order of [`Plan`]'s chosen cells.
     pub cells: Vec<Tally>,
-    /// From the start of its first run to the end of its last.
+    /// From the start of its first run to the end of its last, summed over the rounds.
     pub wall: Duration,
     /// The expectations, evaluated over all of its runs.
     pub told: Vec<Evaluation>,
     /// For each cell, in the order of `cells`: the mean of each metric by which cells are compared.
     pub means: Vec<BTreeMap<String, f64>>,
-    summaries: Vec<(Job, RunSummary)>,
+    /// The runs so far, ordered by cell and seed after each round.
+    summaries: Vec<RunSummary>,
     /// The first run that failed, in the plan's order.
     first_failed: Option<Job>,
 }
 
 impl FileResult {
+    fn add(&mut self, file: &PlannedFile, job: Job, report: &RunReport) {
+        self.total.add(report);
+        if !report.verdict.passed() {
+            self.first_failed = Some(self.first_failed.map_or(job, |first| first.min(job)));
+        }
+        let cell = file.chosen.iter().position(|cell| *cell == job.cell).expect("only chosen cells are run");
+        self.cells[cell].add(report);
+        self.summaries.push(summary(report, &file.cells[job.cell]));
+    }
+
     /// The number of expectations that no run exercised.
     pub fn untested(&self) -> usize {
         self.told.iter().filter(|told| told.is_untested()).count()
     }
 
-    /// Whether every run passed and every expectation holds.
+    /// The number of expectations that need more seeds for a verdict.
+    pub fn undecided(&self) -> usize {
+        self.told.iter().filter(|told| !told.assessment.decided).count()
+    }
+
+    /// Whether every run passed and no expectation fails.
     pub fn holds(&self) -> bool {
-        self.total.failed == 0 && self.told.iter().all(|told| told.judgement.holds)
+        self.total.failed == 0 && self.told.iter().all(|told| told.assessment.verdict.holds)
     }
 }
 
@@ -101,6 +118,9 @@ pub struct RunArgs {
     /// Also fail if an expectation was not exercised by any run
     #[arg(long)]
     pub strict: bool,
+    /// If the selected seeds leave an expectation untested, or undecided and not met, add seeds until it has a verdict
+    #[arg(long, conflicts_with_all = ["trace", "real"])]
+    pub decide: bool,
     /// Write every event to this file, as JSON lines; requires a single run
     #[arg(long, value_name = "FILE")]
     pub trace: Option<PathBuf>,
@@ -109,14 +129,15 @@ pub struct RunArgs {
     pub page: PageArgs,
     /// Also run the scenarios in real time against this server binary, by default with one seed each; requires a
     /// checkout of the repository
-    #[arg(long, value_name = "SERVER", conflicts_with = "trace")]
+    #[arg(long, value_name = "SERVER", conflicts_with_all = ["trace", "mutant"])]
     pub real: Option<PathBuf>,
 }
 
 /// Runs the selection and prints the results. Returns true if every run passed and every expectation holds.
 pub fn run(args: RunArgs, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
-    let RunArgs { selection, cell, parallel, format, strict, trace, page, real } = args;
-    let plan = Plan::of_cells(&selection.paths, selection.seeds(), &cell.unwrap_or_default(), world)?;
+    let RunArgs { selection, cell, parallel, format, strict, decide, trace, page, real } = args;
+    let mut plan = Plan::of_cells(&selection.paths, selection.seeds(), &cell.unwrap_or_default(), world)?;
+    plan.enable(&selection.mutants.names, world)?;
     if let Some(server) = real {
         if page.report.is_some() {
             let message = "--report works only for simulated runs: omit --real to get a report, or use --real with \
@@ -125,33 +146,44 @@ pub fn run(args: RunArgs, world: &World, out: &mut dyn Write) -> Result<bool, Er
         }
         return real::run(plan, selection.seeds(), &server, parallel.jobs(), format, world, out);
     }
-    let all = plan.jobs();
-    if trace.is_some() && all.len() != 1 {
+    let runs_of = |file: &PlannedFile| (file.seeds.end - file.seeds.start).saturating_mul(file.chosen.len() as u64);
+    let selected = plan.files.iter().map(runs_of).fold(0, u64::saturating_add);
+    if trace.is_some() && selected != 1 {
         let message =
-            format!("--trace requires one run, but {} are selected: set --seed and, for a matrix, --cell", all.len());
+            format!("--trace requires one run, but {selected} are selected: set --seed and, for a matrix, --cell");
         return Err(Error::Usage(message));
     }
     trace.iter().chain(&page.report).try_for_each(|path| writable(path))?;
+    let policy = match (selection.seeds(), decide) {
+        (None, _) => Policy::DecideAll,
+        (Some(_), true) => Policy::DecideDoubts,
+        (Some(_), false) => Policy::Exact,
+    };
     let start = Instant::now();
-    let mut results = execute(&plan, all, parallel.jobs(), trace, format, world, out)?;
+    let mut samplings: Vec<Sampling> = plan.files.iter().map(|file| Sampling::new(file, policy)).collect();
+    let mut results = execute(&plan, &mut samplings, parallel.jobs(), trace, format, world, out)?;
     let first = results.iter().filter_map(|result| result.first_failed).min();
-    let shown = first.or_else(|| (plan.jobs().len() == 1).then(|| plan.jobs()[0]));
-    for (file, result) in plan.files.iter().zip(&mut results) {
-        result.summaries.sort_by_key(|(job, _)| *job);
-        let runs: Vec<RunSummary> = std::mem::take(&mut result.summaries).into_iter().map(|(_, run)| run).collect();
-        let scope = Scope {
-            many_seeds: 1 < file.seeds.end - file.seeds.start,
-            all_cells: file.chosen.len() == file.cells.len(),
-        };
-        result.told = judge_file(file, &runs, scope);
-        result.means = file.chosen.iter().map(|cell| means(&runs, &file.cells[*cell])).collect();
+    let shown = first.or_else(|| (selected == 1).then(|| plan.jobs()[0]));
+    for ((file, result), sampling) in plan.files.iter_mut().zip(&mut results).zip(&samplings) {
+        result.means = file.chosen.iter().map(|cell| means(&result.summaries, &file.cells[*cell])).collect();
+        if result.cells.iter().any(|cell| cell.runs < file.seeds.end - file.seeds.start) {
+            note(format_args!(
+                "{}: stopped after {} of {} runs, because its expectations are decided; use --seeds {}..{} to run all",
+                file.scenario.name,
+                result.total.runs,
+                runs_of(file),
+                file.seeds.start,
+                file.seeds.end
+            ));
+        }
+        file.seeds.end = sampling.end();
     }
     match format {
         Format::Text => text::summary(&plan, &results, start.elapsed(), out)?,
         Format::Json => json::summary(&plan, &results, out)?,
     }
     match (page.report, shown) {
-        (Some(path), Some(job)) => page::write(&plan.files, job, &path, page.report_seconds, world)?,
+        (Some(path), Some(job)) => page::write(&plan, job, &path, page.report_seconds, world)?,
         (Some(_), None) => {
             note(format_args!("no report written: all runs passed; select a single run to get its report"))
         }
@@ -160,9 +192,10 @@ pub fn run(args: RunArgs, world: &World, out: &mut dyn Write) -> Result<bool, Er
     Ok(results.iter().all(|result| result.holds() && !(strict && 0 < result.untested())))
 }
 
+/// Runs one round of all files after another, until no file needs more seeds.
 fn execute(
     plan: &Plan,
-    jobs: Vec<Job>,
+    samplings: &mut [Sampling],
     parallel: usize,
     trace: Option<PathBuf>,
     format: Format,
@@ -174,39 +207,40 @@ fn execute(
         .iter()
         .map(|file| FileResult { cells: vec![Tally::default(); file.chosen.len()], ..FileResult::default() })
         .collect();
-    let mut begun: Vec<Option<Instant>> = vec![None; plan.files.len()];
-    let (mut progress, mut failures) = (Progress::new("simulating", jobs.len() as u64), text::Failures::default());
-    let mut written = Ok(());
-    let counted = jobs.into_iter().inspect(|job| {
-        begun[job.file].get_or_insert_with(Instant::now);
-    });
-    let mut ended: Vec<Option<Instant>> = vec![None; plan.files.len()];
-    run_jobs(&plan.files, counted, parallel, &Extras { trace, window: None }, world, |job, report| {
-        let (file, result) = (&plan.files[job.file], &mut results[job.file]);
-        ended[job.file] = Some(Instant::now());
-        result.total.add(&report);
-        if !report.verdict.passed() {
-            result.first_failed = Some(result.first_failed.map_or(job, |first| first.min(job)));
+    let (mut progress, mut failures) = (Progress::new("simulating", 0), text::Failures::default());
+    let extras = Extras { trace, window: None };
+    while samplings.iter().any(|sampling| 0 < sampling.runs()) {
+        samplings.iter().for_each(|sampling| progress.expect(sampling.runs()));
+        let mut written = Ok(());
+        let mut begun: Vec<Option<Instant>> = vec![None; plan.files.len()];
+        let mut ended = begun.clone();
+        let jobs = samplings.iter().enumerate().flat_map(|(index, sampling)| sampling.jobs(index, &plan.files[index]));
+        let jobs = jobs.inspect(|job| {
+            begun[job.file].get_or_insert_with(Instant::now);
+        });
+        run_jobs(&plan.files, jobs, parallel, &extras, world, |job, report| {
+            ended[job.file] = Some(Instant::now());
+            results[job.file].add(&plan.files[job.file], job, &report);
+            progress.step(!report.verdict.passed());
+            if written.is_ok() {
+                written = match format {
+                    Format::Json => json::run(&report, &plan.mutants, out),
+                    Format::Text if report.verdict.passed() => Ok(()),
+                    Format::Text => {
+                        progress.clear();
+                        failures.tell(&report, &plan.mutants, out)
+                    }
+                };
+            }
+        });
+        progress.clear();
+        written?;
+        for (index, (file, result)) in plan.files.iter().zip(&mut results).enumerate() {
+            let Some((begun, ended)) = begun[index].zip(ended[index]) else { continue };
+            result.wall += ended - begun;
+            result.summaries.sort_by_cached_key(|run| (file.cells.iter().position(|cell| *cell == run.cell), run.seed));
+            result.told = samplings[index].next_round(file, &result.summaries);
         }
-        let cell = file.chosen.iter().position(|cell| *cell == job.cell).expect("only chosen cells are run");
-        result.cells[cell].add(&report);
-        progress.step(!report.verdict.passed());
-        if written.is_ok() {
-            written = match format {
-                Format::Json => json::run(&report, out),
-                Format::Text if report.verdict.passed() => Ok(()),
-                Format::Text => {
-                    progress.clear();
-                    failures.tell(&report, out)
-                }
-            };
-        }
-        result.summaries.push((job, summary(&report, &file.cells[job.cell])));
-    });
-    progress.clear();
-    written?;
-    for ((result, begun), ended) in results.iter_mut().zip(begun).zip(ended) {
-        result.wall = begun.zip(ended).map_or(Duration::ZERO, |(begun, ended)| ended - begun);
     }
     if format == Format::Text {
         failures.tell_rest(out)?;

@@ -22,6 +22,9 @@ pub const COMMAND: &str = "worker";
 pub struct WorkerInput {
     /// The scenario files. A job refers to a file by its index in this list.
     pub files: Vec<String>,
+    /// The mutants to enable in every file.
+    #[serde(default)]
+    pub mutants: Vec<String>,
     /// File, cell and seed of each run.
     pub jobs: Vec<(usize, usize, u64)>,
     /// The number of parallel runs.
@@ -54,7 +57,8 @@ pub fn work(world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     io::stdin().read_to_string(&mut text)?;
     let orders: WorkerInput = serde_json::from_str(&text)
         .map_err(|error| Error::Usage(format!("invalid jobs on standard input: {error}")))?;
-    let plan = Plan::new(&orders.files, None, world)?;
+    let mut plan = Plan::new(&orders.files, None, world)?;
+    plan.enable(&orders.mutants, world)?;
     let jobs = orders.jobs.into_iter().map(|(file, cell, seed)| Job { file, cell, seed });
     let extras = Extras { trace: None, window: orders.window };
     let greeting = WorkerInfo { place: ProcessLayout::here(), parallel: orders.parallel };

@@ -16,9 +16,11 @@
 //!
 //! ```json
 //! {"type":"summary","holds":true,"scenarios":[{"file":"scenarios/a.toml","name":"a","cells":2,"seeds":100,
-//!  "runs":200,"failed":0,"holds":true,"untested":0,"simulated_ns":1,"wall_ns":1,"cpu_ns":1,"events":1,
-//!  "expects":[{"expect":"no_panic","cell":"pre_vote=true","holds":true,"detail":"100 runs"}]}]}
+//!  "runs":200,"failed":0,"holds":true,"untested":0,"undecided":0,"simulated_ns":1,"wall_ns":1,"cpu_ns":1,"events":1,
+//!  "expects":[{"expect":"no_panic","cell":"pre_vote=true","holds":true,"decided":true,"detail":"100 runs"}]}]}
 //! ```
+//!
+//! An expectation that needs more seeds has not failed, so it has `"holds":true` and `"decided":false`.
 
 use std::io::{self, Write};
 
@@ -29,8 +31,8 @@ use crate::cli::commands::run::FileResult;
 use crate::record::RunReport;
 use crate::runner::plan::{Plan, cell_key};
 
-/// Writes one run.
-pub fn run(report: &RunReport, out: &mut dyn Write) -> io::Result<()> {
+/// Writes one run. `mutants` are those that the command line enabled.
+pub fn run(report: &RunReport, mutants: &[String], out: &mut dyn Write) -> io::Result<()> {
     let mut line = json!({
         "type": "run",
         "file": report.file,
@@ -47,7 +49,7 @@ pub fn run(report: &RunReport, out: &mut dyn Write) -> io::Result<()> {
         "counters": report.counters,
     });
     if !report.verdict.passed() {
-        line["replay"] = Value::from(replay_command(report));
+        line["replay"] = Value::from(replay_command(report, mutants));
     }
     writeln!(out, "{line}")
 }
@@ -64,10 +66,11 @@ pub fn summary(plan: &Plan, results: &[FileResult], out: &mut dyn Write) -> io::
                 .iter()
                 .map(|told| {
                     json!({
-                        "expect": told.judgement.expect,
-                        "cell": told.judgement.cell.as_ref().map(cell_key),
-                        "holds": told.judgement.holds,
-                        "detail": told.judgement.detail,
+                        "expect": told.assessment.verdict.expect,
+                        "cell": told.assessment.verdict.cell.as_ref().map(cell_key),
+                        "holds": told.assessment.verdict.holds,
+                        "decided": told.assessment.decided,
+                        "detail": told.assessment.verdict.detail,
                     })
                 })
                 .collect();
@@ -80,6 +83,7 @@ pub fn summary(plan: &Plan, results: &[FileResult], out: &mut dyn Write) -> io::
                 "failed": result.total.failed,
                 "holds": result.holds(),
                 "untested": result.untested(),
+                "undecided": result.undecided(),
                 "simulated_ns": result.total.simulated.as_nanos() as u64,
                 "wall_ns": result.wall.as_nanos() as u64,
                 "cpu_ns": result.total.cpu.as_nanos() as u64,

@@ -15,7 +15,7 @@ use crate::os::output::unwritable;
 use crate::record::signature::Signature;
 use crate::record::{RunReport, Verdict, World, events, trace_reader};
 use crate::report::html::{Source, render};
-use crate::runner::plan::{Job, PlannedFile};
+use crate::runner::plan::{Job, Plan};
 use crate::runner::pool::{Extras, default_parallel, run_jobs};
 use crate::runner::repro_file::Build;
 use crate::triage::draws;
@@ -37,21 +37,21 @@ pub struct PageArgs {
 }
 
 /// Writes the page of one run of a plan.
-pub fn write(files: &[PlannedFile], job: Job, path: &Path, seconds: u64, world: &World) -> Result<(), Error> {
+pub fn write(plan: &Plan, job: Job, path: &Path, seconds: u64, world: &World) -> Result<(), Error> {
     let scratch = tempfile::tempdir()?;
     let traced = scratch.path().join("trace.ndjson");
     let extras = Extras { trace: Some(traced.clone()), ..Extras::default() };
     let mut played = None;
-    run_jobs(files, [job], 1, &extras, world, |_, report| played = Some(report));
+    run_jobs(&plan.files, [job], 1, &extras, world, |_, report| played = Some(report));
     let report = played.expect("one job gives one report");
-    let file = &files[job.file];
+    let file = &plan.files[job.file];
     let shown = Shown {
         scenario: &file.scenario,
         cell: &file.cells[job.cell],
         decisions: file.decisions(job.seed),
         report: &report,
         traced: &traced,
-        command: replay_command(&report),
+        command: replay_command(&report, &plan.mutants),
         seconds,
     };
     write_page(&shown, path, world)

@@ -32,6 +32,11 @@ impl Progress {
         Progress { what, total, done: 0, failed: 0, start: Instant::now(), shown: None, terminal, drawn: false }
     }
 
+    /// Adds `runs` to the total.
+    pub fn expect(&mut self, runs: u64) {
+        self.total = self.total.saturating_add(runs);
+    }
+
     /// Counts a finished run.
     pub fn step(&mut self, failed: bool) {
         self.done += 1;

@@ -24,10 +24,10 @@ pub struct Failures {
 
 impl Failures {
     /// Prints one failure, with the command that replays it.
-    pub fn tell(&mut self, report: &RunReport, out: &mut dyn Write) -> io::Result<()> {
+    pub fn tell(&mut self, report: &RunReport, mutants: &[String], out: &mut dyn Write) -> io::Result<()> {
         let told = self.by_file.entry(report.file.clone()).or_default();
         *told += 1;
-        if *told <= FAILURES_TOLD { out.write_all(failure(report).as_bytes()) } else { Ok(()) }
+        if *told <= FAILURES_TOLD { out.write_all(failure(report, mutants).as_bytes()) } else { Ok(()) }
     }
 
     /// Prints how many failures were omitted.
@@ -39,8 +39,9 @@ impl Failures {
     }
 }
 
-/// Formats a failure: the check, the time, the preceding events, and the commands to investigate it.
-pub fn failure(report: &RunReport) -> String {
+/// Formats a failure: the check, the time, the preceding events, and the commands to investigate it. `mutants` are
+/// those that the command line enabled.
+pub fn failure(report: &RunReport, mutants: &[String]) -> String {
     let cell = if report.cell.is_empty() { String::new() } else { format!(" [{}]", report.cell) };
     let mut text = format!("FAILED {}{cell} seed {}\n", report.file, report.seed);
     let events: &[String] = match &report.verdict {
@@ -52,9 +53,9 @@ pub fn failure(report: &RunReport) -> String {
         text.push_str("  last events:\n");
         events.iter().for_each(|event| text.push_str(&format!("    {event}\n")));
     }
-    text.push_str(&format!("  replay: {}\n", replay_command(report)));
-    text.push_str(&format!("  explain: {}\n", command("explain", report)));
-    text.push_str(&format!("  shrink: {}\n\n", command("shrink", report)));
+    text.push_str(&format!("  replay: {}\n", replay_command(report, mutants)));
+    text.push_str(&format!("  explain: {}\n", command("explain", report, mutants)));
+    text.push_str(&format!("  shrink: {}\n\n", command("shrink", report, mutants)));
     text
 }
 
@@ -75,13 +76,14 @@ pub fn what_and_where(report: &RunReport, event: Option<usize>) -> String {
 }
 
 /// The one command that replays a run.
-pub fn replay_command(report: &RunReport) -> String {
-    command("run", report)
+pub fn replay_command(report: &RunReport, mutants: &[String]) -> String {
+    command("run", report, mutants)
 }
 
-fn command(verb: &str, report: &RunReport) -> String {
+fn command(verb: &str, report: &RunReport, mutants: &[String]) -> String {
     let cell = if report.cell.is_empty() { String::new() } else { format!(" --cell {}", quoted(&report.cell)) };
-    format!("{SIM} {verb} {} --seed {}{cell}", quoted(&report.file), report.seed)
+    let mutants: Vec<String> = mutants.iter().map(|name| format!(" --mutant {}", quoted(name))).collect();
+    format!("{SIM} {verb} {} --seed {}{cell}{}", quoted(&report.file), report.seed, mutants.concat())
 }
 
 /// A file's name in a command.
@@ -127,7 +129,7 @@ pub fn summary(plan: &Plan, results: &[FileResult], wall: Duration, out: &mut dy
     }
     for (file, result) in plan.files.iter().zip(results) {
         for told in result.told.iter().filter(|told| told.is_worth_it()) {
-            writeln!(out, "{}: {}", file.scenario.name, told.judgement)?;
+            writeln!(out, "{}: {}", file.scenario.name, told.assessment)?;
         }
     }
     if results.iter().any(|result| result.told.iter().any(Evaluation::is_worth_it)) {
@@ -148,7 +150,7 @@ fn overview(plan: &Plan, results: &[FileResult], wall: Duration) -> String {
             duration(result.wall),
             speed_up(result.total.simulated, result.total.cpu),
             count(result.total.events),
-            verdict(&result.total, result.holds()) + &untested(result.untested()),
+            verdict(&result.total, result.holds()) + &remarks(std::slice::from_ref(result)),
         ]);
     }
     if 1 < results.len() {
@@ -162,20 +164,20 @@ fn overview(plan: &Plan, results: &[FileResult], wall: Duration) -> String {
             duration(wall),
             speed_up(total.simulated, total.cpu),
             count(total.events),
-            verdict(&total, results.iter().all(FileResult::holds))
-                + &untested(results.iter().map(FileResult::untested).sum()),
+            verdict(&total, results.iter().all(FileResult::holds)) + &remarks(results),
         ]);
     }
     table.render()
 }
 
-/// The note on expectations that hold only because no run exercised them.
-fn untested(claims: usize) -> String {
-    match claims {
-        0 => String::new(),
-        1 => ", 1 expectation never tested".to_owned(),
-        many => format!(", {many} expectations never tested"),
-    }
+/// The notes on expectations that have not failed, but that no run exercised or that need more seeds.
+fn remarks(results: &[FileResult]) -> String {
+    let remark = |of: fn(&FileResult) -> usize, state: &str| match results.iter().map(of).sum() {
+        0usize => String::new(),
+        1 => format!(", 1 expectation {state}"),
+        many => format!(", {many} expectations {state}"),
+    };
+    remark(FileResult::untested, "never tested") + &remark(FileResult::undecided, "undecided (too few seeds)")
 }
 
 fn verdict(tally: &Tally, holds: bool) -> String {

@@ -61,6 +61,9 @@ impl Until {
                 (count < kept || !is_cut).then_some(count)
             }
             Until::Name(name) => match report.window.iter().position(|line| names(line).contains(&name.as_str())) {
+                None if matches!(&report.verdict, Verdict::Violation { what, .. } if what == name) => {
+                    return Until::Failure.count(report);
+                }
                 None if !is_cut => return Err(unknown(name, report)),
                 place => place.map(|place| place + 1),
             },
