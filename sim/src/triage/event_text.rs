@@ -8,7 +8,7 @@ use super::step_text;
 use crate::record::trace_reader::Line;
 
 /// The maximum number of links that are listed by name.
-const LINKS_MAX: usize = 4;
+const LINKS_MAX: usize = 10;
 
 fn node(number: u64) -> String {
     format!("n{number}")

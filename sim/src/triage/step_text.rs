@@ -20,8 +20,19 @@ struct Arguments<'a> {
 /// Describes a step as a clause that can follow a timestamp. `chosen` lists each selector with the members that it
 /// resolved to.
 pub fn in_words(verb: &str, arguments: &str, chosen: &[(&str, &str)]) -> String {
+    as_executed(verb, arguments, chosen, None)
+}
+
+/// Returns the duration that a step's arguments specify, in nanoseconds and in words.
+pub(super) fn planned(arguments: &str) -> Option<(u64, String)> {
+    let value = Arguments { text: arguments, chosen: &[] }.of("for")?;
+    Some((Nanos::parse(value).ok()?.0.unsigned_abs(), lasting(value)))
+}
+
+/// Like [`in_words`]. If the step did not last as long as planned, `lasted` replaces the words for its duration.
+pub(super) fn as_executed(verb: &str, arguments: &str, chosen: &[(&str, &str)], lasted: Option<String>) -> String {
     let given = Arguments { text: arguments, chosen };
-    let hold = given.told("for", " for ");
+    let hold = lasted.clone().unwrap_or_else(|| given.told("for", " for "));
     let kinds = given.of("match").map_or_else(String::new, |kinds| format!(" ({})", current_entry("match", kinds).1));
     let link = || given.link();
     let (node, are) = given.members("node");
@@ -38,9 +49,8 @@ pub fn in_words(verb: &str, arguments: &str, chosen: &[(&str, &str)]) -> String 
         "reset" => format!("connections are reset {}", link()),
         "cut_clients" => format!("all traffic is blocked {}{hold}", given.way()),
         "slow_clients" => format!("traffic takes{} longer {}{hold}", given.told("add", " "), given.way()),
-        "reset_clients" => {
-            format!("connections are reset {}{}", given.way(), given.told("for", ", and the reset goes unnoticed for "))
-        }
+        "reset_clients" if hold.is_empty() => format!("connections are reset {}", given.way()),
+        "reset_clients" => format!("connections are reset {}, and the reset goes unnoticed{hold}", given.way()),
         "pause" => format!("{node} {} paused{hold}", if are { "are" } else { "is" }),
         "stop" => format!("{node} stop{s} until all faults end"),
         "stall" => {
@@ -80,8 +90,12 @@ pub fn in_words(verb: &str, arguments: &str, chosen: &[(&str, &str)]) -> String 
         "transfer" => format!("an operator requests a leadership transfer to {}", given.members("to").0),
         "mark" if given.of("name") == Some("left out") => "this step is omitted".to_owned(),
         "mark" => format!("the scenario reaches the mark `{}`", given.of("name").unwrap_or_default()),
-        _ if arguments.is_empty() => format!("the scenario runs the step `{verb}`"),
-        _ => format!("the scenario runs the step `{verb}` ({arguments})"),
+        _ => {
+            let members: Vec<&str> = chosen.iter().flat_map(|(_, members)| members.split_whitespace()).collect();
+            let on = if members.is_empty() { String::new() } else { format!(" on {}", listed(&members).0) };
+            let arguments = if arguments.is_empty() { String::new() } else { format!(" ({arguments})") };
+            format!("the scenario runs the step `{verb}`{on}{arguments}{}", lasted.unwrap_or_default())
+        }
     }
 }
 
@@ -113,7 +127,7 @@ impl<'a> Arguments<'a> {
     /// Returns the members that a selector resolved to.
     fn meant(&self, selector: &'a str) -> Vec<&'a str> {
         let members = self.chosen.iter().find(|(one, _)| *one == selector).map_or(selector, |(_, members)| *members);
-        members.split(' ').filter(|word| !word.is_empty()).collect()
+        members.split([' ', ',']).filter(|word| !word.is_empty()).collect()
     }
 
     fn members(&self, name: &str) -> (String, bool) {
@@ -244,6 +258,7 @@ mod tests {
                 &[("minority", "n1 n2"), ("voters", "n1 n2 n3")],
                 "messages take 1500us..70 ms longer from n1, n2 to n1, n2, n3",
             ),
+            ("cut", r#"link = "n1, n2 -/- n3""#, &[], "messages are dropped between n1, n2 and n3"),
             ("clock", r#"node = "n1", offset = "-1255168983ns""#, &[], "the clock of n1 jumps by -1.3 s"),
             (
                 "drop",
@@ -297,6 +312,12 @@ mod tests {
                 "connections are reset between clients and n1, and the reset goes unnoticed for 2s",
             ),
             ("other", r#"a = 1"#, &[], "the scenario runs the step `other` (a = 1)"),
+            (
+                "other",
+                r#"node = "leader""#,
+                &[("leader", "n2")],
+                r#"the scenario runs the step `other` on n2 (node = "leader")"#,
+            ),
         ] {
             assert_eq!(in_words(verb, arguments, chosen), told);
         }

@@ -179,12 +179,14 @@ fn other_seed(repro: &Repro, attempt: &Attempt, world: &World) -> Option<u64> {
 /// Prints the timeline of a run.
 pub fn explain(run: OneRun, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     let attempt = attempt(&run, world)?;
-    let (report, events) = attempt.run_with_events(world)?;
+    let scenario = checked(&attempt.text, &attempt.file, world)?;
+    let resolved = generate::resolve(&scenario, &scenario.cells()[0], &mut attempt.decisions.clone());
+    let (report, sentences) = timeline(&attempt, &resolved, world)?;
     if let Some(message) = unfinished(&report) {
         writeln!(out, "{}: seed {} did not finish: {message}", run.file, report.seed)?;
         return Ok(false);
     }
-    for sentence in timeline(&events, &report) {
+    for sentence in sentences {
         writeln!(out, "{sentence}")?;
     }
     Ok(true)

@@ -1,7 +1,6 @@
 //! `--report`: repeats a run with tracing, analyzes the cause of its failure, and writes an HTML report.
 
 use std::fs;
-use std::io::BufReader;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -13,13 +12,13 @@ use crate::error::Error;
 use crate::generate;
 use crate::os::output::unwritable;
 use crate::record::signature::Signature;
-use crate::record::{RunReport, Verdict, World, events, trace_reader};
+use crate::record::{RunReport, Verdict, World, trace_reader};
 use crate::report::html::{Source, render};
 use crate::runner::plan::{Job, Plan};
 use crate::runner::pool::{Extras, default_parallel, run_jobs};
 use crate::runner::repro_file::Build;
 use crate::triage::draws;
-use crate::triage::explain::timeline;
+use crate::triage::explain::Setup;
 use crate::triage::failure_curve::likelihood;
 use crate::triage::nearest_pass::find_nearest_pass;
 use crate::triage::variants::FailingRun;
@@ -85,7 +84,6 @@ pub struct Shown<'a> {
 fn page(shown: &Shown<'_>, world: &World) -> Result<String, Error> {
     let Shown { scenario, cell, report, traced, .. } = *shown;
     let lines = trace_reader::read(traced)?;
-    let events = events::read(BufReader::new(fs::File::open(traced)?))?;
     let resolved = generate::resolve(scenario, cell, &mut shown.decisions.clone());
     let (mut twin, mut curve) = (Value::Null, Value::Null);
     if let (Some(signature), Some(at)) = (Signature::of(&report.verdict), failed_at(&report.verdict)) {
@@ -104,7 +102,7 @@ fn page(shown: &Shown<'_>, world: &World) -> Result<String, Error> {
         scenario: &resolved.to_toml(),
         about: (&resolved.name, &resolved.about),
         command: &shown.command,
-        story: &timeline(&events, report),
+        setup: &Setup::of(&resolved, &lines),
         latency_ns: resolved.cluster.net.latency.high.0.unsigned_abs(),
         build: &[("commit", build.commit), ("compiler", build.rustc)],
         twin,

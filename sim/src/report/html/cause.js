@@ -3,12 +3,14 @@
 const CLIENT_WAY_NS = 200e3; // No message of a client travels faster.
 
 const before = [];
+// A client group may be called like one of the other lanes.
+const laneKey = (mark) => mark.client ?? lane(mark);
 {
   const last = new Map();
   const firstOf = new Set();
   for (const mark of marks) {
     const from = [];
-    const on = lane(mark);
+    const on = laneKey(mark);
     if (last.has(on)) from.push(last.get(on));
     if (mark.kind === "arrive" && mark.m.sent) from.push(mark.m.sent.i);
     for (const op of mark.m?.ops ?? mark.ops ?? []) {
@@ -36,13 +38,14 @@ const before = [];
     }
     return null;
   }
-  // The operations that its message names, else the members, else what was before.
+  // The operations that its message names, else the clients and members that it is about, else what was before.
   function restsOn(mark) {
     const found = [];
     for (const o of operations) {
       if (named.has("op" + o.op)) found.push(...[o.answered, o.call].filter((end) => end && end.i < mark.i).map((end) => end.i));
     }
     if (found.length) return found;
+    for (const client of CLIENTS) if (isInFocus(client) && last.has(client)) found.push(last.get(client));
     for (const node of NODES) if (named.has("n" + node) && last.has("n" + node)) found.push(last.get("n" + node));
     return found.length || mark.i === 0 ? found : [mark.i - 1];
   }
@@ -72,8 +75,8 @@ function chainOf(mark, most) {
     let step = at, remote = null;
     while (remote === null) {
       const from = before[step];
-      const here = lane(marks[step]);
-      const elsewhere = from.filter((i) => lane(marks[i]) !== here || (marks[step].what === "violation"));
+      const here = laneKey(marks[step]);
+      const elsewhere = from.filter((i) => laneKey(marks[i]) !== here || (marks[step].what === "violation"));
       if (elsewhere.length) {
         remote = Math.max(...elsewhere);
         if (step !== at) chain.push(marks[step]);

@@ -35,6 +35,10 @@ const CLIENTS = [...new Set(operations.map((o) => o.client))].sort((a, b) => a -
 
 // Operations, members and revisions that the failure names.
 const named = new Set((D.verdict.message ?? "").match(/\b(?:op|n|r|i|t|lease|watch)\d+\b/g) ?? []);
+for (const node of D.focus.members) named.add("n" + node);
+// A client has the name of its group in the scenario. Client 0 sends the requests of steps.
+const clientName = (client) => D.clients[client]?.[1] ?? (client === 0 ? "operator" : "client " + client);
+const isInFocus = (client) => D.focus.groups.includes(D.clients[client]?.[0]);
 
 // A client may wait for several answers: each has a row of its own then.
 const DEEPEST = 4, OTHERS_DEEPEST = 6;
@@ -60,11 +64,12 @@ const CLIENT_ROWS_MAX = 36;
 function clientLanes(isFolded) {
   const each = CLIENTS.map((client) => {
     const own = operations.filter((o) => o.client === client);
-    return { name: "c" + client, own, depth: placeRows(own, DEEPEST), isNamed: own.some((o) => named.has("op" + o.op)) };
+    const isNamed = own.some((o) => named.has("op" + o.op));
+    return { name: clientName(client), own, depth: placeRows(own, DEEPEST), isNamed, isInFocus: isInFocus(client) };
   });
   if (!isFolded) return each;
   let left = CLIENT_ROWS_MAX;
-  const kept = new Set([...each].sort((a, b) => b.isNamed - a.isNamed).filter((lane) => (left -= lane.depth) >= 0));
+  const kept = new Set([...each].sort((a, b) => b.isNamed - a.isNamed || b.isInFocus - a.isInFocus).filter((lane) => (left -= lane.depth) >= 0));
   if (kept.size + 1 >= each.length) return each;
   const others = new Set(each.filter((lane) => !kept.has(lane)).flatMap((lane) => lane.own));
   const own = operations.filter((o) => others.has(o));
@@ -105,8 +110,12 @@ function eventNumber(line) {
 
 // What fails.
 const failure = marks.find((mark) => mark.what === "violation") ?? null;
-const failureAt = D.verdict.at_ns === undefined ? null : D.verdict.at_ns - W.from_ns;
+// The page of a long run shows the cause, even if the failure then lies beyond its end.
+const failureAt = D.verdict.at_ns === undefined || D.verdict.at_ns > W.to_ns ? null : D.verdict.at_ns - W.from_ns;
 const failing = failure ?? (failureAt === null ? null : lastBefore(failureAt));
+// The event at which the likely cause takes effect, if the failure has one.
+const causeLine = D.cause?.line ?? null;
+const cause = causeLine === null ? null : marks.findLast((mark) => mark.line <= causeLine - W.skipped) ?? null;
 
 function lastBefore(at) {
   let found = null;
@@ -134,7 +143,7 @@ function stateBefore(node, i) {
 // Words.
 const seconds = (ns, digits = 6) => ((ns + W.from_ns) / 1e9).toFixed(digits) + " s";
 function lane(mark) {
-  if (mark.client !== undefined) return "c" + mark.client;
+  if (mark.client !== undefined) return clientName(mark.client);
   return mark.node ? "n" + mark.node : (mark.what ?? "").startsWith("watch") ? "watch" : "run";
 }
 function words(mark) {

@@ -8,13 +8,14 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-use super::model::{Fault, Happening, Mark, Message, Model, Operation};
+use super::model::{Happening, Mark, Message, Model, Operation};
+use crate::triage::faults::Fault;
 
 /// The maximum size of the encoded events. It keeps the whole page under 5 MB.
 const PACKED_BYTES_MAX: usize = 4_200_000;
 /// The maximum number of trace lines, which keeps the page responsive.
 const LINES_MAX: usize = 120_000;
-/// Lines after the failure that are still shown.
+/// Lines after the failure, or before its cause, that are still shown.
 const TAIL_LINES: usize = 2_000;
 
 #[derive(Default)]
@@ -75,8 +76,20 @@ fn after_trouble(model: &Model) -> Option<usize> {
 /// - `messages`: line, at, from, to, say, fate, term, text, [line, at, …] of arrivals, operations
 /// - `operations`: op, line, at, client, node, text, list of keys, line, at, result, answer, revision, local
 /// - `happenings`: line, at, node, kind, text, operations, change
-pub fn pack(model: &Model) -> Value {
-    packed(model).1
+///
+/// If the trace line `cause` lies before the usual window, the window starts shortly before that line instead.
+pub fn pack(model: &Model, cause: Option<usize>) -> Value {
+    let (first, usual) = packed(model);
+    let Some(cause) = cause.filter(|cause| *cause < first) else { return usual };
+    let from = cause.saturating_sub(TAIL_LINES);
+    let mut to = model.lines.min(from + LINES_MAX);
+    loop {
+        let value = rows(model, from, to);
+        if to == cause + 1 || value.to_string().len() <= PACKED_BYTES_MAX {
+            return value;
+        }
+        to = cause + 1 + (to - cause - 1) * 3 / 4;
+    }
 }
 
 fn rows(model: &Model, from: usize, to: usize) -> Value {

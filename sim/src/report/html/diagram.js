@@ -123,7 +123,7 @@ canvas.addEventListener("pointermove", (event) => {
   if (drag && (drag.moved || Math.abs(event.offsetX - drag.x) > 3)) {
     drag.moved = true;
     canvas.classList.add("dragging");
-    const by = ((drag.x - event.offsetX) / (view.width - LEFT)) * (drag.to - drag.from);
+    const by = ((drag.x - event.offsetX) / (view.width - view.left)) * (drag.to - drag.from);
     tip.hidden = true;
     look(drag.from + by, drag.to + by);
   } else if (!drag) {
@@ -153,7 +153,7 @@ function step(direction, sameLane) {
   const start = chosen.mark ?? failing ?? marks[marks.length - 1];
   for (let i = start.i + (chosen.mark ? direction : 0); i >= 0 && i < marks.length; i += direction) {
     const mark = marks[i];
-    if (sameLane && lane(mark) !== lane(start)) continue;
+    if (sameLane && laneKey(mark) !== laneKey(start)) continue;
     if (mark.m && !isShown(mark.m)) continue;
     if (mark.o && !aboutKey(mark.o)) continue;
     if (mark.node && !shown.nodes.has(mark.node)) continue;
@@ -179,12 +179,21 @@ function toFailure() {
     look(failureAt - 2e8, failureAt + 2e7);
   }
 }
+// Shows the likely cause, and its effect if that fits in the same view.
+const CAUSE_VIEW_MIN_NS = 2e8, CAUSE_VIEW_MAX_NS = 6e9;
+function toLikelyCause() {
+  if (!cause) return toFailure();
+  choose(cause, false);
+  const wide = Math.min(CAUSE_VIEW_MAX_NS, Math.max(CAUSE_VIEW_MIN_NS, D.cause.effect_ns - W.from_ns - cause.at));
+  look(cause.at - wide * 0.2, cause.at + wide * 1.1);
+}
 
 const KEYS = [
   ["← →", "previous or next event", { ArrowLeft: () => step(-1, false), ArrowRight: () => step(1, false) }],
   ["↑ ↓", "previous or next event in this lane", { ArrowUp: () => step(-1, true), ArrowDown: () => step(1, true) }],
   ["Enter", "mark the causal past of the event", { Enter: () => chosen.mark && choose(chosen.mark, !chosen.past), " ": () => chosen.mark && choose(chosen.mark, !chosen.past) }],
   ["p", "go to the latest cause in another lane", { p: toCause }],
+  ["l", "go to the likely cause", { l: toLikelyCause }],
   ["f", "go to the failure", { f: toFailure }],
   ["+ −", "zoom in or out", { "+": () => zoom(0.6), "=": () => zoom(0.6), "-": () => zoom(1 / 0.6), "−": () => zoom(1 / 0.6) }],
   ["a d", "pan left or right", { a: () => pan(-0.35), d: () => pan(0.35) }],
@@ -200,7 +209,7 @@ document.addEventListener("keydown", (event) => {
   const target = event.target;
   if (target instanceof HTMLInputElement && target.type === "search") return;
   const onDiagram = target === canvas;
-  const anywhere = ["f", "h", "?", "0", "+", "=", "-", "a", "d", "p", "c"].includes(event.key);
+  const anywhere = ["f", "l", "h", "?", "0", "+", "=", "-", "a", "d", "p", "c"].includes(event.key);
   if (!(onDiagram || (anywhere && !(target instanceof HTMLInputElement && target.type !== "checkbox")))) return;
   const does = actions[event.key];
   if (!does) return;

@@ -8,12 +8,15 @@ function readColours() {
 }
 readColours();
 
-const view = { from: 0, to: 1, width: 800, height: 400 };
+const view = { from: 0, to: 1, width: 800, height: 400, left: 46 };
 const shown = { groups: new Set(GROUPS.map(([id]) => id).filter((id) => id !== "heartbeat" && id !== "other")),
   nodes: new Set(NODES), key: "", onlyPast: false };
 const chosen = { mark: null, past: null, chain: new Set(), hover: null };
 
-const AXIS = 24, FAULT_ROW = 17, OP_ROW = 13, CLIENT_GAP = 5, LEFT = 46, PAD = 16;
+const AXIS = 24, FAULT_ROW = 17, OP_ROW = 13, CLIENT_GAP = 5, PAD = 16;
+// The column of lane names is as wide as the longest name, within these limits.
+const NAMES_MIN = 46, NAMES_SHARE_MAX = 0.45, NAMES_MARGIN = 16;
+const FAULT_NOTES_MAX = 12;
 const faults = placeFaults();
 const faultRows = faults.reduce((most, fault) => Math.max(most, fault.row + 1), 0);
 let memberGap = 78;
@@ -52,8 +55,8 @@ function placeClients(isFolded) {
 placeClients(true);
 const yOfOp = (o) => clientsTop() + o.lane.top + o.row * OP_ROW;
 const fullHeight = () => clientsTop() + clientsHeight + 8;
-const x = (at) => LEFT + ((at - view.from) / (view.to - view.from)) * (view.width - LEFT);
-const timeAt = (px) => view.from + ((px - LEFT) / (view.width - LEFT)) * (view.to - view.from);
+const x = (at) => view.left + ((at - view.from) / (view.to - view.from)) * (view.width - view.left);
+const timeAt = (px) => view.from + ((px - view.left) / (view.width - view.left)) * (view.to - view.from);
 function yOf(mark) {
   if (mark.client !== undefined) return yOfOp(mark.o) + OP_ROW / 2;
   return mark.node ? yOfNode(mark.node) : AXIS + faultRows * FAULT_ROW + 6;
@@ -84,8 +87,12 @@ function draw() {
   Object.assign(view, { width, height });
   pen.setTransform(ratio, 0, 0, ratio, 0, 0);
   pen.clearRect(0, 0, width, height);
+  pen.font = "11px " + getComputedStyle(document.body).fontFamily;
+  const longest = lanes.reduce((most, it) => Math.max(most, pen.measureText(it.name).width), 0);
+  view.left = Math.ceil(Math.max(NAMES_MIN, Math.min(longest + NAMES_MARGIN, width * NAMES_SHARE_MAX)));
   pen.font = "12px " + getComputedStyle(document.body).fontFamily;
   pen.textBaseline = "middle";
+  labels = [];
   drawAxis();
   drawFaults();
   const crowded = drawMessages();
@@ -119,28 +126,33 @@ function drawAxis() {
   const step = [1, 2, 5, 10].map((by) => by * unit).find((by) => by >= rough);
   const digits = Math.max(0, Math.min(6, 9 - Math.floor(Math.log10(step))));
   pen.lineWidth = 1;
-  pen.textAlign = "center";
   const begin = Math.ceil((view.from + W.from_ns) / step) * step - W.from_ns;
   for (let at = begin; at <= view.to; at += step) {
     const px = Math.round(x(at)) + 0.5;
-    if (px < LEFT) continue;
+    if (px < view.left) continue;
     pen.strokeStyle = paint.line;
     line(px, AXIS, px, view.height);
     pen.fillStyle = paint.soft;
-    if (px > LEFT + 24 && px < view.width - 30) pen.fillText(seconds(at, digits), px, 12);
+    const text = seconds(at, digits), half = pen.measureText(text).width / 2;
+    label([text], px - half, 12);
   }
 }
 
 function drawFaults() {
-  for (const fault of faults) {
-    const from = Math.max(LEFT, x(fault.from)), to = Math.min(view.width, x(fault.until));
-    if (to < LEFT || from > view.width) continue;
+  const inView = faults.filter((fault) => x(fault.until) >= view.left && x(fault.from) <= view.width), notes = [];
+  for (const [place, fault] of inView.entries()) {
+    const from = Math.max(view.left, x(fault.from)), to = Math.min(view.width, x(fault.until));
     const y = AXIS + fault.row * FAULT_ROW + 1;
     pen.fillStyle = paint["fault-wash"];
     pen.fillRect(from, y, Math.max(2, to - from), FAULT_ROW - 3);
     pen.fillStyle = paint.fault;
     pen.fillRect(from, y, 2, FAULT_ROW - 3);
-    clipped(`${fault.what} ${fault.nodes.length === 1 && !fault.text.startsWith("n") ? "n" + fault.nodes[0] : ""} ${fault.text}`.replace(/ +/g, " "), from + 6, y + 7, to - from - 8);
+    const node = fault.nodes.length === 1 && !fault.text.startsWith("n") ? "n" + fault.nodes[0] : "";
+    const text = `${fault.what} ${node} ${fault.text}`.replace(/ +/g, " ").trim();
+    // A label may be longer than its band, as long as it ends before the next band in its row.
+    const next = inView.find((other, i) => i > place && other.row === fault.row);
+    const room = (next ? x(next.from) : view.width) - from - 8;
+    if (label([text, fault.what], from + 6, y + 7, room) !== text) notes.push(`${seconds(fault.from, 3)} to ${seconds(fault.until, 3)}: ${text}`);
     for (const node of fault.nodes) {
       const lane = yOfNode(node);
       if (lane === null || fault.nodes.length > 2) continue;
@@ -148,24 +160,33 @@ function drawFaults() {
       pen.fillRect(from, lane - 13, Math.max(2, to - from), 26);
     }
   }
+  if (notes.length > FAULT_NOTES_MAX) notes.push(`and ${notes.splice(FAULT_NOTES_MAX).length} more faults; zoom in to see them`);
+  $("fault-notes").replaceChildren(...notes.map((note) => element("li", note)));
 }
 
-// Text in so much room; with a halo, where lines cross it.
-function clipped(text, px, py, room, halo = 0) {
-  if (room < 18) return;
-  pen.textAlign = "left";
-  let cut = text;
-  if (pen.measureText(cut).width > room) {
-    while (cut.length > 1 && pen.measureText(cut + "…").width > room) cut = cut.slice(0, -1);
-    cut = cut.length > 1 ? cut + "…" : "";
+// The labels of the current picture.
+let labels = [];
+const LABEL_HEIGHT = 11;
+// Draws the first of the texts that fits in the room and touches no other label, and returns it. A text is never cut short. A halo
+// keeps it legible where lines cross it.
+function label(texts, px, py, room = Infinity, halo = 0) {
+  if (px < view.left) return null;
+  const isFree = (right) => labels.every((it) => Math.abs(it.y - py) >= LABEL_HEIGHT || right + 2 <= it.left || it.right + 2 <= px);
+  for (const text of texts) {
+    const right = px + pen.measureText(text).width;
+    if (right > Math.min(px + room, view.width - 2) || !isFree(right)) continue;
+    labels.push({ left: px, right, y: py });
+    pen.textAlign = "left";
+    if (halo) {
+      pen.lineWidth = halo;
+      pen.lineJoin = "round";
+      pen.strokeText(text, px, py);
+      pen.lineWidth = 1;
+    }
+    pen.fillText(text, px, py);
+    return text;
   }
-  if (halo) {
-    pen.lineWidth = halo;
-    pen.lineJoin = "round";
-    pen.strokeText(cut, px, py);
-    pen.lineWidth = 1;
-  }
-  pen.fillText(cut, px, py);
+  return null;
 }
 
 const ROLE_PAINT = { leader: "leader", candidate: "candidate", "pre-candidate": "candidate", follower: "follower", booting: "booting" };
@@ -179,8 +200,8 @@ function drawMember(node) {
     const begin = i === 0 ? -1e18 : past[i].at;
     const end = next < past.length ? past[next].at : 1e18;
     i = next - 1;
-    const from = Math.max(LEFT, x(begin)), to = Math.min(view.width, x(end));
-    if (to <= LEFT || from >= view.width) continue;
+    const from = Math.max(view.left, x(begin)), to = Math.min(view.width, x(end));
+    if (to <= view.left || from >= view.width) continue;
     if (role === "down" || role === "failed") {
       pen.strokeStyle = paint.down;
       pen.setLineDash([2, 4]);
@@ -188,7 +209,7 @@ function drawMember(node) {
       pen.setLineDash([]);
       if (to - from > 40) {
         pen.fillStyle = paint.down;
-        clipped(role, from + 8, y - 9, to - from - 10);
+        label([role], from + 8, y - 9, to - from - 10);
       }
       continue;
     }
@@ -199,17 +220,19 @@ function drawMember(node) {
     if (term) {
       pen.fillStyle = role === "leader" ? paint.leader : paint.soft;
       pen.strokeStyle = paint.panel;
-      clipped(role === "follower" ? `t${term}` : `t${term} ${role}`, from + 3, y - 11, to - from - 4, 3);
+      label(role === "follower" ? [`t${term}`] : [`t${term} ${role}`, `t${term}`], from + 3, y - 11, to - from - 4, 3);
     }
   }
 }
 
+// A request in full, without its value, and only its verb.
+const shorter = (text) => [text, ...(text.startsWith("put ") ? [text.split(" = ")[0]] : []), text.split(" ")[0]];
 function drawClients() {
   pen.font = "11px " + getComputedStyle(document.body).fontFamily;
   for (const o of operations) {
     const begin = o.line >= 0 ? o.at : view.from - 1, end = o.ended ? o.backAt : W.to_ns - W.from_ns;
     if (end < view.from || begin > view.to) continue;
-    const y = yOfOp(o) + 1, from = Math.max(LEFT, x(begin)), to = Math.min(view.width, x(end));
+    const y = yOfOp(o) + 1, from = Math.max(view.left, x(begin)), to = Math.min(view.width, x(end));
     const isNamed = named.has("op" + o.op);
     const dim = !aboutKey(o) || (chosen.past && !inPast(o.call) && !inPast(o.answered));
     pen.globalAlpha = dim ? 0.16 : 1;
@@ -222,10 +245,11 @@ function drawClients() {
     }
     if (to - from > 60 && !o.shared) {
       pen.fillStyle = o.result === "ok" && o.writes ? paint.panel : paint.ink;
-      clipped(o.text, from + 4, y + 6, to - from - 6);
+      label(shorter(o.text), from + 4, y + 6, to - from - 6);
     } else if (isNamed && !dim) {
       pen.fillStyle = paint.red;
-      clipped(`op${o.op} ${o.text}`, to + 6, y + 6, 240);
+      const texts = [...shorter(o.text).map((text) => `op${o.op} ${text}`), `op${o.op}`];
+      if (!label(texts, to + 6, y + 6)) texts.some((text) => label([text], from - 6 - pen.measureText(text).width, y + 6));
     }
     pen.globalAlpha = 1;
   }
@@ -307,13 +331,13 @@ function drawHappenings(crowded) {
   }
   pen.globalAlpha = 1;
   const failed = failing ? x(failing.at) : failureAt === null ? null : x(failureAt);
-  if (failed !== null && failed >= LEFT && failed <= view.width) {
+  if (failed !== null && failed >= view.left && failed <= view.width) {
     pen.strokeStyle = pen.fillStyle = paint.red;
     pen.lineWidth = 1.5;
     line(failed, AXIS - 4, failed, view.height);
     pen.font = "600 12px " + getComputedStyle(document.body).fontFamily;
-    pen.textAlign = failed > view.width - 90 ? "right" : "left";
-    pen.fillText(D.verdict.what ?? "", failed + (pen.textAlign === "right" ? -13 : 13), AXIS + faultRows * FAULT_ROW + 6);
+    const y = AXIS + faultRows * FAULT_ROW + 6;
+    [D.verdict.what, "failure"].some((text) => label([text], failed + 13, y) || label([text], failed - 13 - pen.measureText(text).width, y));
     pen.font = "12px " + getComputedStyle(document.body).fontFamily;
   }
 }
@@ -323,7 +347,7 @@ function drawCursor() {
   if (chosen.hover && chosen.hover !== chosen.mark) ring(chosen.hover, 1.5, paint.accent, 6);
   if (!chosen.mark) return;
   const px = x(chosen.mark.at);
-  if (px >= LEFT) {
+  if (px >= view.left) {
     pen.strokeStyle = paint.accent;
     pen.globalAlpha = 0.55;
     pen.setLineDash([3, 3]);
@@ -335,7 +359,7 @@ function drawCursor() {
 }
 function ring(mark, width, colour, size) {
   const y = yOf(mark), px = x(mark.at);
-  if (y === null || px < LEFT) return;
+  if (y === null || px < view.left) return;
   pen.strokeStyle = colour;
   pen.lineWidth = width;
   pen.beginPath();
@@ -344,14 +368,17 @@ function ring(mark, width, colour, size) {
 }
 
 function drawNames() {
-  pen.clearRect(0, AXIS + faultRows * FAULT_ROW + 12, LEFT, view.height);
+  pen.clearRect(0, AXIS + faultRows * FAULT_ROW + 12, view.left, view.height);
   pen.textAlign = "right";
   pen.font = "650 13px " + getComputedStyle(document.body).fontFamily;
   for (const node of visibleNodes()) {
     pen.fillStyle = named.has("n" + node) ? paint.red : paint.ink;
-    pen.fillText("n" + node, LEFT - 10, yOfNode(node));
+    pen.fillText("n" + node, view.left - 10, yOfNode(node));
   }
   pen.font = "11px " + getComputedStyle(document.body).fontFamily;
-  pen.fillStyle = paint.soft;
-  for (const it of lanes) pen.fillText(it.name, LEFT - 10, clientsTop() + it.top + OP_ROW / 2);
+  for (const it of lanes) {
+    pen.fillStyle = it.isInFocus ? paint.red : paint.soft;
+    // In a narrow window, a very long name is condensed.
+    pen.fillText(it.name, view.left - 10, clientsTop() + it.top + OP_ROW / 2, view.left - 12);
+  }
 }

@@ -27,6 +27,8 @@ $("key").addEventListener("input", (event) => { shown.key = event.target.value.t
 $("only-past").addEventListener("change", (event) => { shown.onlyPast = event.target.checked; redraw(); });
 $("to-failure").addEventListener("click", () => { toFailure(); canvas.focus({ preventScroll: true }); });
 $("to-failure").hidden = failing === null && failureAt === null;
+$("to-cause").addEventListener("click", () => { toLikelyCause(); canvas.focus({ preventScroll: true }); });
+$("to-cause").hidden = cause === null;
 $("zoom-in").addEventListener("click", () => zoom(0.5));
 $("zoom-out").addEventListener("click", () => zoom(2));
 $("fit").addEventListener("click", lookAll);
@@ -69,7 +71,7 @@ showTwin();
 showCurve();
 showFacts();
 memberGap = NODES.length > 5 ? 60 : 78;
-if (failing) toFailure(); else { lookAll(); showSelected(); }
+if (cause || failing) toLikelyCause(); else { lookAll(); showSelected(); }
 draw();
 drawOverview();
 matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => { readColours(); redraw(); });

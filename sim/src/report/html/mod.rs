@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use self::model::parse_trace;
 use crate::record::trace_reader::Line;
 use crate::record::{RunReport, Verdict};
-use crate::triage::explain::property;
+use crate::triage::explain::{Setup, explain, property};
 
 const PAGE: &str = include_str!("page.html");
 const STYLE: &str = include_str!("style.css");
@@ -44,8 +44,8 @@ pub struct Source<'a> {
     pub about: (&'a str, &'a str),
     /// The command that replays the run.
     pub command: &'a str,
-    /// The timeline, as `sim explain` prints it.
-    pub story: &'a [String],
+    /// The client groups and mutants of the scenario.
+    pub setup: &'a Setup,
     /// The upper bound of normal message latency, in nanoseconds.
     pub latency_ns: u64,
     /// Build information, as names and values.
@@ -60,6 +60,8 @@ pub struct Source<'a> {
 pub fn render(source: &Source<'_>) -> String {
     let model = parse_trace(source.trace);
     let report = source.report;
+    let explanation = explain(source.trace, report, source.setup);
+    let cause = explanation.cause.as_ref();
     let (name, about) = source.about;
     let verdict = match &report.verdict {
         Verdict::Pass => json!({"kind": "pass"}),
@@ -79,7 +81,13 @@ pub fn render(source: &Source<'_>) -> String {
         "seed": report.seed,
         "command": source.command,
         "verdict": verdict,
-        "story": source.story,
+        "story": explanation.sentences,
+        "cause": cause.map(|cause| json!({
+            "text": cause.text, "line": cause.place,
+            "is_disturbance": cause.is_disturbance, "effect_ns": cause.effect_ns,
+        })),
+        "focus": {"members": explanation.members, "groups": explanation.groups},
+        "clients": source.setup.client_names(),
         "scenario": source.scenario,
         "latency_ns": source.latency_ns,
         "run": {
@@ -90,7 +98,7 @@ pub fn render(source: &Source<'_>) -> String {
         "outcomes": report.outcomes,
         "counters": report.counters,
         "overview": data::overview(&model),
-        "window": data::pack(&model),
+        "window": data::pack(&model, cause.and_then(|cause| cause.place)),
         "twin": source.twin,
         "curve": source.curve,
     });

@@ -7,6 +7,7 @@ use serde_json::{Map, Value, json};
 
 use crate::record::trace_reader::Line;
 use crate::triage::event_text;
+use crate::triage::faults::{Fault, Faults};
 use crate::workload::client::CLIENT_ID_STRIDE;
 
 /// A position in the trace, with its time.
@@ -83,21 +84,6 @@ pub struct Happening {
     pub change: Map<String, Value>,
 }
 
-/// A fault, with the interval in which it was active.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Fault {
-    /// `cut`, `slow`, `pause`, `disk` and so on.
-    pub what: String,
-    /// The start time.
-    pub from: u64,
-    /// The end time, or the end of the run if the fault stayed active.
-    pub until: u64,
-    /// The members concerned.
-    pub nodes: Vec<u64>,
-    /// A description of the fault.
-    pub text: String,
-}
-
 /// A parsed trace.
 #[derive(Debug, Default)]
 pub struct Model {
@@ -124,7 +110,6 @@ pub fn parse_trace(lines: &[Line]) -> Model {
     let mut model = Model { lines: lines.len(), end: lines.last().map_or(0, |line| line.at_ns), ..Model::default() };
     let mut by_id: BTreeMap<u64, usize> = BTreeMap::new();
     let mut by_op: BTreeMap<u64, usize> = BTreeMap::new();
-    let mut faults = Faults::default();
     for (place, line) in lines.iter().enumerate() {
         let mark = Mark { line: place, at: line.at_ns };
         model.numbers.push(line.n);
@@ -156,9 +141,8 @@ pub fn parse_trace(lines: &[Line]) -> Model {
                 }
             }
             // These lines serve the failure analysis and are not displayed.
-            (_, "draws" | "watching") => {}
+            (_, "draws" | "watching" | "ending" | "evidence") => {}
             (_, kind) => {
-                faults.note(line);
                 if kind == "violation" {
                     model.violation.get_or_insert(mark);
                 }
@@ -166,7 +150,7 @@ pub fn parse_trace(lines: &[Line]) -> Model {
             }
         }
     }
-    model.faults = faults.end(model.end);
+    model.faults = Faults::of(lines);
     model
 }
 
@@ -258,103 +242,5 @@ fn change(kind: &str, line: &Line) -> Map<String, Value> {
     match change {
         Value::Object(change) => change,
         _ => unreachable!("every change is an object"),
-    }
-}
-
-/// A fault on links: its type, the affected message kinds, and its start and end times.
-type LinkFault = (String, String, u64, u64);
-
-#[derive(Default)]
-struct Faults {
-    /// Active link faults by rule ID: type, message kinds, link and start time.
-    open: BTreeMap<u64, (String, String, (u64, u64), u64)>,
-    links: BTreeMap<LinkFault, Vec<(u64, u64)>>,
-    /// Active member faults by member and type: description and start time.
-    nodes: BTreeMap<(u64, &'static str), (String, u64)>,
-    done: Vec<Fault>,
-}
-
-impl Faults {
-    fn note(&mut self, line: &Line) {
-        let node = line.number("node");
-        match line.kind() {
-            "trouble" => {
-                let kinds: Vec<&str> =
-                    line.get("kinds").as_array().into_iter().flatten().filter_map(Value::as_str).collect();
-                let kinds = if kinds.len() == 7 { String::new() } else { kinds.join(", ").replace("raft.", "") };
-                let link = (line.number("from"), line.number("to"));
-                self.open.insert(line.number("id"), (line.text("what").to_owned(), kinds, link, line.at_ns));
-            }
-            "relief" => {
-                if let Some(open) = self.open.remove(&line.number("id")) {
-                    self.close(open, line.at_ns);
-                }
-            }
-            "paused" => self.begin(node, "pause", String::new(), line.at_ns),
-            "resumed" => self.end_of(node, "pause", line.at_ns),
-            "disk_trouble" => self.begin(node, "disk", line.text("what").to_owned(), line.at_ns),
-            "clients_trouble" | "clients_relief" => {
-                let verb = line.text("what");
-                for what in
-                    ["cut", "slow", "reset"].into_iter().filter(|what| verb.is_empty() || verb.starts_with(what))
-                {
-                    match line.kind() {
-                        "clients_trouble" => self.begin(node, what, "and its clients".to_owned(), line.at_ns),
-                        _ => self.end_of(node, what, line.at_ns),
-                    }
-                }
-            }
-            "disk_relief" => self.end_of(node, "disk", line.at_ns),
-            "clock" => {
-                let drift = line.get("drift").as_f64();
-                if drift.is_some() {
-                    self.end_of(node, "clock", line.at_ns);
-                }
-                if drift.is_some_and(|drift| drift != 0.0) {
-                    self.begin(node, "clock", event_text::clock(line).replace("its clock ", ""), line.at_ns);
-                }
-            }
-            "booted" => self.end_of(node, "down", line.at_ns),
-            "fatal" | "refused" => self.begin(node, "down", "exited with an error".to_owned(), line.at_ns),
-            "happened" => match line.text("what") {
-                "fault.kill" => self.begin(node, "down", String::new(), line.at_ns),
-                "fault.power_loss" => self.begin(node, "down", "power loss".to_owned(), line.at_ns),
-                _ => {}
-            },
-            _ => {}
-        }
-    }
-
-    fn begin(&mut self, node: u64, what: &'static str, text: String, at: u64) {
-        self.nodes.entry((node, what)).or_insert((text, at));
-    }
-
-    fn end_of(&mut self, node: u64, what: &'static str, until: u64) {
-        if let Some((text, from)) = self.nodes.remove(&(node, what)) {
-            self.done.push(Fault { what: what.to_owned(), from, until, nodes: vec![node], text });
-        }
-    }
-
-    fn close(&mut self, (what, kinds, link, from): (String, String, (u64, u64), u64), until: u64) {
-        self.links.entry((what, kinds, from, until)).or_default().push(link);
-    }
-
-    fn end(mut self, end: u64) -> Vec<Fault> {
-        for open in std::mem::take(&mut self.open).into_values() {
-            self.close(open, end);
-        }
-        for (node, what) in self.nodes.keys().copied().collect::<Vec<_>>() {
-            self.end_of(node, what, end);
-        }
-        for ((what, kinds, from, until), links) in self.links {
-            let mut nodes: Vec<u64> = links.iter().flat_map(|(a, b)| [*a, *b]).collect();
-            nodes.sort_unstable();
-            nodes.dedup();
-            let (nodes, text) = event_text::links(&links, nodes);
-            let text = if kinds.is_empty() { text } else { format!("{text} ({kinds})") };
-            self.done.push(Fault { what, from, until, nodes, text });
-        }
-        self.done.sort_by_key(|fault| (fault.from, fault.until, fault.nodes.clone()));
-        self.done
     }
 }

@@ -27,7 +27,7 @@ function showSelected() {
     showStrip(failing ?? marks[marks.length - 1]);
     return;
   }
-  const title = element("h3", [lane(mark) + " " + (mark.what === "violation" ? "— the failure" : kindWord(mark))]);
+  const title = element("h3", [lane(mark) + " " + (mark.what === "violation" ? "— the failure" : mark === cause ? (D.cause.is_disturbance ? "— the likely cause" : "— the deciding moment") : kindWord(mark))]);
   const what = element("p", words(mark), mark.what === "violation" ? "what red" : "what");
   const list = element("ul", "", "chain");
   for (const one of chainOf(mark, 8)) {
@@ -141,8 +141,14 @@ function showVerdict() {
     element("p", run, "soft"), element("h1", what),
     ...(verdict.promise ? [element("p", ["Violated property: ", verdict.promise, "."])] : []),
     ...(verdict.message ? messageOf(verdict.message) : [element("p", D.about, "soft")]),
+    ...(D.cause ? [element("p", link(tidy(D.cause.text), showCause), "cause")] : []),
     element("div", [element("code", D.command), copy], "command"),
   );
+}
+
+function showCause() {
+  toLikelyCause();
+  $("diagram-section").scrollIntoView({ behavior: "smooth" });
 }
 
 // In a reader's words first; as the program said it, if that is longer.
@@ -155,13 +161,14 @@ function messageOf(message) {
 function showStory() {
   const list = $("story");
   for (const [place, sentence] of D.story.entries()) {
-    const found = /^(?:At )?(\d+(?:\.\d+)?) ?s\b/.exec(sentence);
+    const found = /^(?:At |From )?(\d+(?:\.\d+)?) ?s\b/.exec(sentence);
     const go = element("button", tidy(sentence)), at = found && Number(found[1]) * 1e9 - W.from_ns;
     if (found && (at < -1e6 || at > WHOLE[1] + 1e6)) {
       go.disabled = true;
       go.title = "This page does not include that part of the run.";
     }
     go.addEventListener("click", () => {
+      if (sentence === D.cause?.text) return showCause();
       if (!found) return toFailure();
       const mark = storyMark(at, sentence);
       if (mark) {
@@ -235,7 +242,7 @@ function showCurve() {
 }
 
 function drawCurve(curve, width) {
-  const height = 190, left = 46, bottom = 26, top = 12, ticks = width < 600 ? 3 : 6;
+  const height = 190, left = 54, bottom = 26, top = 12, ticks = width < 600 ? 3 : 6;
   const end = Math.max(...curve.points.map(([at]) => at), D.verdict.at_ns ?? 0) || 1;
   const begin = Math.min(...curve.points.map(([at]) => at), 0);
   const px = (at) => left + ((at - begin) / (end - begin)) * (width - left - 14), py = (share) => top + (1 - share) * (height - top - bottom);

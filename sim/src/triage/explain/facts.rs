@@ -5,10 +5,8 @@ use std::collections::BTreeMap;
 
 use super::seconds;
 
-/// The maximum number of facts between the opening sentence and the closing ones.
-const FACTS_MAX: usize = 11;
-/// If there are more than `FACTS_MAX` facts, at most this many are listed individually. The rest are summarized.
-const APART_MAX: usize = 8;
+/// If there are too many facts, this many sentences are reserved for summaries of the less important ones.
+const SUMMARIES: usize = 3;
 /// A fact of at least this weight splits the timeline: facts before it are not merged with facts after it.
 const DIVIDES: u32 = 8;
 /// If there are too many facts, those below this weight appear only in summaries.
@@ -86,20 +84,20 @@ impl Fact {
     }
 }
 
-/// Selects the facts to report and returns their sentences in chronological order.
-pub(super) fn chosen(mut facts: Vec<Fact>, passed: bool) -> Vec<String> {
+/// Selects the facts to report and returns at most `most` sentences in chronological order.
+pub(super) fn chosen(mut facts: Vec<Fact>, passed: bool, most: usize) -> Vec<String> {
     facts.sort_by_key(|fact| fact.n);
     let mut facts = added_up(facts, |fact| fact.equal.clone(), true);
-    if FACTS_MAX < facts.len() {
+    if most < facts.len() {
         // Among facts of equal weight, prefer the later ones.
         facts.sort_by_key(|fact| (Reverse(fact.weight), Reverse(fact.n)));
         let least = if passed { NOTABLE } else { TOLD };
-        let apart = facts.iter().take_while(|fact| least <= fact.weight).count().min(APART_MAX);
+        let apart = facts.iter().take_while(|fact| least <= fact.weight).count().min(most - SUMMARIES);
         let mut rest = facts.split_off(apart);
         rest.sort_by_key(|fact| fact.n);
         let mut sums = added_up(rest, |fact| fact.alike.clone(), false);
         sums.sort_by_key(|fact| (Reverse(fact.weight), Reverse(fact.count)));
-        sums.truncate(FACTS_MAX - facts.len());
+        sums.truncate(most - facts.len());
         facts.extend(sums);
         facts.sort_by_key(|fact| fact.n);
     }

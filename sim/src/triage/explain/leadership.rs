@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::seconds;
-use crate::record::events::Event;
+use crate::record::trace_reader::Line;
 use crate::triage::step_text::listed;
 
 /// The number of pre-vote rounds without an election that is worth reporting. Most elections need only one.
@@ -27,15 +27,15 @@ pub(super) struct Leadership {
 
 impl Leadership {
     /// Returns the leadership after `events`.
-    pub fn after(events: &[&Event]) -> Leadership {
+    pub fn after(events: &[&Line]) -> Leadership {
         let mut leads = Leadership::default();
         events.iter().for_each(|event| leads.note(event));
         leads
     }
 
-    fn note(&mut self, event: &Event) {
+    fn note(&mut self, event: &Line) {
         let (node, term, at_ns) = (event.number("node"), event.number("term"), event.at_ns);
-        let ends = match event.kind.as_str() {
+        let ends = match event.kind() {
             "standing" if event.text("role") == "leader" => {
                 let led = self.now.entry(node).or_insert(Led { node, term, at_ns });
                 if led.term != term {
@@ -74,7 +74,7 @@ impl Leadership {
 #[derive(Debug)]
 pub(super) struct PreVotePeriod<'a> {
     /// The first event of the period.
-    pub first: &'a Event,
+    pub first: &'a Line,
     /// The time of the last pre-vote round.
     pub last_ns: u64,
     /// The number of pre-vote rounds.
@@ -87,11 +87,11 @@ pub(super) struct PreVotePeriod<'a> {
 
 impl<'a> PreVotePeriod<'a> {
     /// Returns all periods that are worth reporting.
-    pub fn all(events: &[&'a Event]) -> Vec<PreVotePeriod<'a>> {
+    pub fn all(events: &[&'a Line]) -> Vec<PreVotePeriod<'a>> {
         let mut leads = Leadership::default();
         let (mut all, mut open): (Vec<PreVotePeriod<'a>>, Option<PreVotePeriod<'a>>) = (Vec::new(), None);
         for event in events {
-            let role = if event.kind == "standing" { event.text("role") } else { "" };
+            let role = if event.kind() == "standing" { event.text("role") } else { "" };
             if role == "candidate" || role == "leader" {
                 all.extend(open.take().map(|asked| PreVotePeriod { goes_on: false, ..asked }));
             }
@@ -105,7 +105,7 @@ impl<'a> PreVotePeriod<'a> {
         all
     }
 
-    fn from(first: &'a Event) -> PreVotePeriod<'a> {
+    fn from(first: &'a Line) -> PreVotePeriod<'a> {
         PreVotePeriod {
             first,
             last_ns: first.at_ns,
@@ -135,11 +135,10 @@ impl<'a> PreVotePeriod<'a> {
 
 /// Returns the requesting member if the event is a pre-vote request. A member that retries does not change its role, so
 /// sent messages count as well as role changes.
-fn asks(event: &Event, role: &str) -> Option<u64> {
-    let says = || event.fields.get("detail").and_then(|detail| detail.get("say")).and_then(|say| say.as_str());
-    match event.kind.as_str() {
+fn asks(event: &Line, role: &str) -> Option<u64> {
+    match event.kind() {
         _ if role == "pre-candidate" => Some(event.number("node")),
-        "send" | "lost" if says() == Some("pre-vote") => Some(event.number("from")),
+        "send" | "lost" if event.text("say") == "pre-vote" => Some(event.number("from")),
         _ => None,
     }
 }

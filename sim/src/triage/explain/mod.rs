@@ -1,25 +1,49 @@
-//! Describes a run as a timeline of plain sentences, based on its event log.
+//! Describes a run as a timeline of plain sentences, based on its trace, and explains its failure.
 //!
-//! The `tell` module turns each event before the failure into a fact with a weight. Anything that the failure message
-//! names has the highest weight, followed by faults, leader changes and client operations. The `facts` module merges
-//! repeated facts and selects the most important ones. The timeline starts with the cluster size, lists those facts in
-//! chronological order, and ends with the check that failed and what the check observed.
+//! The timeline starts with the cluster size and the mutants. The `tell` module then turns each event before the
+//! failure into a fact with a weight. Anything that the failure names has the highest weight, followed by faults,
+//! leader changes and client operations. The `facts` module merges repeated facts and selects the most important ones.
+//!
+//! The timeline ends with the check that failed and what it observed. `diagnosis` adds the client groups and members
+//! that the failure is about, using `evidence`, `clients` and `members`, and `cause` names the likely cause.
 
+mod cause;
+mod clients;
+mod diagnosis;
+mod evidence;
 mod facts;
 mod leadership;
+mod members;
+mod setup;
+mod steps;
 mod tell;
 
 use std::collections::BTreeSet;
+use std::io;
 use std::time::Duration;
 
+use evenkeel_scenario::Resolved;
+use evenkeel_scenario::defaults::DEFAULTS;
+
+pub use self::cause::Cause;
+use self::evidence::Evidence;
 use self::leadership::Leadership;
+use self::members::Members;
+pub use self::setup::Setup;
 use self::tell::FactCollector;
-use crate::record::events::Event;
 use crate::record::signature::Signature;
-use crate::record::{RunReport, Verdict};
+use crate::record::trace_reader::{self, Line};
+use crate::record::{RunReport, Verdict, World, wire};
+use crate::runner::attempt::Attempt;
+use crate::runner::pool::Extras;
 
 /// The maximum number of characters quoted from a failure message.
 const MESSAGE_MAX: usize = 300;
+/// The number of sentences that a timeline aims at. It is longer if fewer than `FACTS_MIN` would remain for facts.
+const SENTENCES: usize = 15;
+/// The bounds of the limit on the facts between the opening sentences and the closing ones.
+const FACTS_MIN: usize = 8;
+const FACTS_MAX: usize = 11;
 
 /// Returns the property that the checker or default expectation named `what` verifies.
 pub fn property(what: &str) -> Option<&'static str> {
@@ -45,28 +69,88 @@ const PROMISES: &[(&str, &str)] = &[
     ("trust", "a member reports corruption only if its disk failed, and leaves the cluster only if it was removed"),
     ("availability", "the cluster responds while no fault is active"),
     ("converged", "all members converge to the same state after the faults have ended"),
+    ("hash-kv", "members return the same hash for the same history"),
+    ("headers", "each response has the ID of the member that sent it, and a term that does not decrease"),
+    ("access", "a request succeeds only if its user has permission, and is denied only if not"),
+    ("backup", "a cluster restored from a backup has the same data as the original"),
     ("heals", "every client makes progress after the faults have ended"),
 ];
 
 /// The liveness checks. When one of them fails, the timeline also says which member is the leader, if any.
 const STUCK: [&str; 2] = ["availability", "heals"];
 
-/// Returns the timeline of a run: five to fifteen sentences, or fewer if little happened.
-pub fn timeline(events: &[Event], report: &RunReport) -> Vec<String> {
-    let (at_ns, message) = match &report.verdict {
-        Verdict::Violation { at_ns, message, .. } | Verdict::Panic { at_ns, message, .. } => (*at_ns, message.as_str()),
-        Verdict::Pass => (u64::MAX, "nothing is wrong"),
-        Verdict::Error { message } => (u64::MAX, message.as_str()),
+/// The explanation of a run.
+#[derive(Debug, Default)]
+pub struct Explanation {
+    /// The timeline. For a failure, it ends with the text of the cause, if there is one.
+    pub sentences: Vec<String>,
+    /// The likely cause of the failure.
+    pub cause: Option<Cause>,
+    /// The members that the failure is about.
+    pub members: BTreeSet<u64>,
+    /// The IDs of the client groups that the failure is about.
+    pub groups: BTreeSet<String>,
+}
+
+/// Executes `attempt`, whose scenario is `resolved`, with a trace. Returns its report and its timeline.
+pub fn timeline(attempt: &Attempt, resolved: &Resolved, world: &World) -> io::Result<(RunReport, Vec<String>)> {
+    let file = tempfile::NamedTempFile::new()?;
+    let report = attempt.run(&Extras { trace: Some(file.path().to_owned()), ..Extras::default() }, world);
+    let trace = match report.verdict {
+        Verdict::Error { .. } => Vec::new(),
+        _ => trace_reader::read(file.path())?,
     };
-    let before: Vec<&Event> = events.iter().filter(|event| event.at_ns <= at_ns).collect();
-    let is_stuck = matches!(&report.verdict, Verdict::Violation { what, .. } if STUCK.contains(&what.as_str()));
-    let reads_matter = matches!(&report.verdict, Verdict::Violation { what, .. } if what == "linearizable");
-    let facts = FactCollector::new(named(message), is_stuck, reads_matter).told(&before);
+    let sentences = explain(&trace, &report, &Setup::of(resolved, &trace)).sentences;
+    Ok((report, sentences))
+}
+
+/// Explains the run that produced `trace`.
+pub fn explain(trace: &[Line], report: &RunReport, setup: &Setup) -> Explanation {
+    let (what, failed_ns, message) = match &report.verdict {
+        Verdict::Violation { what, at_ns, message, .. } => (what.as_str(), Some(*at_ns), message.as_str()),
+        Verdict::Panic { at_ns, message, .. } => ("", Some(*at_ns), message.as_str()),
+        Verdict::Pass => ("", None, ""),
+        Verdict::Error { message } => ("", None, message.as_str()),
+    };
+    let evidence = Evidence::of(trace);
+    let at_ns = failed_ns.unwrap_or_else(|| trace.last().map_or(0, |line| line.at_ns));
+    let trace = &trace[..trace.partition_point(|line| line.at_ns <= at_ns)];
+    let before: Vec<&Line> = trace.iter().collect();
+    let load_end_ns = evidence.load_end_ns.or(failed_ns.is_none().then_some(at_ns)).filter(|end| *end <= at_ns);
+    let steps = steps::executed(trace, setup, load_end_ns, at_ns);
+
+    let (is_stuck, is_expectation) = (STUCK.contains(&what), !evidence.readings.is_empty());
+    let mut named = named(message);
+    let mut end = closing(report, setup, at_ns, message);
+    let focus = if is_expectation {
+        let (focus, sentences) = diagnosis::of_expectation(trace, setup, &evidence, at_ns);
+        end.extend(evidence.in_words(message).into_iter().chain(sentences));
+        named = focus.members.iter().map(|number| format!("n{number}")).collect();
+        focus
+    } else {
+        let mut focus = diagnosis::of_checker(trace, setup, &named, at_ns);
+        if is_stuck {
+            focus.is_contradiction = false;
+            if focus.members.is_empty() {
+                focus.members = Members::at(trace, at_ns).numbers();
+            }
+            end.insert(0, Leadership::after(&before).in_words());
+            end.extend(diagnosis::state(trace, &focus));
+        }
+        focus
+    };
+    let cause = failed_ns.and_then(|_| cause::likely(trace, setup, &steps, &focus, at_ns));
+    end.extend(cause.as_ref().map(|cause| cause.text.clone()));
+
     let mut sentences = vec![opening(&before)];
-    sentences.extend(facts::chosen(facts, report.verdict.passed()));
-    sentences.extend(is_stuck.then(|| Leadership::after(&before).in_words()));
-    sentences.extend(closing(report, at_ns, message));
-    sentences
+    sentences.extend(setup.deviations());
+    let (reads_matter, facts) = (what == "linearizable", Vec::new());
+    let collector = FactCollector { setup, focus: &focus, named, is_stuck, reads_matter, is_expectation, facts };
+    let facts = collector.told(&before, &steps, &cause.as_ref().map(|it| it.steps.clone()).unwrap_or_default());
+    let most = SENTENCES.saturating_sub(sentences.len() + end.len()).clamp(FACTS_MIN, FACTS_MAX);
+    sentences.extend(facts::chosen(facts, report.verdict.passed(), most));
+    sentences.extend(end);
+    Explanation { sentences, cause, members: focus.members, groups: focus.groups }
 }
 
 /// Returns the identifiers that a message mentions, such as `n2`, `op17` and `t3`.
@@ -79,11 +163,11 @@ fn named(message: &str) -> BTreeSet<String> {
     words.filter(is_name).map(str::to_owned).collect()
 }
 
-fn opening(events: &[&Event]) -> String {
+fn opening(events: &[&Line]) -> String {
     // A member that first boots after the first election joined later, so it is not an initial member.
-    let leads = |event: &&&Event| event.kind == "standing" && event.text("role") == "leader";
+    let leads = |event: &&&Line| event.kind() == "standing" && event.text("role") == "leader";
     let first_leader = events.iter().find(leads).map_or(u64::MAX, |event| event.n);
-    let booted = events.iter().filter(|event| event.kind == "booted" && event.n < first_leader);
+    let booted = events.iter().filter(|event| event.kind() == "booted" && event.n < first_leader);
     let members: BTreeSet<u64> = booted.map(|event| event.number("node")).collect();
     match members.len() {
         0 => "The cluster starts.".to_owned(),
@@ -92,9 +176,9 @@ fn opening(events: &[&Event]) -> String {
     }
 }
 
-fn closing(report: &RunReport, at_ns: u64, message: &str) -> Vec<String> {
+fn closing(report: &RunReport, setup: &Setup, at_ns: u64, message: &str) -> Vec<String> {
     match &report.verdict {
-        Verdict::Pass => return vec!["The run passes all checks.".to_owned()],
+        Verdict::Pass => return passing(report),
         Verdict::Error { .. } => return vec![format!("The process for this run fails: {message}.")],
         Verdict::Panic { .. } if message.contains("(sim/") => {
             return vec![format!("At {} the simulator itself panics, not a member: {message}.", seconds(at_ns))];
@@ -109,9 +193,13 @@ fn closing(report: &RunReport, at_ns: u64, message: &str) -> Vec<String> {
     }
     let Verdict::Violation { what, .. } = &report.verdict else { return Vec::new() };
     let plain = plain(message);
-    let mut sentences = vec![match property(what) {
+    // A scenario can replace a default expectation, for example to allow more time. It still means the same.
+    let is_own = setup.expectations.contains(what) && DEFAULTS.iter().all(|default| default.name != what);
+    let mut sentences = vec![match property(what).filter(|_| !is_own) {
         Some(promise) => format!("At {} the `{what}` check fails. It requires that {promise}.", seconds(at_ns)),
-        None => format!("At {} the scenario's expectation \"{what}\" fails.", seconds(at_ns)),
+        None if is_own => format!("At {} the scenario's expectation \"{what}\" fails.", seconds(at_ns)),
+        None if what == "undecided" => format!("At {} the run ends too early to be decided.", seconds(at_ns)),
+        None => format!("At {} the `{what}` check fails.", seconds(at_ns)),
     }];
     let turn = [", but ", ", although ", "; but "].into_iter().find_map(|turn| plain.split_once(turn));
     match turn {
@@ -122,6 +210,18 @@ fn closing(report: &RunReport, at_ns: u64, message: &str) -> Vec<String> {
         None => sentences.push(format!("Observed: {}.", plain.trim_end_matches('.'))),
     }
     sentences
+}
+
+/// Returns the closing sentences of a run that passes. It can still count against an expectation about all runs.
+fn passing(report: &RunReport) -> Vec<String> {
+    let unmet = report.outcomes.iter().filter_map(|(id, outcome)| match outcome {
+        wire::Outcome::Counts(false) => Some(format!("The condition of the ratio \"{id}\" is false in this run.")),
+        wire::Outcome::Seen(seen) if seen.contains(&false) => {
+            Some(format!("A `sometimes` condition of \"{id}\" is never true in this run."))
+        }
+        _ => None,
+    });
+    unmet.chain(["The run passes all checks.".to_owned()]).collect()
 }
 
 /// Strips the checker name, the timestamp and the trailing `(see …)` list from a violation message.
@@ -140,6 +240,21 @@ fn plain(message: &str) -> String {
 
 fn seconds(at_ns: u64) -> String {
     format!("{:.3} s", Duration::from_nanos(at_ns).as_secs_f64())
+}
+
+/// Formats a count with its noun, such as `1 request` or `2 requests`.
+fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// Formats members as `n1, n2 and n3`.
+fn member_list(numbers: &BTreeSet<u64>) -> String {
+    let names: Vec<String> = numbers.iter().map(|number| format!("n{number}")).collect();
+    match names.split_last() {
+        None => "no member".to_owned(),
+        Some((only, [])) => only.clone(),
+        Some((last, others)) => format!("{} and {last}", others.join(", ")),
+    }
 }
 
 /// Formats a duration, rounded to a readable unit.
@@ -192,8 +307,7 @@ mod tests {
             {"n":9,"at_ns":1600000000,"event":"call","op":2,"client":2,"node":2,"request":"range","what":"get k"}
             {"n":10,"at_ns":9000000000,"event":"call","op":3,"client":2,"node":2,"request":"range","what":"get late"}
         "#;
-        let log = log.trim().lines().map(str::trim).collect::<Vec<_>>().join("\n");
-        let events = crate::record::events::read(log.as_bytes()).unwrap();
+        let events = self::log(log);
         let verdict = Verdict::Violation {
             what: "ledger".into(),
             at_ns: 1_700_000_000,
@@ -204,20 +318,26 @@ mod tests {
             A cluster of 2 members starts.
             At 0.900 s n1 becomes the leader of term 2.
             At 1.000 s a client sends `put k` (op1) to n1; it succeeds 20 ms later, at revision 2.
-            At 1.100 s messages are dropped between n1 and others for 2s.
+            At 1.100 s messages are dropped between n1 and others until the failure (600 ms of the planned 2s).
             At 1.200 s n2 loses power and is down for 310 ms.
             At 1.510 s n2 restarts with term 2 and last log index 0.
             At 1.600 s a client sends `get k` (op2) to n2; it is still pending at the end of this timeline.
             At 1.700 s the `ledger` check fails. It requires that data is durable before anything depends on it.
             Two observations conflict. First: n2 accepts entries up to i1.
-            Second: only i0 are durable."#]]
+            Second: only i0 are durable.
+            Likely cause: step `cut1` at 1.100 s, when messages are dropped between n1 and others until the failure (600 ms of the planned 2s)."#]]
         .assert_eq(&timeline(&events, &report(verdict)).join("\n"));
         assert_eq!(timeline(&events, &report(Verdict::Pass)).last().unwrap(), "The run passes all checks.");
     }
 
-    fn log(text: &str) -> Vec<Event> {
-        let lines = text.trim().lines().map(str::trim).collect::<Vec<_>>().join("\n");
-        crate::record::events::read(lines.as_bytes()).unwrap()
+    fn log(text: &str) -> Vec<Line> {
+        let mut lines: Vec<Line> = text.trim().lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+        lines.sort_by_key(|line| line.at_ns);
+        lines
+    }
+
+    fn timeline(trace: &[Line], report: &RunReport) -> Vec<String> {
+        explain(trace, report, &Setup::default()).sentences
     }
 
     fn broken(what: &str, at_ns: u64, message: &str) -> RunReport {
@@ -274,7 +394,21 @@ mod tests {
         let told = timeline(&log(&quiet), &broken("raft", 900_000_000, "n1 is wrong"));
         assert_eq!(told[1], "At 0.500 s n1 is killed and is down for 126 ms instead of 1.0 s, because all faults end.");
         let told = timeline(&log(text), &broken("raft", 600_000_000, "n1 is wrong"));
-        assert_eq!(told[1], "At 0.500 s n1 is killed and is down for 1.0 s.");
+        assert_eq!(told[1], "At 0.500 s n1 is killed and is down until the failure (planned: 1.0 s).");
+    }
+
+    #[test]
+    fn an_unknown_step_and_an_unknown_check_are_described() {
+        let text = r#"{"n":0,"at_ns":1000000,"event":"booted","node":1,"term":0,"last":0}
+            {"n":1,"at_ns":500000000,"event":"acts","step":"s","verb":"melt","arguments":"node = \"any\", for = \"2s\""}
+            {"n":2,"at_ns":500000000,"event":"chosen","step":"s","selector":"any","members":"n1"}"#;
+        expect![[r#"
+            A cluster of one member starts.
+            At 0.500 s the scenario runs the step `melt` on n1 (node = "any", for = "2s") until the failure (400 ms of the planned 2s).
+            At 0.900 s the `heat` check fails.
+            Observed: n1 is too hot.
+            Likely cause: step `s` at 0.500 s, when the scenario runs the step `melt` on n1 (node = "any", for = "2s") until the failure (400 ms of the planned 2s)."#]]
+        .assert_eq(&timeline(&log(text), &broken("heat", 900_000_000, "n1 is too hot")).join("\n"));
     }
 
     #[test]
@@ -303,7 +437,9 @@ mod tests {
             From 0.500 s to 2.600 s n1 and n2 start 4 pre-vote rounds while there is no leader.
             No leader was ever elected.
             At 9.000 s the `availability` check fails. It requires that the cluster responds while no fault is active.
-            Observed: with all faults healed, n2 does not answer."#]]
+            Observed: with all faults healed, n2 does not answer.
+            At 9.000 s n1 and n2 have no leader (since 0.001 s); no running member is the leader.
+            No fault is active at 9.000 s or before, so look for the cause in the workload, the settings or the expectation."#]]
         .assert_eq(&stuck(&text).join("\n"));
         text += r#"{"n":20,"at_ns":4000000000,"event":"standing","node":2,"term":3,"role":"leader","leader":2}"#;
         assert!(

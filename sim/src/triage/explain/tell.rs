@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::diagnosis::Focus;
 use super::duration;
 use super::facts::{Fact, Group, Noun};
 use super::leadership::PreVotePeriod;
-use crate::record::events::Event;
-use crate::triage::step_text;
+use super::setup::Setup;
+use super::steps::Step;
+use crate::record::trace_reader::Line;
 
 /// The weight of anything that the failure message names.
 const NAMED: u32 = 10;
@@ -21,32 +23,32 @@ const ENTRIES: Noun = (", at index", ", at indexes");
 const NONE: Noun = ("", "");
 
 /// Collects the facts of a run, and weights them by what the failure message names.
-pub(super) struct FactCollector {
-    named: BTreeSet<String>,
+pub(super) struct FactCollector<'a> {
+    pub setup: &'a Setup,
+    pub focus: &'a Focus,
+    /// The identifiers in the failure message, such as `n2`, `op17` and `watch1`.
+    pub named: BTreeSet<String>,
     /// Whether a liveness check failed.
-    is_stuck: bool,
+    pub is_stuck: bool,
     /// Whether the failure concerns the results of reads.
-    reads_matter: bool,
-    facts: Vec<Fact>,
+    pub reads_matter: bool,
+    /// Whether an expectation failed. Single operations say little about such a failure.
+    pub is_expectation: bool,
+    pub facts: Vec<Fact>,
 }
 
-impl FactCollector {
-    /// Creates a collector. `named` holds the identifiers in the failure message, such as `n2`, `op17` and `watch1`.
-    pub fn new(named: BTreeSet<String>, is_stuck: bool, reads_matter: bool) -> FactCollector {
-        FactCollector { named, is_stuck, reads_matter, facts: Vec::new() }
-    }
-
-    /// Returns all facts of a run.
-    pub fn told(mut self, events: &[&Event]) -> Vec<Fact> {
+impl FactCollector<'_> {
+    /// Returns all facts of a run. `causes` holds the places of the steps that probably caused the failure.
+    pub fn told(mut self, events: &[&Line], steps: &[Step<'_>], causes: &BTreeSet<usize>) -> Vec<Fact> {
         self.operations(events);
         self.watches(events);
         self.members(events);
         self.asking(events);
-        self.script(events);
+        self.script(events, steps, causes);
         self.facts
     }
 
-    fn tell(&mut self, event: &Event, weight: u32, text: String) -> &mut Fact {
+    fn tell(&mut self, event: &Line, weight: u32, text: String) -> &mut Fact {
         self.facts.push(Fact {
             n: event.n,
             at_ns: (event.at_ns, event.at_ns),
@@ -71,15 +73,22 @@ impl FactCollector {
         leases.into_iter().any(|id| text.contains(&format!("L{id}")))
     }
 
-    fn operations(&mut self, events: &[&Event]) {
-        let returns: BTreeMap<u64, &&Event> =
-            events.iter().filter(|event| event.kind == "return").map(|event| (event.number("op"), event)).collect();
-        for call in events.iter().filter(|event| event.kind == "call") {
+    fn operations(&mut self, events: &[&Line]) {
+        let returns: BTreeMap<u64, &&Line> =
+            events.iter().filter(|event| event.kind() == "return").map(|event| (event.number("op"), event)).collect();
+        for call in events.iter().filter(|event| event.kind() == "call") {
             let (op, what) = (call.number("op"), call.text("what"));
+            let group = self.setup.group_of(call);
+            let is_in_focus = self.focus.groups.is_empty() || group.is_some_and(|it| self.focus.groups.contains(it));
+            if self.is_expectation && !is_in_focus {
+                continue;
+            }
+            let of = group.map_or_else(String::new, |group| format!(" of `{group}`"));
             let ended = Ended::of(call, returns.get(&op).map(|event| **event));
             let answer = returns.get(&op).map_or("", |ended| ended.text("answer"));
             let weight = match ended.kind {
                 _ if self.names("op", op) || self.names_lease_of(what) || self.names_lease_of(answer) => NAMED,
+                _ if self.is_expectation => READ,
                 _ if !self.reads_matter && matches!(verb(what), "get" | "range") => READ,
                 "done" | "answered" => match ended.revision {
                     Some(revision) if ended.kind == "done" && self.names("r", revision.unsigned_abs()) => TOUCHED,
@@ -88,7 +97,8 @@ impl FactCollector {
                 "pending" => 3,
                 _ => 1,
             };
-            let text = format!("a client sends `{what}` (op{op}) to {}; {}", asked(call), ended.words);
+            let text = format!("a client{of} sends `{what}` (op{op}) to {}; {}", asked(call), ended.words);
+            let is_expectation = self.is_expectation;
             let fact = self.tell(call, weight, text);
             fact.numbers = ended.revision.map(|revision| (revision, revision));
             if TOUCHED <= weight {
@@ -104,8 +114,8 @@ impl FactCollector {
                 kind => format!("is {kind}"),
             };
             fact.equal = Some(Group {
-                key: format!("{about} {told}"),
-                many: format!("clients send `{about}` {{count}} times; each request {told}{{numbers}}"),
+                key: format!("{of} {about} {told}"),
+                many: format!("clients{of} send `{about}` {{count}} times; each request {told}{{numbers}}"),
                 noun: REVISIONS,
             });
             fact.kinds = [(verb(what), 1), (ended.kind, 1)]
@@ -113,24 +123,31 @@ impl FactCollector {
                 .filter(|(kind, _)| *kind != "done" && *kind != "answered")
                 .collect();
             fact.alike = Some(Group {
-                key: "asks".to_owned(),
-                many: "clients send {count} requests ({kinds}){numbers}".to_owned(),
+                key: format!("asks{of}"),
+                many: format!("clients{of} send {{count}} requests ({{kinds}}){{numbers}}"),
                 noun: REVISIONS,
             });
+            if is_expectation {
+                fact.equal.clone_from(&fact.alike);
+            }
         }
     }
 
-    fn watches(&mut self, events: &[&Event]) {
+    fn watches(&mut self, events: &[&Line]) {
         // A resumed watch gets a new number. If the failure names a watch, its predecessors count as named too.
-        for event in events.iter().rev().filter(|event| event.kind == "watch") {
+        for event in events.iter().rev().filter(|event| event.kind() == "watch") {
             if self.names("watch", event.number("watch")) && event.number("resumes") > 0 {
                 self.named.insert(format!("watch{}", event.number("resumes")));
             }
         }
+        let owners = events.iter().filter(|event| event.kind() == "watching");
+        let setup = self.setup;
+        let owners: BTreeMap<u64, &str> =
+            owners.filter_map(|event| Some((event.number("watch"), setup.group_of(event)?))).collect();
         for event in events {
             let (watch, node, what) = (event.number("watch"), asked(event), event.text("what"));
             let named = self.names("watch", watch);
-            match event.kind.as_str() {
+            match event.kind() {
                 "watch" if event.number("resumes") > 0 => {
                     let weight = if named { 6 } else { 2 };
                     let fact = self.tell(event, weight, format!("watch {watch} resumes on {node}: `{what}`"));
@@ -140,12 +157,14 @@ impl FactCollector {
                 }
                 "watch" => {
                     let weight = if named { NAMED } else { 3 };
-                    let fact = self.tell(event, weight, format!("a client opens watch {watch} on {node}: `{what}`"));
+                    let of = owners.get(&watch).map_or_else(String::new, |group| format!(" of `{group}`"));
+                    let text = format!("a client{of} opens watch {watch} on {node}: `{what}`");
+                    let fact = self.tell(event, weight, text);
                     let many = "clients open {count} watches".to_owned();
                     fact.alike = Some(Group { key: "opens".to_owned(), many, noun: NONE });
                 }
                 "watch_events" if named => {
-                    let (count, revision) = (event.number("count"), event.signed("revision"));
+                    let (count, revision) = (event.number("count"), signed(event, "revision"));
                     let events = if count == 1 { "an event".to_owned() } else { format!("{count} events") };
                     let fact = self.tell(event, 6, format!("watch {watch} receives {events}, at revision {revision}"));
                     fact.numbers = Some((revision, revision));
@@ -164,14 +183,14 @@ impl FactCollector {
         }
     }
 
-    fn members(&mut self, events: &[&Event]) {
+    fn members(&mut self, events: &[&Line]) {
         let mut booted = BTreeSet::new();
         let mut leader = BTreeMap::new();
         for event in events {
             let (node, term) = (event.number("node"), event.number("term"));
             let about = if self.names("n", node) { 2 } else { 0 };
             let group = |key: String, many: String, noun| Some(Group { key, many, noun });
-            match event.kind.as_str() {
+            match event.kind() {
                 "booted" if !booted.insert(node) => {
                     let text = format!("n{node} restarts with term {term} and last log index {}", event.number("last"));
                     let fact = self.tell(event, 5 + about, text);
@@ -199,14 +218,14 @@ impl FactCollector {
                     fact.alike = group("steps down".to_owned(), many, NONE);
                 }
                 "snapshot_installed" => {
-                    let index = event.signed("index");
+                    let index = signed(event, "index");
                     let fact = self.tell(event, 6 + about, format!("n{node} installs a snapshot at index {index}"));
                     fact.numbers = Some((index, index));
                     let many = format!("n{node} installs {{count}} snapshots{{numbers}}");
                     fact.alike = group(format!("snapshots {node}"), many, ENTRIES);
                 }
                 "lease_expired" => {
-                    let lease = format!("L{}", event.signed("lease"));
+                    let lease = format!("L{}", signed(event, "lease"));
                     let named = self.names_lease_of(&lease);
                     let weight = if named { NAMED } else { 3 };
                     let fact = self.tell(event, weight, format!("n{node} finds that lease {lease} has expired"));
@@ -217,7 +236,7 @@ impl FactCollector {
                     }
                 }
                 "configured" if event.number("index") > 1 && event.n > 0 => {
-                    let index = event.signed("index");
+                    let index = signed(event, "index");
                     let text = format!("n{node} adopts the membership configuration at index {index}");
                     let fact = self.tell(event, 2 + about, text);
                     fact.numbers = Some((index, index));
@@ -235,8 +254,9 @@ impl FactCollector {
         }
         // The last message that a member received often explains what it did next. That is not true of peer RPCs, or of
         // a liveness failure, where the member does nothing.
-        let heard = |event: &&&Event| event.kind == "arrive" && self.names("n", event.number("to"));
-        let last = events.iter().rev().find(heard).filter(|event| event.text("kind") != "peer.ask" && !self.is_stuck);
+        let heard = |event: &&&Line| event.kind() == "arrive" && self.names("n", event.number("to"));
+        let last = events.iter().rev().find(heard).filter(|event| event.text("kind") != "peer.ask");
+        let last = last.filter(|_| self.focus.is_contradiction);
         if let Some(event) = last {
             let (from, to, kind) = (event.number("from"), event.number("to"), event.text("kind"));
             self.tell(event, 5, format!("n{to} receives a message from n{from} ({kind})"));
@@ -244,7 +264,7 @@ impl FactCollector {
     }
 
     /// Adds a fact for each period of repeated pre-votes without an election.
-    fn asking(&mut self, events: &[&Event]) {
+    fn asking(&mut self, events: &[&Line]) {
         for asked in PreVotePeriod::all(events) {
             let goes_on = self.is_stuck && asked.goes_on;
             let fact = self.tell(asked.first, if goes_on { NAMED } else { 5 }, asked.in_words());
@@ -254,54 +274,50 @@ impl FactCollector {
         }
     }
 
-    fn script(&mut self, events: &[&Event]) {
-        for (place, event) in events.iter().enumerate() {
-            let after = &events[place + 1..];
-            match event.kind.as_str() {
-                "down" => {
-                    let node = event.number("node");
-                    let how = match event.text("kind") {
-                        "power_loss" => "loses power",
-                        "clean" => "is shut down gracefully",
-                        _ => "is killed",
-                    };
-                    let fact = self.tell(event, 8, format!("n{node} {how} and is down {}", down_for(event, after)));
-                    let many = format!("n{node} {how} {{count}} times");
-                    fact.alike = Some(Group { key: format!("{how} {node}"), many, noun: NONE });
-                }
-                "acts" if event.text("verb") != "restart" => {
-                    let chosen: Vec<(&str, &str)> = (after.iter())
-                        .take_while(|other| other.at_ns == event.at_ns)
-                        .filter(|other| other.kind == "chosen" && other.text("step") == event.text("step"))
-                        .map(|other| (other.text("selector"), other.text("members")))
-                        .collect();
-                    let verb = event.text("verb");
-                    let text = step_text::in_words(verb, event.text("arguments"), &chosen);
-                    let fact = self.tell(event, 8, text);
-                    let many = format!("the scenario runs a `{verb}` step {{count}} times");
-                    fact.alike = Some(Group { key: format!("does {verb}"), many, noun: NONE });
-                }
-                _ => {}
-            }
+    fn script(&mut self, events: &[&Line], steps: &[Step<'_>], causes: &BTreeSet<usize>) {
+        for (place, event) in events.iter().enumerate().filter(|(_, event)| event.kind() == "down") {
+            let node = event.number("node");
+            let how = match event.text("kind") {
+                "power_loss" => "loses power",
+                "clean" => "is shut down gracefully",
+                _ => "is killed",
+            };
+            let down = down_for(event, &events[place + 1..]);
+            let fact = self.tell(event, 8, format!("n{node} {how} and is down {down}"));
+            let many = format!("n{node} {how} {{count}} times");
+            fact.alike = Some(Group { key: format!("{how} {node}"), many, noun: NONE });
+        }
+        for step in steps.iter().filter(|step| step.line.text("verb") != "restart") {
+            let verb = step.line.text("verb");
+            let fact = self.tell(step.line, if causes.contains(&step.place) { 9 } else { 8 }, step.words.clone());
+            let many = format!("the scenario runs a `{verb}` step {{count}} times");
+            fact.alike = Some(Group { key: format!("does {verb}"), many, noun: NONE });
         }
     }
 }
 
+fn signed(line: &Line, name: &str) -> i64 {
+    line.get(name).as_i64().unwrap_or(0)
+}
+
 /// Describes how long a member is down: the time that the step specifies, or less if the member restarts earlier, for
 /// example because all faults end.
-fn down_for(down: &Event, after: &[&Event]) -> String {
+fn down_for(down: &Line, after: &[&Line]) -> String {
     let (node, meant) = (down.number("node"), down.number("down_ns"));
-    let again = after.iter().find(|event| event.kind == "booted" && event.number("node") == node);
+    let again = after.iter().find(|event| event.kind() == "booted" && event.number("node") == node);
     match again.map(|again| again.at_ns - down.at_ns) {
         Some(real) if real < meant => {
             let meanwhile = || after.iter().take_while(|event| event.at_ns <= down.at_ns + real);
-            let is_hit_again = meanwhile().any(|event| event.kind == "down" && event.number("node") == node);
-            let why = match meanwhile().any(|event| event.kind == "acts" && event.text("verb") == "quiesce") {
+            let is_hit_again = meanwhile().any(|event| event.kind() == "down" && event.number("node") == node);
+            let why = match meanwhile().any(|event| event.kind() == "acts" && event.text("verb") == "quiesce") {
                 true => "all faults end",
                 false if is_hit_again => "another restart step starts it",
                 false => "the scenario ends",
             };
             format!("for {} instead of {}, because {why}", duration(real), duration(meant))
+        }
+        None if after.last().is_none_or(|last| last.at_ns < down.at_ns + meant) => {
+            format!("until the failure (planned: {})", duration(meant))
         }
         _ => format!("for {}", duration(meant)),
     }
@@ -318,7 +334,7 @@ struct Ended {
 }
 
 impl Ended {
-    fn of(call: &Event, ended: Option<&Event>) -> Ended {
+    fn of(call: &Line, ended: Option<&Line>) -> Ended {
         let Some(ended) = ended else {
             return Ended {
                 kind: "pending",
@@ -327,7 +343,7 @@ impl Ended {
             };
         };
         let later = duration(ended.at_ns - call.at_ns);
-        let (answer, revision) = (ended.text("answer"), ended.signed("revision"));
+        let (answer, revision) = (ended.text("answer"), signed(ended, "revision"));
         match ended.text("result") {
             "ok" if answer == "ok" => {
                 let words = format!("it succeeds {later} later, at revision {revision}");
@@ -356,7 +372,7 @@ fn verb(what: &str) -> &'static str {
 }
 
 /// Names the member that a request was sent to. A load-balancing client does not record one.
-fn asked(event: &Event) -> String {
+fn asked(event: &Line) -> String {
     match event.number("node") {
         0 => "any member".to_owned(),
         number => format!("n{number}"),

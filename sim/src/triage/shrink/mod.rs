@@ -392,13 +392,14 @@ impl Shrinker<'_> {
             Verdict::Pass => return Err(ShrinkError::Passes),
             Verdict::Error { message } => return Err(ShrinkError::Broken(message.clone())),
         };
+        let (_, sentences) = timeline(&attempt, &self.best.resolved, self.world).map_err(ShrinkError::Trace)?;
         let overrides = attempt.decisions.overrides();
         let calm = self.fails_in_calm.then(|| FAILS_IN_CALM.to_owned());
         let repro = Repro {
             repro: VERSION,
             signature: self.signature,
             today: Today::Fails,
-            story: calm.into_iter().chain(timeline(&events, &report)).collect(),
+            story: calm.into_iter().chain(sentences).collect(),
             failure: Failure { found_in: self.file, cell: first.cell.clone(), at_ns, message },
             shrunk: Some(Shrunk { from, to: size(&self.best.resolved, &events, at_ns) }),
             build,

@@ -1,0 +1,87 @@
+//! What an explanation needs to know about the scenario: its client groups, its mutants and its own expectations.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use evenkeel_scenario::{MutantSelection, Resolved, Selector};
+
+use crate::catalog::mutants::{self, Origin};
+use crate::record::trace_reader::Line;
+use crate::workload::client::CLIENT_ID_STRIDE;
+
+/// The names and settings of a run that its trace does not contain.
+#[derive(Debug, Default)]
+pub struct Setup {
+    /// The ID of each client group, and the members that it uses.
+    pub(super) groups: Vec<(String, Selector)>,
+    /// The index of each client's group, by client number.
+    clients: BTreeMap<u64, usize>,
+    mutants: Vec<MutantSelection>,
+    switches: Vec<MutantSelection>,
+    /// The IDs of the scenario's own expectations.
+    pub(super) expectations: BTreeSet<String>,
+    /// The IDs of the steps whose effect lasts until all faults end.
+    pub(super) lasting_steps: BTreeSet<String>,
+}
+
+impl Setup {
+    /// Collects the setup of the run of `resolved` that produced `trace`.
+    pub fn of(resolved: &Resolved, trace: &[Line]) -> Setup {
+        // Clients are numbered in the order of their groups. A request also names its group, but a watch does not.
+        let sizes = resolved.clients.iter().map(|group| match group.knobs.ops.0.len() {
+            0 => group.knobs.count as usize,
+            operations => operations,
+        });
+        let groups = sizes.enumerate().flat_map(|(group, size)| std::iter::repeat_n(group, size));
+        let mut clients: BTreeMap<u64, usize> = (1..).zip(groups).collect();
+        for call in trace.iter().filter(|line| line.kind() == "call" && line.number("client") != 0) {
+            clients.insert(call.number("client") % CLIENT_ID_STRIDE, call.number("group") as usize);
+        }
+        clients.retain(|_, group| *group < resolved.clients.len());
+        let lasting = resolved.steps.iter().filter(|step| step.action.lasts_until_quiesce());
+        Setup {
+            groups: resolved.clients.iter().map(|group| (group.id.clone(), group.knobs.on.clone())).collect(),
+            clients,
+            mutants: resolved.cluster.mutants.0.clone(),
+            switches: resolved.cluster.switches.0.clone(),
+            expectations: resolved.expects.iter().map(|expect| expect.id.clone()).collect(),
+            lasting_steps: lasting.map(|step| step.id.clone()).collect(),
+        }
+    }
+
+    /// Returns the ID of the group of the client that a trace line names.
+    pub(super) fn group_of(&self, line: &Line) -> Option<&str> {
+        let group = self.clients.get(&(line.number("client") % CLIENT_ID_STRIDE))?;
+        Some(&self.groups[*group].0)
+    }
+
+    /// Returns the group and the name of each client, by client number. The name is the ID of the group, followed by a
+    /// number if the group has several clients.
+    pub fn client_names(&self) -> BTreeMap<u64, (&str, String)> {
+        let mut names = BTreeMap::new();
+        for (index, (id, _)) in self.groups.iter().enumerate() {
+            let own: Vec<u64> = self.clients.iter().filter(|(_, group)| **group == index).map(|it| *it.0).collect();
+            for (place, client) in (1..).zip(&own) {
+                let name = if own.len() == 1 { id.clone() } else { format!("{id} {place}") };
+                names.insert(*client, (id.as_str(), name));
+            }
+        }
+        names
+    }
+
+    /// Returns one sentence for each mutant and for each mechanism that is switched off.
+    pub(super) fn deviations(&self) -> Vec<String> {
+        let on = |it: &MutantSelection| if it.on == Selector::All { String::new() } else { format!(" on {}", it.on) };
+        let mutants = self.mutants.iter().map(|it| {
+            let about = mutants::find(&it.name).map_or_else(String::new, |info| format!(": {}", info.about));
+            format!("The mutant `{}` is enabled{}{about}.", it.name, on(it))
+        });
+        let switches = self.switches.iter().map(|it| format!("The switch `{}` is set{}.", it.name, on(it)));
+        mutants.chain(switches).collect()
+    }
+
+    /// Returns the mutants that can cause a failure, each as a noun phrase.
+    pub(super) fn harmful_mutants(&self) -> impl Iterator<Item = String> {
+        let is_benign = |it: &MutantSelection| mutants::find(&it.name).is_some_and(|it| it.origin == Origin::Benign);
+        self.mutants.iter().filter(move |it| !is_benign(it)).map(|it| format!("the mutant `{}`", it.name))
+    }
+}
