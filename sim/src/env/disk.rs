@@ -23,7 +23,7 @@ struct Shared {
     store: Mutex<Store>,
     draws: Draws,
     time: SimTime,
-    /// Wakes the stalled syncs, so that they check their state again.
+    /// Wakes the writes and syncs that wait, so that they check their state again.
     unstuck: Notify,
 }
 
@@ -42,6 +42,16 @@ impl Shared {
             time.alarm(due).await;
             result()
         })
+    }
+
+    /// Waits until `due`. During writeback, a change of the faults ends the wait, because it may move that time.
+    async fn wait(&self, due: Duration) {
+        let may_move = self.with(|store, now| store.is_writing_back(now));
+        tokio::select! {
+            biased;
+            () = self.time.alarm(due) => {}
+            () = self.unstuck.notified(), if may_move => {}
+        }
     }
 
     fn with<T>(&self, f: impl FnOnce(&mut Store, Duration) -> T) -> T {
@@ -104,6 +114,11 @@ impl SimDisk {
     /// See [`Store::limit_files`].
     pub fn limit_files(&self, files_max: usize) {
         self.0.with(|store, _| store.limit_files(files_max));
+    }
+
+    /// See [`Store::limit_bandwidth`].
+    pub fn limit_bandwidth(&self, bandwidth: Option<u64>) {
+        self.0.with(|store, _| store.limit_bandwidth(bandwidth));
     }
 
     /// See [`Store::is_durable`].
@@ -200,6 +215,13 @@ impl OpenFile {
         self.disk.with(|store, now| store.begin_sync(now, &self.handle))
     }
 
+    fn write_now(&self, offset: u64, data: Bytes) -> io::Result<()> {
+        let bytes = data.len() as u64;
+        self.disk.with(|store, now| {
+            store.write(&self.handle, offset, data).map(|()| store.queue_writeback(now, &self.handle, bytes))
+        })
+    }
+
     fn read_now(&self, range: Range<u64>) -> io::Result<Bytes> {
         let mut buffer = vec![0; (range.end - range.start) as usize];
         self.disk.with(|store, _| store.read(&self.handle, range.start, &mut buffer))?;
@@ -221,7 +243,14 @@ impl File for OpenFile {
     }
 
     fn write_at(&self, offset: u64, data: Bytes) -> Pending {
-        at_once(self.disk.with(|store, _| store.write(&self.handle, offset, data)))
+        let (disk, written) = (self.disk.clone(), self.write_now(offset, data));
+        Box::pin(async move {
+            written?;
+            while let Some(until) = disk.with(|store, now| store.writes_block_until(now)) {
+                disk.wait(until).await;
+            }
+            Ok(())
+        })
     }
 
     fn set_len(&self, len: u64) -> Pending {
@@ -233,8 +262,7 @@ impl File for OpenFile {
     }
 
     fn write_at_and_sync(&self, offset: u64, data: Bytes) -> Pending {
-        let written = self.disk.with(|store, _| store.write(&self.handle, offset, data));
-        finish(&self.disk, written.and_then(|()| self.begin_sync()))
+        finish(&self.disk, self.write_now(offset, data).and_then(|()| self.begin_sync()))
     }
 }
 
@@ -263,7 +291,7 @@ fn finish(disk: &Arc<Shared>, begun: io::Result<Ticket>) -> Pending {
             let changed = disk.unstuck.notified();
             match disk.with(|store, now| store.poll_sync(now, ticket)) {
                 SyncState::Done(result) => return result,
-                SyncState::Wait(Some(due)) => disk.time.alarm(due).await,
+                SyncState::Wait(Some(due)) => disk.wait(due).await,
                 SyncState::Wait(None) => changed.await,
             }
         }

@@ -64,6 +64,7 @@ impl Store {
             return report;
         };
 
+        self.abandon_writeback();
         let fates = self.draw_fates(keep, seqs);
         let mut inodes = std::mem::take(&mut self.inodes);
         for inode in inodes.values_mut() {

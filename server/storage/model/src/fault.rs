@@ -13,6 +13,8 @@ pub struct Faults {
     pub slow_read: Option<Range<Duration>>,
     /// Directory operations take this long instead of the usual time.
     pub slow_name: Option<Range<Duration>>,
+    /// The disk writes at most this many bytes per second.
+    pub bandwidth: Option<u64>,
     /// The fraction of writes that fail with EIO and change nothing.
     pub write_error: f64,
     /// The fraction of syncs that fail with EIO. The data that such a sync covered never becomes durable, although
@@ -37,11 +39,12 @@ pub struct Faults {
 impl fmt::Display for Faults {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Faults { slow_sync, slow_read, slow_name, write_error, sync_error, full, stuck, .. } = self;
-        let Faults { lying_sync, fuse, misdirect, rot, .. } = self;
+        let Faults { lying_sync, fuse, misdirect, rot, bandwidth, .. } = self;
         let said = [
             slow_sync.as_ref().map(|took| format!("syncs take {took:?}")),
             slow_read.as_ref().map(|took| format!("reads take {took:?}")),
             slow_name.as_ref().map(|took| format!("calls on names take {took:?}")),
+            bandwidth.map(|bytes| format!("writes {bytes} bytes per second")),
             (*write_error > 0.0).then(|| format!("{:.0} % of writes fail", write_error * 100.0)),
             (*sync_error > 0.0).then(|| format!("{:.0} % of syncs fail", sync_error * 100.0)),
             full.then(|| "full".to_owned()),

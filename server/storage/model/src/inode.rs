@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -89,6 +90,8 @@ pub(super) struct Inode {
     /// The images may differ even if nothing is pending, because a sync failed or a write was misdirected.
     pub astray: bool,
     pub handles: u32,
+    /// The time at which the writeback of its last write ends.
+    pub written_at: Duration,
 }
 
 impl Inode {

@@ -13,7 +13,7 @@
 //!
 //! # Limitations
 //!
-//! - A write is visible immediately and takes no time.
+//! - A write is visible immediately. It takes time only on a disk with limited bandwidth, and reads use no bandwidth.
 //! - Syncs of one file complete in order, and syncs of different files run concurrently.
 //! - Reads run concurrently, except that the reads of one call are sequential. Only the `fuse` fault makes a read fail.
 //! - A directory operation takes effect when it is called. Only its result is delayed.
@@ -29,6 +29,7 @@ mod store;
 mod syncs;
 #[cfg(test)]
 mod tests;
+mod writeback;
 
 pub use calls::Handle;
 pub use choices::{Choice, Choices, Seeded};

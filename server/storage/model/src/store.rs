@@ -64,6 +64,10 @@ pub struct Store {
     pub(super) choices: Arc<dyn Choices>,
     pub(super) in_flight: Vec<InFlight>,
     pub(super) usual: Latencies,
+    /// The number of bytes per second that the healthy disk writes, if that is limited.
+    pub(super) usual_bandwidth: Option<u64>,
+    /// The time at which the writeback of all writes ends.
+    pub(super) idle_at: Duration,
     /// The maximum number of open files.
     pub(super) files_max: usize,
     pub(super) faults: Faults,
@@ -91,6 +95,8 @@ impl Store {
             choices,
             in_flight: Vec::new(),
             usual,
+            usual_bandwidth: None,
+            idle_at: Duration::ZERO,
             files_max: usize::MAX,
             faults: Faults::default(),
             counters: Counters::default(),
@@ -120,7 +126,9 @@ impl Store {
     /// Changes the faults. Syncs that a stuck disk has blocked resume when that fault is turned off.
     pub fn set_faults(&mut self, now: Duration, change: impl FnOnce(&mut Faults)) {
         self.settle(now);
+        let bandwidth = self.bandwidth();
         change(&mut self.faults);
+        self.rescale_writeback(now, bandwidth);
         self.reschedule(now);
     }
 
@@ -256,6 +264,7 @@ impl Store {
         self.names = Names::default();
         self.inodes.clear();
         self.in_flight.clear();
+        self.abandon_writeback();
     }
 
     /// Starts a new epoch, which invalidates all handles.

@@ -41,7 +41,7 @@ pub(super) struct InFlight {
     /// The sequence number of the last change that the sync covers.
     upto: u64,
     /// The completion time, or `None` while the disk is stuck.
-    due: Option<Duration>,
+    pub due: Option<Duration>,
     fate: Fate,
 }
 
@@ -117,7 +117,7 @@ impl Store {
             self.in_flight[at].due = match self.in_flight[at].due {
                 _ if self.faults.stuck => None,
                 Some(due) => Some(due),
-                None => Some(now + self.draw_sync_time()),
+                None => Some(self.draw_due(now, self.in_flight[at].target)),
             };
         }
     }
@@ -132,7 +132,7 @@ impl Store {
             () if lies => Fate::Lie,
             () => Fate::Honest,
         };
-        let mut due = (!self.faults.stuck).then(|| now + self.draw_sync_time());
+        let mut due = (!self.faults.stuck).then(|| self.draw_due(now, target));
         let ahead = self.in_flight.iter().filter(|sync| sync.target == target && sync.path == path);
         if let Some(last) = ahead.map(|sync| sync.due).next_back() {
             due = due.zip(last).map(|(due, last)| due.max(last));
@@ -143,7 +143,12 @@ impl Store {
         Ticket { id, epoch: self.epoch, fails: fate == Fate::Error }
     }
 
-    fn draw_sync_time(&self) -> Duration {
-        self.choices.within(Choice::Sync, self.faults.slow_sync.as_ref().unwrap_or(&self.usual.sync))
+    /// Draws the completion time of a sync, which first waits for the writeback of its file.
+    fn draw_due(&self, now: Duration, target: Target) -> Duration {
+        let written_at = match target {
+            Target::File(ino) => self.inodes.get(&ino).map_or(now, |inode| inode.written_at.max(now)),
+            Target::Dir => now,
+        };
+        written_at + self.choices.within(Choice::Sync, self.faults.slow_sync.as_ref().unwrap_or(&self.usual.sync))
     }
 }

@@ -384,3 +384,47 @@ fn damage_stays_and_hits_what_was_written() {
     bench.crash(Crash::PowerLoss(Keep::Nothing));
     assert_eq!(damaged(&mut bench), hit);
 }
+
+#[test]
+fn a_sync_waits_for_the_bytes_that_were_written_before_it() {
+    let mut bench = Bench::new(1);
+    bench.store.limit_bandwidth(Some(1_000));
+    let (start, other) = (bench.now, bench.store.open(0, "wal/2", OpenMode::Create).unwrap());
+    bench.store.queue_writeback(start, &other, 2_000);
+    bench.store.queue_writeback(start, &bench.file, 1_000);
+    bench.store.queue_writeback(start, &other, 5_000);
+    bench.sync().unwrap();
+    assert_eq!(bench.now - start, Duration::from_secs(3) + SYNC);
+}
+
+#[test]
+fn a_changed_bandwidth_applies_to_the_bytes_that_are_waiting() {
+    let second = Duration::from_secs(1);
+    for (healthy, rest) in [(Some(9_000), second), (None, Duration::ZERO)] {
+        let mut bench = Bench::new(1);
+        bench.store.limit_bandwidth(healthy);
+        let start = bench.now;
+        bench.store.set_faults(start, |faults| faults.bandwidth = Some(1_000));
+        bench.store.queue_writeback(start, &bench.file, 10_000);
+        let sync = bench.store.begin_sync(start, &bench.file).unwrap();
+        bench.now += second;
+        bench.store.set_faults(bench.now, |faults| faults.bandwidth = None);
+        bench.wait(sync).unwrap();
+        assert_eq!(bench.now - start, second + rest + SYNC);
+    }
+}
+
+#[test]
+fn writes_block_while_the_disk_is_far_behind() {
+    let mut bench = Bench::new(1);
+    bench.store.limit_bandwidth(Some(1 << 20));
+    let now = bench.now;
+    bench.store.queue_writeback(now, &bench.file, 1 << 20);
+    assert_eq!(bench.store.writes_block_until(now), None);
+    bench.store.queue_writeback(now, &bench.file, 2 << 20);
+    assert_eq!(bench.store.writes_block_until(now), Some(now + Duration::from_secs(2)));
+    bench.store.crash(now, Crash::Kill);
+    assert!(bench.store.is_writing_back(now), "the page cache outlives the process");
+    bench.store.wipe();
+    assert!(!bench.store.is_writing_back(now));
+}
