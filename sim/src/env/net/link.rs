@@ -6,6 +6,7 @@ use std::time::Duration;
 use evenkeel::env::MessageKind;
 use evenkeel_scenario::Label;
 
+use super::router::Delivery;
 use super::rule::{Effect, KINDS, Kinds, Quality, Rule, RuleId};
 use crate::env::rng::Draws;
 
@@ -49,18 +50,31 @@ struct KindLabels {
     reorder: Label,
 }
 
-#[derive(Clone, Copy, Default)]
-struct LaneState {
-    /// The arrival time of the last message that was not reordered.
-    last_due: Duration,
-    /// The time by which the lane has transmitted all queued bytes.
-    free_at: Duration,
+/// How a message travels once it has been transmitted.
+#[derive(Clone, Copy)]
+pub(super) struct Flight {
+    latency: Duration,
+    /// Whether later messages may overtake it.
+    overtaken: bool,
+    /// The time by which a duplicate follows it, if there is one.
+    pub duplicate: Option<Duration>,
+}
+
+impl Flight {
+    /// Returns the delivery of a message that arrives at `due`.
+    pub fn arriving(self, due: Duration) -> Delivery {
+        if self.duplicate.is_some() { Delivery::ArrivesTwice(due) } else { Delivery::Arrives(due) }
+    }
+
+    /// Returns the earliest possible delivery of a message that is sent at `now`.
+    pub fn delivery(self, now: Duration) -> Delivery {
+        self.arriving(now + self.latency)
+    }
 }
 
 /// A link's delivery decision for one message.
 pub(super) enum Passage {
-    /// The message arrives at the first time. A duplicate arrives at the second time, if there is one.
-    Arrives(Duration, Option<Duration>),
+    Arrives(Flight),
     Lost,
     Cut,
     Full,
@@ -74,7 +88,8 @@ pub(super) struct Link {
     labels: [KindLabels; KINDS.len()],
     /// The label for the latency of transport packets, which carry no message.
     transport: Label,
-    lanes: [LaneState; 3],
+    /// For each lane, the arrival time of the last message that was not reordered.
+    last_due: [Duration; 3],
     under_way: usize,
     under_way_bytes: usize,
     /// The time since which a cut has blocked all messages.
@@ -100,7 +115,7 @@ impl Link {
             slow_since: BTreeMap::new(),
             labels,
             transport: draws.label(&format!("net/{from}>{to}/transport")),
-            lanes: [LaneState::default(); 3],
+            last_due: [Duration::ZERO; 3],
             under_way: 0,
             under_way_bytes: 0,
             cut_since: None,
@@ -121,6 +136,24 @@ impl Link {
         self.rules.retain(|(known, _)| *known != id);
         self.slow_since.remove(&id);
         self.rules.len() < before
+    }
+
+    pub fn rule(&self, id: RuleId) -> Option<&Rule> {
+        self.rules.iter().find(|(known, _)| *known == id).map(|(_, rule)| rule)
+    }
+
+    /// Returns the lowest of the link's bandwidth limits, in bytes per second.
+    pub fn bandwidth(&self) -> Option<u64> {
+        let limit = |(_, rule): &(RuleId, Rule)| match rule.effect {
+            Effect::Throttle(bandwidth) => Some(bandwidth),
+            _ => None,
+        };
+        self.rules.iter().filter_map(limit).chain(self.quality.bandwidth).min()
+    }
+
+    /// Returns whether the link is cut for this kind of message.
+    pub fn blocks(&self, kind: MessageKind) -> bool {
+        self.rules.iter().any(|(_, rule)| rule.kinds.contains(kind) && rule.effect == Effect::Cut)
     }
 
     /// Returns whether the link is cut for all kinds of message.
@@ -154,6 +187,7 @@ impl Link {
                     let begun = *self.slow_since.entry(*id).or_insert(now);
                     under_way += draws.within(labels.slow, add).min((now - begun) / GROWTH);
                 }
+                Effect::Throttle(_) => {}
                 Effect::Drop(share) => lost |= draws.chance(labels.drop, *share),
                 Effect::Duplicate(share) => twice |= draws.chance(labels.duplicate, *share),
                 Effect::Reorder(share, by) => {
@@ -171,25 +205,23 @@ impl Link {
         if UNDER_WAY_MAX <= self.under_way || UNDER_WAY_BYTES_MAX < self.under_way_bytes + bytes {
             return Passage::Full;
         }
-
-        let lane = &mut self.lanes[lane(kind) as usize];
-        let mut due = now + under_way;
-        if let Some(per_second) = self.quality.bandwidth {
-            let nanos = bytes as u128 * 1_000_000_000 / u128::from(per_second.max(1));
-            lane.free_at = lane.free_at.max(now) + Duration::from_nanos(nanos as u64);
-            due = lane.free_at + under_way;
-        }
-        if !overtaken {
-            due = due.max(lane.last_due);
-            lane.last_due = due;
-        }
         // The `Network` trait guarantees that a forwarded proposal never arrives twice.
         twice &= kind != MessageKind::Propose;
-        let copy = twice.then(|| due + draws.within(labels.duplicate, &self.quality.latency));
-        let copies = 1 + usize::from(copy.is_some());
+        let duplicate = twice.then(|| draws.within(labels.duplicate, &self.quality.latency));
+        Passage::Arrives(Flight { latency: under_way, overtaken, duplicate })
+    }
+
+    /// Records that the last byte of a message was transmitted at `at`, and returns the message's arrival time.
+    pub fn depart(&mut self, at: Duration, kind: MessageKind, bytes: usize, flight: Flight) -> Duration {
+        let (mut due, last_due) = (at + flight.latency, &mut self.last_due[lane(kind) as usize]);
+        if !flight.overtaken {
+            due = due.max(*last_due);
+            *last_due = due;
+        }
+        let copies = 1 + usize::from(flight.duplicate.is_some());
         self.under_way += copies;
         self.under_way_bytes += copies * bytes;
-        Passage::Arrives(due, copy)
+        due
     }
 
     pub fn arrived(&mut self, bytes: usize) {

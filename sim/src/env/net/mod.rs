@@ -6,6 +6,9 @@
 //! are chosen for reordering. Heartbeats and votes do not queue behind entries, and entries do not queue behind Raft
 //! snapshots. A message in flight is dropped if its receiver's process dies.
 //!
+//! If a link has a limited bandwidth, a message first waits for the earlier bytes of its stream, and then takes time
+//! according to its size. As in the real transport, entries and Raft snapshots then share one stream.
+//!
 //! - [`Rule`] is a fault on a link. Rules are added and removed during the run.
 //! - [`Router`] holds the links and the messages in flight. It does no I/O, and the caller passes in the time.
 //! - `SimNet` implements the server's `Network` trait with a switchboard (only under `--cfg madsim`).
@@ -17,6 +20,7 @@
 //! The simulator does not use madsim's network, because that network cannot distinguish message kinds, and its
 //! connections can take ten seconds to notice that a link has healed.
 
+mod bottleneck;
 mod counters;
 mod link;
 #[cfg(madsim)]
@@ -33,7 +37,7 @@ mod tests;
 mod wires;
 
 pub use counters::{Counters, KindCounters};
-pub use router::{Arrival, Delivery, End, Incarnation, Router};
+pub use router::{Arrival, Delivery, End, Incarnation, Path, Router, Segment};
 pub use rule::{Effect, Kinds, Quality, Rule, RuleId};
 #[cfg(madsim)]
 pub use sim_net::{NetEvent, SimNet};

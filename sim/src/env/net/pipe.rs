@@ -27,6 +27,8 @@ pub(super) struct Pipe {
     bytes: BytesMut,
     /// The arrival time and length of each write in `bytes`.
     pieces: VecDeque<(Duration, usize)>,
+    /// The latency and length of each write after `pieces`. These writes are still waiting for bandwidth.
+    queued: VecDeque<(Duration, usize)>,
     ending: Option<(Duration, Ending)>,
 }
 
@@ -36,10 +38,18 @@ impl Pipe {
         BYTES_MAX - self.bytes.len()
     }
 
-    pub fn write(&mut self, due: Duration, piece: &[u8]) {
+    /// Adds a write that arrives at `due`, delayed by the time that passes until [`Pipe::transmitted`] reports it.
+    pub fn write(&mut self, now: Duration, due: Duration, piece: &[u8]) {
         assert!(piece.len() <= self.room());
         self.bytes.extend_from_slice(piece);
-        self.pieces.push_back((due, piece.len()));
+        self.queued.push_back((latency(now, due), piece.len()));
+    }
+
+    /// Records that the oldest waiting write has been transmitted. Returns false if there is none.
+    pub fn transmitted(&mut self, now: Duration) -> bool {
+        let Some((latency, len)) = self.queued.pop_front() else { return false };
+        self.pieces.push_back((now.saturating_add(latency), len));
+        true
     }
 
     /// Ends the stream at `due`. Only the first call has an effect.
@@ -49,13 +59,14 @@ impl Pipe {
 
     /// Returns the time at which the next bytes, or the end of the stream, can be read.
     pub fn next_due(&self) -> Duration {
-        self.pieces.front().map(|(due, _)| *due).or(self.ending.map(|(due, _)| due)).unwrap_or(NEVER)
+        let ending = self.ending.filter(|_| self.queued.is_empty());
+        self.pieces.front().map(|(due, _)| *due).or(ending.map(|(due, _)| due)).unwrap_or(NEVER)
     }
 
     /// Passes up to `most` bytes that have arrived to `take`. Returns the ending once it has arrived and all bytes have
     /// been read.
     pub fn read(&mut self, now: Duration, most: usize, take: impl FnOnce(&[u8])) -> Option<Ending> {
-        if self.pieces.is_empty() {
+        if self.is_empty() {
             return self.ending.filter(|(due, _)| *due <= now).map(|(_, ending)| ending);
         }
         let mut count = 0;
@@ -75,12 +86,14 @@ impl Pipe {
     pub fn put_off(&mut self, now: Duration, due: Duration) {
         let all = self.pieces.iter_mut().map(|(due, _)| due).chain(self.ending.as_mut().map(|(due, _)| due));
         all.filter(|at| now < **at).for_each(|at| *at = due);
+        self.queued.iter_mut().for_each(|(delay, _)| *delay = latency(now, due));
     }
 
     /// Discards everything that has not arrived by `now`.
     pub fn lose(&mut self, now: Duration) {
         let arrived = self.pieces.iter().take_while(|(due, _)| *due <= now).count();
-        self.ending = self.ending.filter(|(due, _)| *due <= now && arrived == self.pieces.len());
+        self.ending = self.ending.filter(|(due, _)| *due <= now && arrived == self.pieces.len() + self.queued.len());
+        self.queued.clear();
         self.pieces.truncate(arrived);
         self.bytes.truncate(self.pieces.iter().map(|(_, len)| len).sum());
     }
@@ -90,6 +103,10 @@ impl Pipe {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.pieces.is_empty()
+        self.pieces.is_empty() && self.queued.is_empty()
     }
+}
+
+fn latency(now: Duration, due: Duration) -> Duration {
+    if due == NEVER { NEVER } else { due - now }
 }

@@ -3,18 +3,24 @@
 //!
 //! A *station* is a machine on the network. It keeps its ID when a member with another ID starts on it.
 
+mod bandwidth;
+
 use std::cmp::{Ordering, Reverse};
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
 use evenkeel::env::MessageKind;
 use evenkeel_raft::NodeId;
 
+use self::bandwidth::{Queued, SOCKET_BYTES};
+use super::bottleneck::Bottleneck;
 use super::counters::Counters;
-use super::link::{Link, Passage};
+use super::link::{Flight, Link, Passage};
 use super::rule::{Quality, Rule, RuleId};
 use crate::env::rng::Draws;
+
+pub use self::bandwidth::{Path, Segment};
 
 /// Identifies one process incarnation of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,7 +29,7 @@ pub struct Incarnation(u64);
 /// The network's delivery decision for a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Delivery {
-    /// It arrives at this time.
+    /// It arrives at this time, or later if the link has a limited bandwidth.
     Arrives(Duration),
     /// It arrives twice: at this time and later once more.
     ArrivesTwice(Duration),
@@ -109,6 +115,18 @@ pub enum End {
     Silent,
 }
 
+/// A message that the link has accepted but not yet transmitted.
+struct Outgoing {
+    from: NodeId,
+    to: NodeId,
+    kind: MessageKind,
+    len: usize,
+    flight: Flight,
+    /// The receiver's process incarnation at the time of sending.
+    life: Incarnation,
+    arrival: Arrival,
+}
+
 struct InFlight {
     due: Duration,
     seq: u64,
@@ -151,6 +169,12 @@ pub struct Router {
     /// The member that started last on each station.
     newest: BTreeMap<NodeId, NodeId>,
     links: BTreeMap<(NodeId, NodeId), Link>,
+    /// The bandwidth limits between stations and their clients.
+    client_bandwidths: BTreeMap<Path, u64>,
+    /// The paths on which bytes are waiting for bandwidth.
+    busy: BTreeMap<Path, Bottleneck<Queued>>,
+    /// The writes to client connections that have been transmitted but not yet reported.
+    segments: VecDeque<Segment>,
     under_way: BinaryHeap<Reverse<InFlight>>,
     counters: Counters,
     last_seq: u64,
@@ -169,6 +193,9 @@ impl Router {
             moved: BTreeMap::new(),
             newest: BTreeMap::new(),
             links: BTreeMap::new(),
+            client_bandwidths: BTreeMap::new(),
+            busy: BTreeMap::new(),
+            segments: VecDeque::new(),
             under_way: BinaryHeap::new(),
             counters: Counters::default(),
             last_seq: 0,
@@ -230,6 +257,11 @@ impl Router {
             return;
         }
         let others: Vec<NodeId> = self.stations.keys().copied().filter(|other| *other != id).collect();
+        self.transmit(now);
+        for other in &others {
+            self.discard_queued(id, *other, if end == End::Refused { SOCKET_BYTES } else { 0 });
+            self.discard_queued(*other, id, 0);
+        }
         for other in others.into_iter().filter(|_| end == End::Refused) {
             if self.connected(now, other, id) {
                 let draws = self.draws.clone();
@@ -257,6 +289,7 @@ impl Router {
     /// neither member is notified.
     pub fn break_connection(&mut self, from: NodeId, to: NodeId) {
         let broken = (self.station(from), self.station(to));
+        self.discard_queued(broken.0, broken.1, 0);
         for Reverse(under_way) in std::mem::take(&mut self.under_way).into_vec() {
             match &under_way.arrival {
                 Arrival::Message { from, to, bytes, .. } | Arrival::Question { from, to, bytes, .. }
@@ -290,6 +323,7 @@ impl Router {
     /// Sets the quality of one directed link.
     pub fn set_quality(&mut self, from: NodeId, to: NodeId, quality: Quality) {
         self.link(from, to).set_quality(quality);
+        self.update_bandwidths();
     }
 
     /// Adds a fault rule to a link.
@@ -297,12 +331,31 @@ impl Router {
         self.last_rule += 1;
         let id = RuleId(self.last_rule);
         self.link(rule.from, rule.to).add(id, rule);
+        self.update_bandwidths();
         id
     }
 
     /// Removes a fault rule. Returns false if it was already removed.
     pub fn remove_rule(&mut self, id: RuleId) -> bool {
-        self.links.values_mut().any(|link| link.remove(id))
+        let found = self.links.values_mut().any(|link| link.remove(id));
+        self.update_bandwidths();
+        found
+    }
+
+    /// Returns a fault rule, unless it was removed.
+    pub fn rule(&self, id: RuleId) -> Option<&Rule> {
+        self.links.values().find_map(|link| link.rule(id))
+    }
+
+    /// Returns whether a link is cut for all traffic.
+    pub fn is_cut(&mut self, from: NodeId, to: NodeId) -> bool {
+        self.link(from, to).is_dead()
+    }
+
+    /// Draws the latency of bytes that a client connection sends over a link. Returns `None` if the link is cut.
+    pub fn travel(&mut self, from: NodeId, to: NodeId) -> Option<Duration> {
+        let draws = self.draws.clone();
+        Some(self.link(from, to)).filter(|link| !link.is_dead()).map(|link| link.travel(&draws))
     }
 
     /// Decides whether and when a message arrives, and schedules its delivery.
@@ -346,6 +399,7 @@ impl Router {
         arrival: Arrival,
     ) -> Delivery {
         assert_ne!(from, to, "a member does not send to itself");
+        self.transmit(now);
         let counters = self.counters.of_mut(kind);
         counters.sent += 1;
         counters.sent_bytes += len as u64;
@@ -357,17 +411,13 @@ impl Router {
         };
         let draws = self.draws.clone();
         match self.link(from, to).pass(now, kind, len, &draws) {
-            Passage::Arrives(due, copy) => {
-                let delivery = match copy {
-                    None => Delivery::Arrives(due),
-                    Some(later) => {
-                        self.counters.of_mut(kind).duplicated += 1;
-                        self.schedule(later, life, arrival.clone());
-                        Delivery::ArrivesTwice(due)
-                    }
-                };
-                self.schedule(due, life, arrival);
-                delivery
+            Passage::Arrives(flight) => {
+                let path = Path::Link(self.station(from), self.station(to));
+                let message = Outgoing { from, to, kind, len, flight, life, arrival };
+                match self.bandwidth(path) {
+                    Some(_) => self.enqueue(now, path, message),
+                    None => self.depart(now, message),
+                }
             }
             Passage::Lost => {
                 self.counters.of_mut(kind).lost += 1;
@@ -386,14 +436,31 @@ impl Router {
         }
     }
 
-    /// When the next arrival is due.
+    /// Schedules the arrival of a message whose last byte was transmitted at `at`.
+    fn depart(&mut self, at: Duration, message: Outgoing) -> Delivery {
+        let Outgoing { from, to, kind, len, flight, life, arrival } = message;
+        let due = self.link(from, to).depart(at, kind, len, flight);
+        if let Some(later) = flight.duplicate {
+            self.counters.of_mut(kind).duplicated += 1;
+            self.schedule(due + later, life, arrival.clone());
+        }
+        self.schedule(due, life, arrival);
+        flight.arriving(due)
+    }
+
+    /// When the next arrival is due, or the next transmission ends.
     pub fn next_due(&self) -> Option<Duration> {
+        self.next_arrival().into_iter().chain(self.next_transmitted()).min()
+    }
+
+    fn next_arrival(&self) -> Option<Duration> {
         self.under_way.peek().map(|Reverse(next)| next.due)
     }
 
     /// Removes and returns the next arrival that is due. Arrivals for a dead process are discarded.
     pub fn pop_due(&mut self, now: Duration) -> Option<Arrival> {
-        while self.next_due().is_some_and(|due| due <= now) {
+        self.transmit(now);
+        while self.next_arrival().is_some_and(|due| due <= now) {
             let Reverse(InFlight { life, arrival, .. }) = self.under_way.pop().expect("an arrival is due");
             let to = match &arrival {
                 Arrival::Message { from, to, bytes, .. } | Arrival::Question { from, to, bytes, .. } => {

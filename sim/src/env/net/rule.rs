@@ -55,7 +55,7 @@ pub struct Quality {
     pub duplicate: f64,
     /// The fraction of messages that later ones may overtake.
     pub reorder: f64,
-    /// Bytes per second in each lane; no limit when absent.
+    /// The bytes per second that all connections on the link share, or `None` for no limit.
     pub bandwidth: Option<u64>,
 }
 
@@ -73,6 +73,8 @@ pub enum Effect {
     Cut,
     /// Each message is delayed by a duration in this range.
     Slow(Range<Duration>),
+    /// The link carries at most this many bytes per second, whatever kinds the rule names.
+    Throttle(u64),
     /// This fraction of messages is lost.
     Drop(f64),
     /// This fraction of messages arrives twice.
@@ -86,7 +88,7 @@ impl Effect {
     pub const fn name(&self) -> &'static str {
         match self {
             Effect::Cut => "cut",
-            Effect::Slow(_) => "slow",
+            Effect::Slow(_) | Effect::Throttle(_) => "slow",
             Effect::Drop(_) => "drop",
             Effect::Duplicate(_) => "dup",
             Effect::Reorder(..) => "reorder",

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::counters::Counters;
 use super::router::{Arrival, Delivery, End, Incarnation, Router};
-use super::rule::{Quality, Rule, RuleId};
+use super::rule::{Effect, Kinds, Quality, Rule, RuleId};
 use super::streams::Streams;
 use crate::env::rng::Draws;
 use crate::env::timer::{Alarm, SimTime};
@@ -115,9 +115,26 @@ impl State {
     }
 }
 
+/// Gives client connections access to the router.
+pub(super) struct SharedRouter(Arc<Mutex<State>>);
+
+impl SharedRouter {
+    /// Calls `f`, and wakes the delivery task if it now has earlier work.
+    pub fn with<T>(&self, f: impl FnOnce(&mut Router) -> T) -> T {
+        // Ignore poisoning, because streams are also dropped while a panic unwinds.
+        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = state.board.next_due();
+        let result = f(&mut state.board);
+        let waker = if state.board.next_due() == before { None } else { state.wakes_pump() };
+        drop(state);
+        waker.into_iter().for_each(Waker::wake);
+        result
+    }
+}
+
 struct Shared {
     time: SimTime,
-    state: Mutex<State>,
+    state: Arc<Mutex<State>>,
     streams: Streams,
     tap: Tap,
 }
@@ -145,8 +162,9 @@ impl SimNet {
             armed: None,
             pump: None,
         };
-        let shared =
-            Arc::new(Shared { time: SimTime::current(), state: Mutex::new(state), streams: Streams::new(draws), tap });
+        let state = Arc::new(Mutex::new(state));
+        let streams = Streams::new(draws, SharedRouter(state.clone()));
+        let shared = Arc::new(Shared { time: SimTime::current(), state, streams, tap });
         tokio::spawn(pump(shared.clone()));
         SimNet(shared)
     }
@@ -194,9 +212,10 @@ impl SimNet {
         self.0.with(|state, _| state.board.member(station))
     }
 
-    /// See [`Router::break_connection`].
+    /// See [`Router::break_connection`]. The client connections that use the link are reset.
     pub fn break_connection(&self, from: NodeId, to: NodeId) {
-        self.0.with(|state, _| state.board.break_connection(from, to));
+        self.change(|router| router.break_connection(from, to));
+        self.0.streams.wires().reset_link(from, to);
     }
 
     /// See [`Router::refuse_connection`].
@@ -210,23 +229,37 @@ impl SimNet {
 
     /// See [`Router::set_quality`].
     pub fn set_quality(&self, from: NodeId, to: NodeId, quality: Quality) {
-        self.0.with(|state, _| state.board.set_quality(from, to, quality));
+        self.change(|router| router.set_quality(from, to, quality));
     }
 
     /// See [`Router::add_rule`].
     pub fn add_rule(&self, rule: Rule) -> RuleId {
-        let id = self.0.with(|state, _| state.board.add_rule(rule.clone()));
+        let id = self.change(|router| router.add_rule(rule.clone()));
+        if rule.kinds == Kinds::ALL && rule.effect == Effect::Cut {
+            self.0.streams.wires().reschedule_link(rule.from, rule.to);
+        }
         (self.0.tap)(&NetEvent::Troubled { id, rule: &rule });
         id
     }
 
     /// See [`Router::remove_rule`].
     pub fn remove_rule(&self, id: RuleId) -> bool {
-        let found = self.0.with(|state, _| state.board.remove_rule(id));
-        if found {
-            (self.0.tap)(&NetEvent::Relieved { id });
+        let Some(rule) = self.0.with(|state, _| state.board.rule(id).cloned()) else { return false };
+        self.change(|router| router.remove_rule(id));
+        if rule.kinds == Kinds::ALL && matches!(rule.effect, Effect::Cut | Effect::Slow(_)) {
+            self.0.streams.wires().reschedule_link(rule.from, rule.to);
         }
-        found
+        (self.0.tap)(&NetEvent::Relieved { id });
+        true
+    }
+
+    /// Changes a link, after transmitting what its old bandwidth allowed until now.
+    fn change<T>(&self, change: impl FnOnce(&mut Router) -> T) -> T {
+        let now = self.0.time.now();
+        SharedRouter(self.0.state.clone()).with(|router| {
+            router.transmit(now);
+            change(router)
+        })
     }
 
     /// Returns the counters of message outcomes.
@@ -426,6 +459,9 @@ fn arm(net: &Shared, cx: &mut Context<'_>) -> Arm {
 }
 
 fn deliver(net: &Arc<Shared>) {
+    while let Some(segment) = net.with(|state, now| state.board.pop_segment(now)) {
+        net.streams.wires().transmitted(segment);
+    }
     while let Some((at, arrival, inbox)) = net.with(|state, now| {
         let arrival = state.board.pop_due(now)?;
         let (Arrival::Message { to, .. }

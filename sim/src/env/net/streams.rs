@@ -16,7 +16,8 @@ use tokio::sync::mpsc;
 
 use super::pipe::Ending;
 use super::router::End;
-use super::wires::{ClientFault, Connections, Side};
+use super::sim_net::SharedRouter;
+use super::wires::{ClientFault, Connections, Origin, Side};
 use crate::env::rng::Draws;
 use crate::env::timer::SimTime;
 
@@ -39,9 +40,9 @@ struct Shared {
 pub struct Streams(Arc<Shared>);
 
 impl Streams {
-    pub(super) fn new(draws: &Draws) -> Streams {
+    pub(super) fn new(draws: &Draws, router: SharedRouter) -> Streams {
         let time = SimTime::current();
-        let wires = Mutex::new(Connections::new(time.clone(), draws.clone()));
+        let wires = Mutex::new(Connections::new(time.clone(), draws.clone(), router));
         Streams(Arc::new(Shared { time, wires, ports: Mutex::default() }))
     }
 
@@ -68,7 +69,19 @@ impl Streams {
     /// Returns a connector that dials from the machine of member `from`, or from the clients' machine if that is
     /// `None`. TLS is not simulated: the acceptor receives `name` as if it came from a client certificate.
     pub fn connector(&self, from: Option<NodeId>, name: Option<&str>) -> Arc<dyn Connector> {
+        let from = from.map_or(Origin::Outside, Origin::Member);
         Arc::new(Dialler { streams: self.clone(), from, name: name.map(Arc::from) })
+    }
+
+    /// Returns a connector for clients that reach the other machines over the links of `machine`. They keep running
+    /// when that machine fails.
+    pub fn connector_at(&self, machine: NodeId, name: Option<&str>) -> Arc<dyn Connector> {
+        Arc::new(Dialler { streams: self.clone(), from: Origin::Beside(machine), name: name.map(Arc::from) })
+    }
+
+    /// Sets the bytes per second, in each direction, that the clients of a member share while there is no fault.
+    pub fn limit_bandwidth(&self, member: NodeId, bandwidth: Option<u64>) {
+        self.wires().limit_bandwidth(member, bandwidth);
     }
 
     /// Starts a fault between a member and its clients, and returns the fault's ID.
@@ -85,7 +98,7 @@ impl Streams {
 #[derive(Clone)]
 struct Dialler {
     streams: Streams,
-    from: Option<NodeId>,
+    from: Origin,
     name: Option<Arc<str>>,
 }
 
@@ -95,7 +108,7 @@ impl Dialler {
         let (time, refused) = (&streams.0.time, io::ErrorKind::ConnectionRefused);
         let member = streams.ports().get(&url).ok_or(refused)?.0;
         loop {
-            let answered = streams.wires().handshake(member);
+            let answered = streams.wires().handshake(from, member);
             time.alarm(answered.unwrap_or(time.now() + DIAL_AGAIN)).await;
             if answered.is_some() {
                 break;

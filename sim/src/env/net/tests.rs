@@ -61,21 +61,84 @@ fn one_lane_keeps_its_order_whatever_the_latencies() {
     assert_eq!(run(&mut board(1, jitter()), Append, 500, MS), (0..500).collect::<Vec<_>>());
 }
 
+/// Returns a network with a latency of 1 ms and a bandwidth of one byte per millisecond.
+fn thin() -> Router {
+    board(1, Quality { latency: MS..MS, bandwidth: Some(1000), ..Quality::default() })
+}
+
+fn send(board: &mut Router, at_ms: u32, kind: MessageKind, len: usize) -> Delivery {
+    board.send(MS * at_ms, N1, N2, kind, Bytes::from(vec![0; len]))
+}
+
+/// Returns the kind of each message that arrives, and its arrival time in milliseconds.
+fn arrivals(board: &mut Router) -> Vec<(MessageKind, u128)> {
+    let mut arrivals = Vec::new();
+    while let Some(due) = board.next_due() {
+        if let Some(Arrival::Message { kind, .. }) = board.pop_due(due) {
+            arrivals.push((kind, due.as_millis()));
+        }
+    }
+    arrivals
+}
+
 #[test]
-fn heartbeats_do_not_wait_for_entries_nor_entries_for_snapshots() {
-    let mut board = board(1, Quality { bandwidth: Some(1000), ..Quality::default() });
-    let due = |board: &mut Router, kind, len| match board.send(MS, N1, N2, kind, Bytes::from(vec![0; len])) {
-        Delivery::Arrives(due) => due,
-        other => panic!("{other:?}"),
-    };
-    let snapshot = due(&mut board, Snapshot, 10_000);
-    let append = due(&mut board, Append, 1000);
-    let behind = due(&mut board, Append, 1000);
-    let heartbeat = due(&mut board, Heartbeat, 10);
-    assert!(heartbeat < append);
-    assert!(append < behind);
-    assert!(behind < snapshot);
-    assert!(snapshot >= Duration::from_secs(10));
+fn bytes_queue_within_a_stream_and_the_two_streams_share_the_bandwidth() {
+    let mut board = thin();
+    send(&mut board, 0, Snapshot, 1000);
+    send(&mut board, 0, Append, 500);
+    send(&mut board, 100, Heartbeat, 10);
+    assert_eq!(arrivals(&mut board), [(Heartbeat, 121), (Snapshot, 1011), (Append, 1511)]);
+}
+
+#[test]
+fn a_client_connection_gets_the_same_share_of_a_link_as_a_peer_stream() {
+    let mut board = thin();
+    let segment = Segment { connection: 7, is_request: true };
+    send(&mut board, 0, Append, 1000);
+    board.send_segment(Duration::ZERO, Path::Link(N1, N2), segment, 100);
+    assert_eq!(board.pop_segment(MS * 199), None);
+    assert_eq!(board.pop_segment(MS * 200), Some(segment));
+    assert_eq!(arrivals(&mut board), [(Append, 1101)]);
+}
+
+#[test]
+fn the_end_of_a_throttle_speeds_up_the_bytes_that_are_waiting() {
+    for (bandwidth, arrival) in [(Some(1000), 1901), (None, 1001)] {
+        let mut board = board(1, Quality { latency: MS..MS, bandwidth, ..Quality::default() });
+        let throttle = board.add_rule(rule(Kinds::ALL, Effect::Throttle(100)));
+        send(&mut board, 0, Append, 1000);
+        board.transmit(MS * 1000);
+        board.remove_rule(throttle);
+        assert_eq!(arrivals(&mut board), [(Append, arrival)]);
+    }
+}
+
+#[test]
+fn an_append_that_overflows_its_queue_clears_it_and_the_sender_is_notified() {
+    let mut board = thin();
+    assert!((0..8192).all(|_| send(&mut board, 0, Append, 10) != Delivery::Full));
+    assert_ne!(send(&mut board, 0, Heartbeat, 5), Delivery::Full);
+    assert_eq!(send(&mut board, 0, Append, 10), Delivery::Full);
+    assert_eq!(board.pop_due(MS), Some(Arrival::Down { to: N1, peer: N2 }));
+    assert_eq!(arrivals(&mut board), [(Heartbeat, 11), (Append, 16)]);
+
+    assert_ne!(send(&mut board, 100, Heartbeat, 5 << 20), Delivery::Full, "an empty queue accepts any size");
+    assert_eq!(send(&mut board, 100, Heartbeat, 1), Delivery::Full);
+}
+
+#[test]
+fn waiting_messages_are_lost_with_their_link_their_connection_or_their_machine() {
+    let faults: [fn(&mut Router); 3] = [
+        |board| _ = board.add_rule(rule(Kinds::ALL, Effect::Cut)),
+        |board| board.break_connection(N1, N2),
+        |board| board.down(MS, N1, End::Silent),
+    ];
+    for fault in faults {
+        let mut board = thin();
+        send(&mut board, 0, Append, 1000);
+        fault(&mut board);
+        assert_eq!(arrivals(&mut board), []);
+    }
 }
 
 #[test]

@@ -8,8 +8,9 @@
 //! | A direction is cut | Silence. The bytes that were held back arrive when the cut is healed. |
 //! | Connections are lost | Silence until they are reset. New connections work. |
 //!
-//! One random draw per write (`net/clients>n1/bytes`) decides its latency and how many bytes it accepts. There is no
-//! delivery task: a write sets the reader's alarm.
+//! One random draw per write (`net/clients>n1/bytes`) decides its latency and how many bytes it accepts. A write sets
+//! the reader's alarm itself, unless it must first wait for bandwidth in the router. If both the member's client port
+//! and a link limit the bandwidth, the write waits only for the narrower one.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -22,7 +23,8 @@ use evenkeel_scenario::Label;
 use tokio::io::ReadBuf;
 
 use super::pipe::{Ending, NEVER, Pipe};
-use super::router::End;
+use super::router::{End, Path, Segment};
+use super::sim_net::SharedRouter;
 use crate::env::rng::{Draws, spread};
 use crate::env::timer::SimTime;
 
@@ -30,6 +32,32 @@ use crate::env::timer::SimTime;
 const LATENCY: Range<Duration> = Duration::from_micros(200)..Duration::from_millis(2);
 /// On average, one in this many writes is a short write.
 const SHORT_WRITES: u64 = 16;
+/// The maximum size of a write that waits for bandwidth, so that a reader receives a long message gradually.
+const SEGMENT_BYTES: usize = 16 << 10;
+
+/// Where a connection comes from.
+#[derive(Clone, Copy)]
+pub(super) enum Origin {
+    /// A client that uses none of the links between members.
+    Outside,
+    /// A client that shares the links of this machine: their latency, their bandwidth and their faults.
+    Beside(NodeId),
+    /// The member on this machine. It shares only the bandwidth of the machine's links.
+    Member(NodeId),
+}
+
+impl Origin {
+    /// Returns the link that carries the bytes that `from` writes on a connection to `member`, if there is one.
+    fn link(self, member: NodeId, from: Side) -> Option<(NodeId, NodeId)> {
+        let (Origin::Beside(machine) | Origin::Member(machine)) = self else { return None };
+        (machine != member).then_some(if from == Side::Client { (machine, member) } else { (member, machine) })
+    }
+
+    /// Returns that link if its latency and its faults apply to the connection.
+    fn exposed_to(self, member: NodeId, from: Side) -> Option<(NodeId, NodeId)> {
+        self.link(member, from).filter(|_| matches!(self, Origin::Beside(_)))
+    }
+}
 
 /// An end of a connection, and the direction in which that end writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,6 +75,11 @@ impl Side {
     fn other(self) -> Side {
         Side::BOTH[1 - self as usize]
     }
+
+    /// Returns the path through the client port of `member` on which this side writes.
+    fn port(self, member: NodeId) -> Path {
+        if self == Side::Client { Path::Requests(member) } else { Path::Responses(member) }
+    }
 }
 
 /// A fault between a member and its clients.
@@ -56,6 +89,8 @@ pub enum ClientFault {
     Cut(Side),
     /// The bytes that this side writes are delayed by a duration in this range.
     Slow(Side, Range<Duration>),
+    /// This side of all connections together writes at most this many bytes per second.
+    Throttle(Side, u64),
     /// The existing connections silently stop carrying data. They are reset when the fault ends.
     Lost,
 }
@@ -63,12 +98,23 @@ pub enum ClientFault {
 struct Machine {
     labels: [Label; 2],
     has_power: bool,
+    /// The bandwidth of its client port while there is no fault.
+    bandwidth: Option<u64>,
     troubles: Vec<(u64, ClientFault)>,
 }
 
 impl Machine {
     fn is_cut(&self, from: Side) -> bool {
         self.troubles.iter().any(|(_, trouble)| *trouble == ClientFault::Cut(from))
+    }
+
+    /// Returns the lowest limit on the bytes per second that `from` writes.
+    fn bandwidth(&self, from: Side) -> Option<u64> {
+        let limit = |(_, trouble): &(u64, ClientFault)| match trouble {
+            ClientFault::Throttle(side, bandwidth) if *side == from => Some(*bandwidth),
+            _ => None,
+        };
+        self.troubles.iter().filter_map(limit).chain(self.bandwidth).min()
     }
 
     /// Returns the arrival time of bytes that `from` sends now.
@@ -109,6 +155,7 @@ impl Socket {
 }
 
 struct Wire {
+    origin: Origin,
     member: NodeId,
     sockets: [Socket; 2],
     /// The ID of the [`ClientFault::Lost`] fault that affects this connection, if any.
@@ -118,6 +165,7 @@ struct Wire {
 pub(super) struct Connections {
     time: SimTime,
     draws: Draws,
+    router: SharedRouter,
     machines: BTreeMap<NodeId, Machine>,
     wires: BTreeMap<u64, Wire>,
     /// The latest ID. Connections and faults share one sequence.
@@ -125,32 +173,49 @@ pub(super) struct Connections {
 }
 
 impl Connections {
-    pub fn new(time: SimTime, draws: Draws) -> Connections {
-        Connections { time, draws, machines: BTreeMap::new(), wires: BTreeMap::new(), last_id: 0 }
+    pub fn new(time: SimTime, draws: Draws, router: SharedRouter) -> Connections {
+        Connections { time, draws, router, machines: BTreeMap::new(), wires: BTreeMap::new(), last_id: 0 }
     }
 
     pub fn add(&mut self, id: NodeId, name: &str) {
         let ways = [format!("net/clients>{name}/bytes"), format!("net/{name}>clients/bytes")];
         let labels = ways.map(|label| self.draws.label(&label));
-        self.machines.insert(id, Machine { labels, has_power: true, troubles: Vec::new() });
+        self.machines.insert(id, Machine { labels, has_power: true, bandwidth: None, troubles: Vec::new() });
     }
 
-    fn due(&self, member: NodeId, from: Side, now: Duration) -> Duration {
+    pub fn limit_bandwidth(&mut self, member: NodeId, bandwidth: Option<u64>) {
+        self.machine(member).bandwidth = bandwidth;
+        self.update_bandwidth(member);
+    }
+
+    fn update_bandwidth(&self, member: NodeId) {
+        for side in Side::BOTH {
+            let bandwidth = self.machines[&member].bandwidth(side);
+            self.router.with(|router| router.set_client_bandwidth(self.time.now(), side.port(member), bandwidth));
+        }
+    }
+
+    /// Draws the arrival time of bytes that `from` sends at `now`.
+    fn due(&self, origin: Origin, member: NodeId, from: Side, now: Duration) -> Duration {
         let machine = &self.machines[&member];
-        machine.due(from, now, self.draws.draw(machine.labels[from as usize]))
+        let due = machine.due(from, now, self.draws.draw(machine.labels[from as usize]));
+        across(&self.router, origin.exposed_to(member, from), due)
     }
 
     /// Returns the time at which a connection attempt gets its response, or `None` if the machine is unreachable.
-    pub fn handshake(&self, member: NodeId) -> Option<Duration> {
+    pub fn handshake(&self, origin: Origin, member: NodeId) -> Option<Duration> {
         let machine = &self.machines[&member];
-        let is_open = machine.has_power && !Side::BOTH.into_iter().any(|side| machine.is_cut(side));
-        is_open.then(|| self.due(member, Side::Member, self.due(member, Side::Client, self.time.now())))
+        let link_is_cut = |(from, to)| self.router.with(|router| router.is_cut(from, to));
+        let is_cut = |side| machine.is_cut(side) || origin.exposed_to(member, side).is_some_and(link_is_cut);
+        let is_open = machine.has_power && !Side::BOTH.into_iter().any(is_cut);
+        is_open.then(|| Side::BOTH.into_iter().fold(self.time.now(), |now, side| self.due(origin, member, side, now)))
     }
 
-    pub fn open(&mut self, from: Option<NodeId>, member: NodeId) -> u64 {
+    pub fn open(&mut self, origin: Origin, member: NodeId) -> u64 {
+        let from = if let Origin::Member(machine) = origin { Some(machine) } else { None };
         self.last_id += 1;
         let sockets = [from, Some(member)].map(|machine| Socket { machine, ..Socket::default() });
-        self.wires.insert(self.last_id, Wire { member, sockets, lost: None });
+        self.wires.insert(self.last_id, Wire { origin, member, sockets, lost: None });
         self.last_id
     }
 
@@ -185,9 +250,22 @@ impl Connections {
             return Poll::Pending;
         }
         let drawn = self.draws.draw(machine.labels[side as usize]);
-        let count = taken(drawn, bytes.len().min(to.incoming.room()));
-        let due = if wire.lost.is_some() { NEVER } else { machine.due(side, self.time.now(), drawn) };
-        to.incoming.write(due, &bytes[..count]);
+        let port = machine.bandwidth(side).map(|bandwidth| (bandwidth, side.port(wire.member)));
+        let link = wire.origin.link(wire.member, side).map(|(from, to)| Path::Link(from, to));
+        let link = link.and_then(|path| Some((self.router.with(|router| router.bandwidth(path))?, path)));
+        let narrowest = port.into_iter().chain(link).min().map(|(_, path)| path);
+        let most = if narrowest.is_some() { SEGMENT_BYTES } else { usize::MAX };
+        let count = taken(drawn, bytes.len().min(to.incoming.room()).min(most));
+        let now = self.time.now();
+        let due = if wire.lost.is_some() { NEVER } else { machine.due(side, now, drawn) };
+        to.incoming.write(now, across(&self.router, wire.origin.exposed_to(wire.member, side), due), &bytes[..count]);
+        match narrowest {
+            Some(path) => {
+                let segment = Segment { connection: id, is_request: side == Side::Client };
+                self.router.with(|router| router.send_segment(now, path, segment, count));
+            }
+            None => while to.incoming.transmitted(now) {},
+        }
         to.ring(&self.time);
         if to.gone.is_some() {
             self.disown(id, side.other());
@@ -195,11 +273,19 @@ impl Connections {
         Poll::Ready(Ok(count))
     }
 
+    /// Records that a write no longer waits for bandwidth.
+    pub fn transmitted(&mut self, Segment { connection, is_request }: Segment) {
+        let (now, reader) = (self.time.now(), if is_request { Side::Member } else { Side::Client });
+        if self.wires.contains_key(&connection) {
+            self.change(connection, reader, |to| _ = to.incoming.transmitted(now));
+        }
+    }
+
     /// Ends the stream that `side` writes.
     pub fn end(&mut self, id: u64, side: Side, ending: Ending) {
         let Some(wire) = self.wires.get(&id).filter(|wire| wire.lost.is_none()) else { return };
         if wire.sockets[side as usize].gone != Some(End::Silent) {
-            let due = self.due(wire.member, side, self.time.now());
+            let due = self.due(wire.origin, wire.member, side, self.time.now());
             self.change(id, side.other(), |to| to.incoming.end(due, ending));
         }
     }
@@ -249,7 +335,7 @@ impl Connections {
         for wire in self.wires.values_mut().filter(|wire| wire.member == member && wire.lost.is_none()) {
             match trouble {
                 ClientFault::Cut(side) => wire.sockets[side.other() as usize].incoming.put_off(now, NEVER),
-                ClientFault::Slow(..) => {}
+                ClientFault::Slow(..) | ClientFault::Throttle(..) => {}
                 ClientFault::Lost => {
                     wire.lost = Some(self.last_id);
                     wire.sockets.iter_mut().for_each(|socket| socket.incoming.put_off(now, NEVER));
@@ -258,35 +344,65 @@ impl Connections {
         }
         let id = self.last_id;
         self.machine(member).troubles.push((id, trouble));
+        self.update_bandwidth(member);
         id
     }
 
     /// Ends the member's faults whose IDs satisfy `meant`. Returns false if there were none.
     pub fn end_faults(&mut self, member: NodeId, meant: impl Fn(u64) -> bool) -> bool {
-        let now = self.time.now();
         let ended: Vec<_> = self.machine(member).troubles.extract_if(.., |(id, _)| meant(*id)).collect();
         let ids: Vec<u64> = self.wires.iter().filter(|(_, wire)| wire.member == member).map(|(id, _)| *id).collect();
         for ((name, trouble), id) in ended.iter().flat_map(|ended| ids.iter().map(move |id| (ended, *id))) {
             let lost = &mut self.wires.get_mut(&id).expect("the ID was collected above").lost;
             match trouble {
-                ClientFault::Cut(side) | ClientFault::Slow(side, _) if lost.is_none() => {
-                    let due = self.due(member, *side, now);
-                    self.change(id, side.other(), |to| to.incoming.put_off(now, due));
-                }
+                ClientFault::Cut(side) | ClientFault::Slow(side, _) if lost.is_none() => self.reschedule(id, *side),
                 ClientFault::Lost if *lost == Some(*name) => {
                     *lost = None;
-                    for side in Side::BOTH {
-                        let due = self.due(member, side, now);
-                        self.change(id, side.other(), |to| {
-                            to.incoming.lose(now);
-                            to.incoming.end(due, Ending::Reset);
-                        });
-                    }
+                    self.reset(id);
                 }
                 _ => {}
             }
         }
+        self.update_bandwidth(member);
         !ended.is_empty()
+    }
+
+    /// Reschedules the bytes that are in flight on a link, after the link was cut or healed.
+    pub fn reschedule_link(&mut self, from: NodeId, to: NodeId) {
+        self.writers_on(from, to).into_iter().for_each(|(id, side)| self.reschedule(id, side));
+    }
+
+    /// Resets the connections that use a link.
+    pub fn reset_link(&mut self, from: NodeId, to: NodeId) {
+        self.writers_on(from, to).into_iter().for_each(|(id, _)| self.reset(id));
+    }
+
+    /// Returns the ends of the working connections whose writes are exposed to the faults of a link.
+    fn writers_on(&self, from: NodeId, to: NodeId) -> Vec<(u64, Side)> {
+        let working = self.wires.iter().filter(|(_, wire)| wire.lost.is_none());
+        let ends = working.flat_map(|(id, wire)| Side::BOTH.map(|side| (*id, wire, side)));
+        let exposed = ends.filter(|(_, wire, side)| wire.origin.exposed_to(wire.member, *side) == Some((from, to)));
+        exposed.map(|(id, _, side)| (id, side)).collect()
+    }
+
+    /// Draws a new arrival time for the bytes of `side` that are in flight.
+    fn reschedule(&mut self, id: u64, side: Side) {
+        let (now, wire) = (self.time.now(), &self.wires[&id]);
+        let due = self.due(wire.origin, wire.member, side, now);
+        self.change(id, side.other(), |to| to.incoming.put_off(now, due));
+    }
+
+    /// Discards the bytes in flight, and notifies both ends.
+    fn reset(&mut self, id: u64) {
+        let (now, Wire { origin, member, .. }) = (self.time.now(), &self.wires[&id]);
+        let (origin, member) = (*origin, *member);
+        for side in Side::BOTH {
+            let due = self.due(origin, member, side, now);
+            self.change(id, side.other(), |to| {
+                to.incoming.lose(now);
+                to.incoming.end(due, Ending::Reset);
+            });
+        }
     }
 
     fn machine(&mut self, id: NodeId) -> &mut Machine {
@@ -303,6 +419,12 @@ impl Connections {
         change(socket);
         socket.ring(&self.time);
     }
+}
+
+/// Adds the latency of `link`, if there is one, to the arrival time `due`.
+fn across(router: &SharedRouter, link: Option<(NodeId, NodeId)>, due: Duration) -> Duration {
+    let Some((from, to)) = link else { return due };
+    router.with(|router| router.travel(from, to)).map_or(NEVER, |latency| due.saturating_add(latency))
 }
 
 /// Returns the connection, or an error if the socket of `side` is closed.
