@@ -208,10 +208,15 @@ impl Availability {
         if let Some(asked) = asked
             && got_through
         {
-            self.outages[asked as usize] = Outage::default();
-            if self.healed_at.is_some_and(|healed_at| healed_at < called) {
-                self.members.entry(member).or_default().trials[asked as usize].served = true;
-            }
+            self.served(called, member, asked);
+        }
+    }
+
+    /// Records that the member served a request that was sent at `called`.
+    pub(crate) fn served(&mut self, called: Moment, member: MemberId, asked: QuorumRequest) {
+        self.outages[asked as usize] = Outage::default();
+        if self.healed_at.is_some_and(|healed_at| healed_at < called) {
+            self.members.entry(member).or_default().trials[asked as usize].served = true;
         }
     }
 

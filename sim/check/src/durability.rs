@@ -125,6 +125,11 @@ impl Durability {
         Durability { configurations, logs: BTreeMap::new(), makers: VecDeque::new(), shown: 0, safe, committed }
     }
 
+    /// Declares that the store starts at `revision`, which is durable.
+    pub fn start_at(&mut self, revision: Revision) {
+        self.shown = usize::try_from(revision.0 - 1).expect("revisions start at 1");
+    }
+
     fn log(&mut self, member: MemberId) -> &mut MemberLog {
         self.logs.entry(member).or_default()
     }

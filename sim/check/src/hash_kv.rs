@@ -24,6 +24,9 @@ pub struct HashKv {
     pub hash: u32,
 }
 
+/// The number of responses that are kept for comparison with later ones.
+pub(crate) const KEPT: usize = 64;
+
 /// Checks that responses with the same revision and compact revision have the same hash.
 pub fn agree(at: Moment, answers: &[HashKv]) -> Verdict {
     let mut first: BTreeMap<(Revision, Revision), &HashKv> = BTreeMap::new();

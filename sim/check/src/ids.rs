@@ -119,4 +119,6 @@ const BEFORE: u64 = 1_000;
 impl LeaseId {
     /// No lease.
     pub const NONE: LeaseId = LeaseId(0);
+    /// In a put, stands for the key's current lease (`ignore_lease`).
+    pub const KEEP: LeaseId = LeaseId(i64::MIN);
 }

@@ -302,10 +302,26 @@ impl Leases {
             // If the transaction names several leases, the error does not say which one is missing.
             Outcome::DefinitelyNot(Rejection::LeaseNotFound) => match call::named(txn)[..] {
                 [lease] => self.gone(at, called, lease, "was reported as not found"),
-                _ => Ok(()),
+                ref several => {
+                    let is_alive = |id: &LeaseId| self.leases.get(id).is_some_and(|it| self.is_alive(it, at, called));
+                    match several.iter().all(is_alive) {
+                        true => Err(fail(
+                            at,
+                            several[0],
+                            "or another lease of a transaction was reported as not found, but all are alive".into(),
+                        )),
+                        false => Ok(()),
+                    }
+                }
             },
             _ => Ok(()),
         }
+    }
+
+    /// Returns whether the lease certainly existed from `called` until `at`.
+    fn is_alive(&self, lease: &Lease, at: Moment, called: Moment) -> bool {
+        let is_granted = lease.grants == 1 && lease.granted.is_some_and(|granted| granted < called);
+        is_granted && !lease.revoke_asked && at.nanos < self.shortest(lease, lease.confirmed)
     }
 
     /// Checks a revocation that a member applied at log index `index` (white-box).
@@ -510,9 +526,7 @@ impl Leases {
             }
         }
         for (id, lease) in &self.leases {
-            let granted = lease.grants == 1 && lease.granted.is_some_and(|granted| granted < called);
-            let lives = !lease.revoke_asked && at.nanos < self.shortest(lease, lease.confirmed);
-            if granted && lives && lease.granted_at < revision && !leases.contains(id) {
+            if self.is_alive(lease, at, called) && lease.granted_at < revision && !leases.contains(id) {
                 return Err(fail(
                     at,
                     *id,

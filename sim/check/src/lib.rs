@@ -17,6 +17,8 @@
 //! | [`watch`] | Watches are ordered, unique, atomic, reliable, resumable, bookmarkable and live. |
 //! | [`lease`] | A lease expires neither early nor late, and its keys are deleted with it. |
 //! | [`access`] | A request succeeds or is denied according to the user's permissions at that revision. |
+//! | [`rejections`] | Every error that a client receives has a cause, and the quota rejects what it must. |
+//! | [`locks`] | Locks and elections are exclusive and make progress, and a session ends before its lease does. |
 //! | [`backup`] | A cluster restored from a backup has the same data as the original. |
 //! | [`raft`] | Raft's safety properties hold, such as election safety, log matching and leader completeness. |
 //! | [`state_hash`] | All members have the same state at the same applied index. |
@@ -39,9 +41,11 @@ pub mod history;
 pub mod ids;
 pub mod lease;
 pub mod linearizable;
+pub mod locks;
 pub mod model;
 pub mod observation;
 pub mod raft;
+pub mod rejections;
 pub mod state_hash;
 pub mod suite;
 mod tail;
@@ -56,5 +60,5 @@ pub use ids::*;
 pub use observation::Observation;
 #[doc(hidden)]
 pub use suite::Oracles;
-pub use suite::{Checkers, Config, Finish};
+pub use suite::{Checkers, Config, Finish, Rollback};
 pub use violation::{Related, Verdict, Violation};

@@ -377,6 +377,28 @@ pub enum Observation {
         /// The data that was written.
         stored: Stored,
     },
+    /// A client received an error. For an operation of the history, this precedes its `Return`.
+    Failed(Box<crate::rejections::ClientError>),
+    /// White-box: a condition that explains certain errors begins or ends on the member.
+    Condition {
+        /// The member, or [`MemberId::ANY`] for the whole cluster.
+        member: MemberId,
+        /// The condition.
+        condition: crate::rejections::Condition,
+        /// Whether it holds from now on.
+        holds: bool,
+    },
+    /// White-box: a part of the member's state that decides which requests it accepts has changed.
+    Admission {
+        /// The member.
+        member: MemberId,
+        /// That part of the state.
+        state: crate::rejections::Admission,
+    },
+    /// A client used a session, a lock or an election.
+    Locks(Box<crate::locks::LockEvent>),
+    /// A member responded to a `HashKV` request.
+    Hashed(crate::hash_kv::HashKv),
     /// White-box: the member sends a message that requires durability.
     Promised {
         /// The member.
@@ -410,6 +432,8 @@ impl Observation {
                 | Applied { .. }
                 | Durable { .. }
                 | Promised { .. }
+                | Condition { .. }
+                | Admission { .. }
         )
     }
 }

@@ -98,6 +98,11 @@ impl Raft {
         }
     }
 
+    /// Returns the member that was elected in `term`, if any.
+    pub fn leader_of(&self, term: Term) -> Option<MemberId> {
+        self.leaders.get(&term).copied()
+    }
+
     /// Records that the member is no longer the leader.
     pub fn stepped_down(&mut self, member: MemberId) {
         let incarnation = self.incarnation(member);

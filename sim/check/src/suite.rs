@@ -5,6 +5,8 @@
 //! other checkers continue. Checkers can be disabled by name. In black-box mode the suite uses only what clients and
 //! the test environment can observe.
 
+mod rollback;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::access::{self, Access};
@@ -17,14 +19,18 @@ use crate::history::*;
 use crate::ids::*;
 use crate::lease::{self, LeaseCall, LeaseConfig, Leases};
 use crate::linearizable::{self, FinalRead, Linearizable};
+use crate::locks::{self, LockEvent, Locks};
 use crate::observation::{Cause, DurableMessage, Observation};
 use crate::raft::{self, Raft};
+use crate::rejections::{self, Condition, Rejections};
 use crate::state_hash::{self, StateHash};
 use crate::violation::{Related, Verdict, Violation};
 use crate::watch::{self, WatchConfig, Watches};
 
+pub use rollback::Rollback;
+
 /// The names of all checkers.
-pub const NAMES: [&str; 11] = [
+pub const NAMES: [&str; 13] = [
     linearizable::NAME,
     watch::NAME,
     lease::NAME,
@@ -36,6 +42,8 @@ pub const NAMES: [&str; 11] = [
     headers::NAME,
     access::NAME,
     backup::NAME,
+    rejections::NAME,
+    locks::NAME,
 ];
 
 /// Parameters of the cluster and the run that the checkers depend on.
@@ -110,6 +118,7 @@ struct Called {
 /// The suite of all checkers.
 #[derive(Clone, Debug)]
 pub struct Checkers {
+    config: Config,
     black_box_only: bool,
     off: BTreeSet<&'static str>,
     /// The checkers that have found a violation.
@@ -132,6 +141,12 @@ pub struct Checkers {
     headers: Headers,
     access: Access,
     backups: Backups,
+    /// Present once the limits are known.
+    rejections: Option<Rejections>,
+    locks: Locks,
+    /// The most recent `HashKV` responses.
+    hashes: Vec<HashKv>,
+    earlier: rollback::Earlier,
 }
 
 #[doc(hidden)]
@@ -149,6 +164,7 @@ impl Checkers {
         }
         let white_box = !config.black_box_only;
         Ok(Checkers {
+            config: config.clone(),
             black_box_only: config.black_box_only,
             off,
             failed: BTreeSet::new(),
@@ -182,7 +198,31 @@ impl Checkers {
             headers: Headers::default(),
             access: Access::new(white_box),
             backups: Backups::default(),
+            rejections: None,
+            locks: Locks::new(config.fast_ppm),
+            hashes: Vec::new(),
+            earlier: rollback::Earlier::default(),
         })
+    }
+
+    /// Enables the check of errors, which needs the cluster's limits and white-box observations.
+    pub fn check_rejections(&mut self, limits: rejections::Limits) {
+        self.rejections = (!self.black_box_only).then(|| Rejections::new(limits));
+    }
+
+    /// Records a violation that was found outside the suite, unless the check `name` is disabled.
+    pub fn report(&mut self, at: Moment, name: &'static str, message: String) {
+        self.ask(name, |_| Err(Violation::new(name, at, message)));
+    }
+
+    /// Returns the member that was elected in `term`, if any (white-box).
+    pub fn leader_of(&self, term: Term) -> Option<MemberId> {
+        self.raft.leader_of(term)
+    }
+
+    /// Returns the revision below which the history may have been compacted.
+    pub fn possibly_compacted(&self) -> Revision {
+        self.linearizable.possibly_compacted()
     }
 
     /// Returns the violations found so far, earliest first.
@@ -195,6 +235,13 @@ impl Checkers {
         if self.black_box_only && !observation.is_black_box() {
             return;
         }
+        let Some(observation) = self.earlier.filter(observation) else { return };
+        if self.rejections.is_some() {
+            self.ask(rejections::NAME, |all| {
+                let rejections = all.rejections.as_mut().expect("it was just checked");
+                rejections.observe(at, &observation, all.linearizable.model())
+            });
+        }
         self.dispatch(at, observation);
         self.settle(at);
         self.ask(availability::NAME, |all| all.availability.advance(at));
@@ -206,7 +253,7 @@ impl Checkers {
     pub fn decidable_from(&self, latest: u64) -> Option<u64> {
         let healed_at = self.healed_at?;
         let watches = self.watches.decidable_from(healed_at, &self.linearizable);
-        watches.max(self.leases.decidable_from(latest))
+        watches.max(self.leases.decidable_from(latest)).max(self.locks.decidable_from(healed_at))
     }
 
     #[doc(hidden)]
@@ -272,6 +319,18 @@ impl Checkers {
             Return { op, outcome } => self.returned(at, op, outcome),
             Users(told) => self.ask(access::NAME, |all| all.access.told(at, *told, all.linearizable.model())),
             Restored { member, found } => self.ask(backup::NAME, |all| all.backups.restored(at, member, found)),
+            Failed(_) | Admission { .. } => {}
+            Observation::Condition { condition, .. } => {
+                if matches!(condition, self::Condition::DiskFull | self::Condition::Corrupt) {
+                    self.access.may_forward();
+                }
+            }
+            Locks(event) => self.lock_event(at, *event),
+            Hashed(hash) => {
+                self.hashes.drain(..self.hashes.len().saturating_sub(hash_kv::KEPT));
+                self.hashes.push(hash);
+                self.ask(hash_kv::NAME, |all| hash_kv::agree(at, &all.hashes));
+            }
             Disturbed => {
                 self.healed_at = None;
                 self.leases.disturbed();
@@ -368,6 +427,25 @@ impl Checkers {
         }
     }
 
+    fn lock_event(&mut self, at: Moment, event: LockEvent) {
+        // The library's keep-alives and revocations are not in the history. Each counts as one request whose outcome
+        // is unknown, and the keep-alive lasts for the whole session.
+        let (call, begins, ends) = match event {
+            LockEvent::SessionBegan(lease) => (LeaseCall::KeepAlive(lease), true, false),
+            LockEvent::SessionEnded(lease) => (LeaseCall::KeepAlive(lease), false, true),
+            LockEvent::Revokes(lease) => (LeaseCall::Revoke(lease), true, true),
+            _ => (LeaseCall::Other, false, false),
+        };
+        if begins {
+            self.leases.call(&call);
+        }
+        if ends {
+            let unknown = Outcome::Unknown(UnknownReason::Cancelled);
+            self.ask(lease::NAME, |all| all.leases.returned(at, at, &call, &unknown, &all.linearizable));
+        }
+        self.ask(locks::NAME, |all| all.locks.observe(at, event, all.healed_at, &all.linearizable));
+    }
+
     fn call(&mut self, at: Moment, op: OpId, client: ClientId, member: MemberId, request: Request) {
         let asked = request.asks();
         let lease = LeaseCall::of(&request);
@@ -393,7 +471,13 @@ impl Checkers {
             }
         }
         if let Some(Called { at: called, member, asked, shows, lease, .. }) = self.calls.remove(&op) {
-            self.availability.returned(called, member, asked, &outcome);
+            // A member that enforces its quota is available. The check of errors has verified that the quota was reached.
+            let is_over_quota = outcome == Outcome::DefinitelyNot(Rejection::NoSpace)
+                && self.rejections.as_ref().is_some_and(Rejections::last_error_was_quota);
+            match asked.filter(|_| is_over_quota) {
+                Some(asked) => self.availability.served(called, member, asked),
+                None => self.availability.returned(called, member, asked, &outcome),
+            }
             if let Outcome::Ok(header, _) = &outcome
                 && shows
                 && !self.black_box_only
@@ -411,6 +495,7 @@ impl Checkers {
 
     fn applied(&mut self, at: Moment, member: MemberId, applied: &crate::observation::Applied) {
         self.ask(access::NAME, |all| all.access.applied(at, applied, all.linearizable.model()));
+        self.access.reached(member, applied.index);
         self.ledger.applied(applied);
         self.availability.applied(applied.index, applied.term);
         self.ask(raft::NAME, |all| all.raft.applied(at, member, applied.index, applied.term));
@@ -419,6 +504,7 @@ impl Checkers {
             self.ask(state_hash::NAME, |all| all.state_hash.holds(at, member, index, revision, hash));
         }
         if let Cause::LeaseRevoked(lease) = applied.cause {
+            self.locks.lease_ended(at, lease);
             self.ask(lease::NAME, |all| all.leases.ended(at, applied.index, lease));
         }
         self.ask(linearizable::NAME, |all| all.linearizable.applied(at, member, applied));

@@ -4,7 +4,7 @@
 //! Changes to users and roles divide a run into *eras*. Each change is reported when a member first applies it,
 //! together with the revision at that moment, because a client cannot tell when a change took effect if its response
 //! was lost. An operation is checked against the eras between its call and its return. A request that a member may
-//! serve from local state is also checked against earlier eras. Keep-alives are not such requests, because the leader
+//! serve from local state is also checked against the eras since the one that the member had reached. Keep-alives are not such requests, because the leader
 //! authorizes them.
 //!
 //! | Outcome | Requirement |
@@ -14,10 +14,12 @@
 //! | Permission denied | Some era does not allow the request. |
 //! | Unauthenticated | The token is missing or expired, or predates a password change, restart or snapshot. |
 //! | Login | In some era, the password is right if the login succeeded, or wrong if it failed. |
+//! | Response or error of an Auth RPC | What it says is true in some era. |
 
 mod rights;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use bytes::Bytes;
 
@@ -30,7 +32,7 @@ use rights::Rights;
 
 #[doc(hidden)]
 pub use rights::Right;
-pub use rights::{Change, PermissionType};
+pub use rights::{Change, Fact, PermissionType};
 
 /// The checker's name.
 pub const NAME: &str = "access";
@@ -43,7 +45,7 @@ pub struct Login {
     /// The password. No password is used twice in a run.
     pub password: String,
     /// The interval from the request to the response, in nanoseconds since the run began.
-    pub during: std::ops::Range<u64>,
+    pub during: Range<u64>,
     /// The token does not expire before this time.
     pub good_until: u64,
 }
@@ -59,6 +61,10 @@ pub enum AuthEvent {
     LoggedIn(Login, bool),
     /// A watch delivered an event for this key and revision to this user, or to an unauthenticated client.
     Saw(Option<String>, Bytes, Revision),
+    /// A watch has ended, for this reason if the member rejected it. It was reported with `Calls` as a read of its keys.
+    WatchEnded(OpId, Option<Rejection>),
+    /// The response to an Auth RPC that was sent at this time, in nanoseconds, states a fact.
+    Stated(u64, Fact),
 }
 
 #[doc(hidden)]
@@ -77,7 +83,10 @@ struct Call {
     member: MemberId,
     request: Request,
     login: Option<Login>,
+    sent: u64,
     era: usize,
+    /// The era that the member had reached when the request was sent.
+    local_era: usize,
     revision: Revision,
 }
 
@@ -90,6 +99,12 @@ pub struct Access {
     calls: BTreeMap<OpId, Call>,
     applied: Index,
     forgot: BTreeMap<MemberId, u64>,
+    /// The newest entry that each member has applied since it started.
+    applied_by: BTreeMap<MemberId, Index>,
+    /// Whether a member may have forwarded requests to the leader.
+    may_forward: bool,
+    /// When the cluster was last rolled back. A signed token from before then may outlive its password.
+    rolled_back: Option<u64>,
 }
 
 impl Access {
@@ -102,7 +117,28 @@ impl Access {
             calls: BTreeMap::new(),
             applied: Index(0),
             forgot: BTreeMap::new(),
+            applied_by: BTreeMap::new(),
+            may_forward: false,
+            rolled_back: None,
         }
+    }
+
+    /// Discards the changes after entry `index`, because the cluster was rolled back. With `is_new_log`, log indexes
+    /// start over.
+    pub fn roll_back(&mut self, at: Moment, index: Index, is_new_log: bool) {
+        self.eras.retain(|era| era.index <= index);
+        if is_new_log {
+            self.eras.iter_mut().for_each(|era| era.index = Index(0));
+        }
+        self.applied = self.eras.last().map_or(Index(0), |era| era.index);
+        self.calls.clear();
+        self.applied_by.clear();
+        self.rolled_back = Some(at.nanos);
+    }
+
+    /// Records that members may now forward requests to the leader, whose tokens then count instead of their own.
+    pub fn may_forward(&mut self) {
+        self.may_forward = true;
     }
 
     /// Records and checks an event.
@@ -117,8 +153,27 @@ impl Access {
                 None
             }
             AuthEvent::Calls(op, member, request, login) => {
-                self.calls.insert(op, Call { member, request, login, era, revision: truth.head() });
+                let applied = self.applied_by.get(&member).copied().unwrap_or_default();
+                let local_era = self.eras.partition_point(|era| era.index <= applied) - 1;
+                let (sent, revision) = (at.nanos, truth.head());
+                self.calls.insert(op, Call { member, request, login, sent, era, local_era, revision });
                 None
+            }
+            AuthEvent::WatchEnded(op, None) => {
+                self.calls.remove(&op);
+                None
+            }
+            AuthEvent::WatchEnded(op, Some(rejection)) => {
+                return self.returned(at, op, &Outcome::DefinitelyNot(rejection), truth);
+            }
+            AuthEvent::Stated(since, _) | AuthEvent::LoggedIn(Login { during: Range { start: since, .. }, .. }, _)
+                if self.precedes_rollback(since) =>
+            {
+                None
+            }
+            AuthEvent::Stated(since, fact) => {
+                let is_true = self.eras[self.era_at(since)..].iter().any(|era| era.rights.is_true(&fact));
+                (!is_true).then(|| format!("an Auth RPC reported {fact:?}, but that was not true during the call"))
             }
             AuthEvent::LoggedIn(login, succeeded) => {
                 let fits =
@@ -140,6 +195,12 @@ impl Access {
     /// Records that the member has started or installed a Raft snapshot, after which it may reject earlier tokens.
     pub fn forgot(&mut self, at: Moment, member: MemberId) {
         self.forgot.insert(member, at.nanos);
+        self.applied_by.remove(&member);
+    }
+
+    /// Records that the member has applied the entry at `index`.
+    pub fn reached(&mut self, member: MemberId, index: Index) {
+        self.applied_by.insert(member, index);
     }
 
     /// Checks that an applied operation was authorized, even if its client never receives a response.
@@ -160,7 +221,10 @@ impl Access {
         let is_known = !matches!(outcome, Outcome::Unknown(_));
         let Some(call) = is_known.then(|| self.calls.remove(&op)).flatten() else { return Ok(()) };
         let is_local = call.request.is_serializable() || call.request == Request::LeaseLeases;
-        let mut eras = if is_local { 0 } else { call.era }..self.eras.len();
+        // A member that restarts during the call can serve it from an older state.
+        let has_restarted = self.forgot.get(&call.member).is_some_and(|forgot| call.sent <= *forgot);
+        let local_era = if has_restarted || self.may_forward { 0 } else { call.local_era };
+        let mut eras = if is_local { local_era } else { call.era }..self.eras.len();
         let (holds, what) = match outcome {
             Outcome::Ok(header, body) => {
                 let before = |wrote: bool| Some(Revision(header.revision.0 - i64::from(wrote)));
@@ -199,10 +263,12 @@ impl Access {
                 )
             }
             Outcome::DefinitelyNot(Rejection::NotLoggedIn) if self.white_box && !is_local => {
+                let served = |member: &MemberId| self.may_forward || *member == call.member;
+                let forgot = self.forgot.iter().filter(|(member, _)| served(member)).map(|(_, at)| *at).max();
                 let is_over = |era| {
                     call.login.as_ref().is_none_or(|login| {
                         login.good_until <= at.nanos
-                            || self.forgot.get(&call.member).is_some_and(|forgot| login.during.start <= *forgot)
+                            || forgot.is_some_and(|forgot| login.during.start <= forgot)
                             || self.since(era, login).is_none_or(|since| self.era_at(login.during.start) < since)
                     })
                 };
@@ -214,6 +280,10 @@ impl Access {
             _ => return Ok(()),
         };
         call.verdict(at, op, holds, what)
+    }
+
+    fn precedes_rollback(&self, nanos: u64) -> bool {
+        self.rolled_back.is_some_and(|rolled_back| nanos <= rolled_back)
     }
 
     fn era_at(&self, nanos: u64) -> usize {
@@ -244,7 +314,8 @@ impl Access {
         let counts =
             |login: &Login| self.since(era, login).is_some_and(|since| self.eras[since].since <= login.during.end);
         // A lagging member may receive a token that was issued in an era that it has not reached yet.
-        let is_early = |login: &Login| era < self.era_at(login.during.end);
+        let is_early =
+            |login: &Login| era < self.era_at(login.during.end) || self.precedes_rollback(login.during.start);
         let rights = &self.eras[era].rights;
         !rights.enabled
             || call.login.as_ref().is_some_and(|login| counts(login) || is_early(login))

@@ -38,6 +38,9 @@ pub enum Change {
         role: String,
         has: bool,
     },
+    AddRole {
+        role: String,
+    },
     DeleteRole {
         role: String,
     },
@@ -49,12 +52,36 @@ pub enum Change {
     },
 }
 
+/// What a response or an error of an Auth RPC says about the users and roles.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Fact {
+    /// Whether authentication is enabled.
+    Enabled(bool),
+    /// The names of all users.
+    Users(BTreeSet<String>),
+    /// The names of all roles.
+    Roles(BTreeSet<String>),
+    /// Whether this user exists.
+    HasUser(String, bool),
+    /// Whether this role exists.
+    HasRole(String, bool),
+    /// All roles of this user.
+    RolesOf(String, BTreeSet<String>),
+    /// This user does not have this role.
+    LacksRole(String, String),
+    /// All permissions of this role.
+    PermissionsOf(String, BTreeMap<KeyRange, Vec<PermissionType>>),
+    /// This role has no permission with exactly this range.
+    LacksPermission(String, KeyRange),
+}
+
 /// The users and roles at one moment. Requests by root are never checked against them.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Rights {
     pub enabled: bool,
     /// Each user's password, and the number of the last change that invalidated the user's tokens.
     pub passwords: BTreeMap<String, (String, usize)>,
+    role_names: BTreeSet<String>,
     roles: BTreeSet<(String, String)>,
     permissions: BTreeMap<(String, KeyRange), Vec<PermissionType>>,
 }
@@ -77,11 +104,35 @@ impl Rights {
             }
             Change::Role { user, role, has: true } => _ = self.roles.insert((user, role)),
             Change::Role { user, role, has: false } => _ = self.roles.remove(&(user, role)),
+            Change::AddRole { role } => _ = self.role_names.insert(role),
             Change::DeleteRole { role } => {
+                self.role_names.remove(&role);
                 self.roles.retain(|(_, held)| *held != role);
                 self.permissions.retain(|(of, _), _| *of != role);
             }
             Change::Permission { role, keys, rights } => _ = self.permissions.insert((role, keys), rights),
+        }
+    }
+
+    pub fn is_true(&self, fact: &Fact) -> bool {
+        let granted = |role: &String| {
+            let role = role.clone();
+            let of_role = self.permissions.iter().filter(move |((of, _), rights)| *of == role && !rights.is_empty());
+            of_role.map(|((_, keys), rights)| (keys, rights))
+        };
+        match fact {
+            Fact::Enabled(enabled) => self.enabled == *enabled,
+            Fact::Users(names) => self.passwords.keys().eq(names),
+            Fact::Roles(names) => self.role_names == *names,
+            Fact::HasUser(user, exists) => self.passwords.contains_key(user) == *exists,
+            Fact::HasRole(role, exists) => self.role_names.contains(role) == *exists,
+            Fact::RolesOf(user, roles) => {
+                let held = self.roles.iter().filter(|(holder, _)| holder == user).map(|(_, role)| role);
+                self.passwords.contains_key(user) && held.eq(roles)
+            }
+            Fact::LacksRole(user, role) => !self.roles.contains(&(user.clone(), role.clone())),
+            Fact::PermissionsOf(role, permissions) => self.role_names.contains(role) && granted(role).eq(permissions),
+            Fact::LacksPermission(role, range) => granted(role).all(|(keys, _)| keys != range),
         }
     }
 
@@ -129,7 +180,7 @@ impl Wants<'_> {
 
     fn put(&mut self, put: &Put) {
         self.write(&KeyRange::one(put.key.clone()), put.prev_kv);
-        if put.lease != LeaseId::NONE {
+        if put.named_lease().is_some() {
             self.lease(PermissionType::Write, Some(put.lease));
         }
     }

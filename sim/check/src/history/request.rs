@@ -17,6 +17,17 @@ pub struct Put {
     pub prev_kv: bool,
 }
 
+impl Put {
+    /// Stands for the key's current value (`ignore_value`). The put must follow one with a unique value in the same
+    /// transaction, which identifies the operation.
+    pub const KEEP_VALUE: Bytes = Bytes::from_static(b"(current value)");
+
+    /// Returns the lease that the put names, if any.
+    pub fn named_lease(&self) -> Option<LeaseId> {
+        Some(self.lease).filter(|lease| ![LeaseId::NONE, LeaseId::KEEP].contains(lease))
+    }
+}
+
 /// What a range is sorted by.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SortTarget {
@@ -283,12 +294,14 @@ impl Request {
         }
     }
 
-    /// Calls `visitor` for every put, including those nested in transactions.
+    /// Calls `visitor` for every put that has a value of its own, including those nested in transactions.
     pub fn visit_puts<'a>(&'a self, visitor: &mut dyn FnMut(&'a Put)) {
         match self {
             Request::Put(put) => visitor(put),
             Request::Txn(txn) => txn.visit(&mut |op| {
-                if let TxnOp::Put(put) = op {
+                if let TxnOp::Put(put) = op
+                    && put.value != Put::KEEP_VALUE
+                {
                     visitor(put);
                 }
             }),

@@ -35,7 +35,7 @@ impl LeaseCall {
             Request::LeaseKeepAlive { lease } => LeaseCall::KeepAlive(*lease),
             Request::LeaseTimeToLive { lease, keys } => LeaseCall::TimeToLive(*lease, *keys),
             Request::LeaseLeases => LeaseCall::Leases,
-            Request::Put(put) if put.lease != LeaseId::NONE => LeaseCall::Attach(put.lease),
+            Request::Put(put) if put.named_lease().is_some() => LeaseCall::Attach(put.lease),
             Request::Txn(txn) if !named(txn).is_empty() => LeaseCall::Txn(Box::new(txn.clone())),
             Request::Range(range) if !range.serializable && range.revision.0 <= 0 => LeaseCall::Read,
             _ => LeaseCall::Other,
@@ -47,7 +47,7 @@ impl LeaseCall {
 pub(super) fn named(txn: &Txn) -> Vec<LeaseId> {
     let mut leases = Vec::new();
     txn.visit(&mut |op| match op {
-        TxnOp::Put(put) if put.lease != LeaseId::NONE => leases.push(put.lease),
+        TxnOp::Put(put) if put.named_lease().is_some() => leases.push(put.lease),
         _ => {}
     });
     leases.sort_unstable();
@@ -59,7 +59,7 @@ pub(super) fn named(txn: &Txn) -> Vec<LeaseId> {
 pub(super) fn attached(txn: &Txn, reply: &TxnReply) -> Vec<LeaseId> {
     let branch = if reply.succeeded { &txn.success } else { &txn.failure };
     let each = branch.iter().zip(&reply.replies).flat_map(|both| match both {
-        (TxnOp::Put(put), TxnOpReply::Put(_)) if put.lease != LeaseId::NONE => vec![put.lease],
+        (TxnOp::Put(put), TxnOpReply::Put(_)) if put.named_lease().is_some() => vec![put.lease],
         (TxnOp::Txn(inner), TxnOpReply::Txn(reply)) => attached(inner, reply),
         _ => Vec::new(),
     });

@@ -149,6 +149,31 @@ impl Linearizable {
         }
     }
 
+    /// Returns the checker for a cluster that was rolled back to `revision` and continues at `head`. The history is
+    /// known to be compacted to `compacted`; without it, any earlier compaction may have survived. Returns `None` if the
+    /// model does not have `revision`.
+    pub fn rolled_back(
+        &self,
+        at: Moment,
+        revision: Revision,
+        head: Revision,
+        compacted: Option<Revision>,
+    ) -> Option<Self> {
+        let mut model = Some(&self.model).filter(|model| (model.oldest()..=model.head()).contains(&revision))?.clone();
+        while revision < model.head() {
+            model.undo();
+        }
+        if revision < head {
+            model.skip_to(head);
+        }
+        let past = (model.oldest().0..head.0).map(|_| Owner::Ended).collect();
+        let mut checker = Linearizable { model, past, ..Linearizable::new(self.fast_ppm) };
+        checker.saw(at, head, None);
+        checker.compactions.called(compacted.unwrap_or(self.possibly_compacted()));
+        checker.compactions.returned(compacted.unwrap_or_default());
+        Some(checker)
+    }
+
     /// Returns the reference model, which other checkers also compare against.
     pub fn model(&self) -> &Model {
         &self.model

@@ -44,7 +44,7 @@ pub(super) enum Owner {
     Revoked(OpId),
     /// The expiry or revocation of a lease.
     Ended,
-    /// Not identified yet. The revision contains only deletes.
+    /// Not identified yet. The revision contains only deletes, or only keys of locks and elections.
     Somebody,
 }
 
@@ -108,6 +108,7 @@ impl Linearizable {
                     return Err(fail(at, message).with([Related::Op(id), Related::Revision(revision)]));
                 }
             }
+            Owner::Somebody if is_of_locks(self.model.writes(revision)) => {}
             Owner::Somebody => self.unattributed.push(revision),
             Owner::Answered(_) | Owner::Revoked(_) | Owner::Ended => {}
         }
@@ -141,7 +142,8 @@ impl Linearizable {
             return Ok((writes, Owner::Ended));
         }
         let writes = slot.writes.as_ref().expect("a known slot has an owner or writes");
-        let Some(value) = writes.iter().find_map(|write| write.live.as_ref()).map(|live| &live.value) else {
+        let value = writes.iter().find_map(|write| write.live.as_ref()).map(|live| &live.value);
+        let Some(value) = value.filter(|_| !is_of_locks(writes)) else {
             return Ok((writes.clone(), Owner::Somebody));
         };
         let Some(&id) = self.writers.get(value) else {
@@ -339,6 +341,12 @@ impl Slot {
     pub fn known(&self) -> bool {
         self.answered.is_some() || self.named.is_some() || self.ended.is_some() || self.writes.is_some()
     }
+}
+
+/// Returns whether the client library may have made these writes on its own. Its requests are not in the history, and
+/// [`crate::locks`] checks their effect.
+fn is_of_locks(writes: &[Write]) -> bool {
+    writes.iter().all(|write| write.key.starts_with(crate::locks::PREFIX.as_bytes()))
 }
 
 pub(super) fn two_owners(at: Moment, revision: Revision, one: OpId, other: OpId) -> Box<Violation> {

@@ -69,10 +69,10 @@ impl Overlay<'_> {
     fn put(&mut self, put: &Put) -> PutReply {
         let old = self.get(&put.key);
         let live = Live {
-            value: put.value.clone(),
+            value: old.filter(|_| put.value == Put::KEEP_VALUE).map_or(&put.value, |(_, live)| &live.value).clone(),
             created: old.map_or(self.next(), |(_, live)| live.created),
             version: old.map_or(1, |(_, live)| live.version + 1),
-            lease: put.lease,
+            lease: old.filter(|_| put.lease == LeaseId::KEEP).map_or(put.lease, |(_, live)| live.lease),
         };
         let prev_kv = if put.prev_kv { old.map(|(modified, live)| live.row(&put.key, modified)) } else { None };
         self.writes.push(Write { key: put.key.clone(), live: Some(live) });

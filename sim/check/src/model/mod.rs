@@ -150,6 +150,29 @@ impl Model {
         }
     }
 
+    /// Discards all history, and continues at the higher revision `head` with the current keys.
+    pub fn skip_to(&mut self, head: Revision) {
+        self.forget(self.head());
+        self.forgotten = head.0 - 1;
+    }
+
+    /// Returns the key and the value length of every version that a store at revision `at` retains after a compaction
+    /// to `compacted`. A deletion at the compact revision itself is included only `with_deletions`.
+    pub fn retained(
+        &self,
+        at: Revision,
+        compacted: Revision,
+        with_deletions: bool,
+    ) -> impl Iterator<Item = (&Bytes, usize)> {
+        self.keys.iter().flat_map(move |(key, versions)| {
+            let versions = &versions[..versions.partition_point(|version| version.modified <= at)];
+            let newer = versions.partition_point(|version| version.modified <= compacted);
+            let stays = |last: &Version| last.live.is_some() || with_deletions && last.modified == compacted;
+            let kept = &versions[newer - usize::from(versions[..newer].last().is_some_and(stays))..];
+            kept.iter().map(move |version| (key, version.live.as_ref().map_or(0, |live| live.value.len())))
+        })
+    }
+
     /// Returns the key's modification revision and state as of `at`.
     pub fn get(&self, key: &[u8], at: Revision) -> Option<(Revision, &Live)> {
         newest(self.keys.get(key)?, at)
