@@ -15,6 +15,10 @@ pub enum Mutant {
     WatchHangsWithoutLeader,
     /// A write with an unknown outcome is retried like a read.
     RepeatsDoubtfulWrite,
+    /// A waiter takes the lock when its predecessor's key is deleted, without checking for older keys.
+    LockSkipsRecheck,
+    /// A session relies on its keep-alive task to notice that the lease may have expired.
+    SessionIgnoresPause,
 }
 
 impl ConnectOptions {

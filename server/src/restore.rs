@@ -18,7 +18,7 @@ use evenkeel_auth::Auth;
 use evenkeel_mvcc::{
     Command, Header, LEASE_TTL_SECONDS_MAX, LeaseId, LeaseRecord, Revision, Store, ValueRef, VersionKind, VersionRow,
 };
-use evenkeel_raft::{HardState, Index, Term};
+use evenkeel_raft::{HardState, Index, Term, mutant};
 use evenkeel_storage::bbolt::Source;
 use evenkeel_storage::{Batch, Disk, Wal, guard, value_crc};
 
@@ -106,6 +106,10 @@ pub async fn restore(
         read::verify(file)?;
     }
     let contents = read::read(file, &mut SizeCheck).await?;
+    mutant!(config.mutants, RestoreForgetsTtl => let contents = Contents {
+        leases: contents.leases.iter().map(|(id, _)| (*id, 5)).collect(),
+        ..contents
+    });
     if contents.version.parse::<Version>().is_ok_and(|version| Release::NEWEST.version() < version) {
         let (theirs, ours) = (&contents.version, Release::NEWEST.cluster());
         return Err(Fault::Contents(format!(
@@ -115,6 +119,8 @@ pub async fn restore(
     }
     let auth = stored::from_proto(contents.auth.clone())
         .map_err(|why| Fault::Contents(format!("its users and roles are invalid: {why}")))?;
+    mutant!(config.mutants, RestoreDisablesAuth =>
+        let auth = auth.apply(&evenkeel_auth::Change::Disable).unwrap_or(auth));
     let revision = contents.revision.max(contents.compacted.map_or(0, |floor| floor.0)).max(Revision::EMPTY_STORE.0);
     let revision = revision.checked_add_unsigned(options.bump_revision).filter(|bumped| *bumped <= Revision::MAX.0 / 2);
     let revision = revision.ok_or_else(|| {

@@ -14,8 +14,8 @@ use tokio::sync::{Notify, oneshot};
 use tonic::Status;
 
 use super::*;
-use crate::locked;
 use crate::raw::watch::refusal;
+use crate::{locked, mutant};
 
 /// How often to try a write when the key keeps changing between the read and the write. Only holders of the same lease
 /// write the key.
@@ -169,7 +169,10 @@ impl Client {
         let (_, mut ours) = self.watch(place.key(), Some(deletions)).await?;
         tokio::select! {
             biased;
-            deleted = events(&mut theirs) => deleted.map(|_| None),
+            deleted = events(&mut theirs) => {
+                mutant!(self.channel.balancer.options, LockSkipsRecheck => return deleted.map(|_| Some(answer)));
+                deleted.map(|_| None)
+            }
             deleted = events(&mut ours) => deleted.map(|_| None),
         }
     }

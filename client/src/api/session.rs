@@ -14,7 +14,7 @@ use tonic::Status;
 use super::Client;
 use super::lease::no_such_lease;
 use crate::error::{Error, Result};
-use crate::locked;
+use crate::{locked, mutant};
 
 /// The number of renewals per TTL.
 const RENEWALS: u32 = 3;
@@ -71,7 +71,9 @@ impl Session {
             tokio::select! {
                 biased;
                 _ = self.lost.wait() => {}
-                () = self.client.channel.balancer.clock.timer(end) => {}
+                () = self.client.channel.balancer.clock.timer(end) => {
+                    mutant!(self.client.channel.balancer.options, SessionIgnoresPause => tokio::task::yield_now().await);
+                }
             }
         }
         self.lost.get().cloned().unwrap_or_else(too_late)
@@ -80,6 +82,7 @@ impl Session {
     /// Returns whether the lease has ended or may have ended. It reads the clock, so the result is correct even after
     /// the process was paused.
     pub fn is_lost(&self) -> bool {
+        mutant!(self.client.channel.balancer.options, SessionIgnoresPause => return self.lost.initialized());
         if locked(&self.term).end() <= self.client.channel.balancer.clock.now() {
             _ = self.lost.set(too_late());
             self.task.abort();

@@ -190,6 +190,18 @@ mutant_table! {
     AddNeedsAllVoters, "add-needs-all-voters", "a member can be added only while every voter is connected";
     ElectionResetsContact, "election-resets-contact",
         "a new leader counts its followers as connected only from their first responses";
+    TokenOutlivesPassword, "token-outlives-password", "a simple token stays valid after its user's password has changed";
+    AlarmAllowsGrants, "alarm-allows-grants", "leases are granted although the NOSPACE alarm is active";
+    BacklogTooEarly, "backlog-too-early", "writes are rejected with `too many requests` although the backlog is small";
+    QuotaReachedEarly, "quota-reached-early", "the NOSPACE alarm is raised when half of the quota is used";
+    RestoreForgetsTtl, "restore-forgets-ttl", "every restored lease gets the same TTL";
+    RestoreDisablesAuth, "restore-disables-auth", "a restored cluster has the users and roles, but authentication is off";
+    LeaderTrustsOwnHash, "leader-trusts-own-hash", "a leader ignores that the majority has a different state hash";
+    ScrubSkipsPeriodic, "scrub-skips-periodic", "the periodic corruption check does not read the values back";
+    RepairNotDurable, "repair-not-durable", "a member reports a repair as complete without writing a checkpoint";
+    LockSkipsRecheck, "lock-skips-recheck", "a client takes a lock as soon as the waiter ahead of it has left the queue";
+    SessionIgnoresPause, "session-ignores-pause",
+        "a client that was paused trusts its session until the keep-alive task has run";
 }
 
 /// The set of mutants enabled in one member. Without the `mutants` feature, this type has no size.

@@ -10,6 +10,7 @@
 use std::sync::Arc;
 
 use evenkeel_proto::etcdserverpb as pb;
+use evenkeel_raft::mutant;
 use tokio::sync::watch;
 
 use crate::consensus::Consensus;
@@ -72,6 +73,7 @@ impl SpaceAlarm {
     }
 
     fn has_room(&self, cost: u64) -> bool {
+        mutant!(self.context.config.mutants, QuotaReachedEarly => let cost = cost + self.shared.published().used_bytes());
         self.context.config.quota_backend_bytes.is_none_or(|quota| self.shared.published().used_bytes() + cost < quota)
     }
 

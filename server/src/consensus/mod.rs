@@ -111,6 +111,8 @@ impl Consensus {
 
     /// Whether so many entries are committed but not yet applied that new proposals are rejected.
     pub fn lags(&self) -> bool {
+        mutant!(self.context.config.mutants, BacklogTooEarly,
+            differs self.shared.applied_index().0 + 8 < self.committed.load(Ordering::Relaxed) => return true);
         self.shared.applied_index().0 + (self.context.config.limits.apply_backlog as u64)
             < self.committed.load(Ordering::Relaxed)
     }

@@ -1,5 +1,6 @@
 //! The events that a member reports to an observer. The simulator's checkers use them; production ignores them.
 
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::pin::Pin;
 
@@ -16,6 +17,55 @@ pub trait Observer: Send + Sync {
     fn point(&self, _name: &'static str) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>> {
         None
     }
+    /// Called with the replicated state on each [`Occasion`], while the state is locked.
+    fn state(&self, _occasion: Occasion, _state: StateView<'_>) {}
+    /// Returns whether to inject `fault` now. Only builds with the feature `mutants` ask.
+    fn injects(&self, _fault: InjectedFault) -> bool {
+        false
+    }
+}
+
+/// The reason why an observer is shown the replicated state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Occasion {
+    /// An entry has been applied.
+    Changed,
+    /// The state was loaded from a checkpoint or received in a Raft snapshot.
+    Loaded,
+    /// The state is about to be copied, for example into a checkpoint or a Raft snapshot.
+    Copied,
+    /// The state is about to be written to a backup.
+    BackedUp,
+}
+
+/// The replicated state of a member.
+#[derive(Clone, Copy)]
+pub struct StateView<'a> {
+    /// The keys and leases.
+    pub store: &'a evenkeel_mvcc::Store,
+    /// The users and roles, if the data format supports them.
+    pub users: Option<&'a evenkeel_auth::Auth>,
+    /// The active alarms, as pairs of a member ID and an alarm type.
+    pub alarms: &'a BTreeSet<(u64, i32)>,
+    /// Whether the member is a learner, or `None` if the state does not list it.
+    pub is_learner: Option<bool>,
+}
+
+/// A fault of the hardware that the member's corruption checks must detect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum InjectedFault {
+    /// A put is applied with a different value.
+    WrongValue,
+    /// A put is not applied.
+    LostWrite,
+    /// A lease is granted with a different TTL.
+    WrongTtl,
+    /// A role appears that no entry has added.
+    ExtraRole,
+    /// A byte of a Raft snapshot changes on the way to this member.
+    SnapshotInTransit,
+    /// A byte of a Raft snapshot changes after its chunk has passed the checksum.
+    SnapshotInMemory,
 }
 
 /// An event that is reported to an observer.

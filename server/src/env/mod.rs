@@ -25,7 +25,7 @@ use evenkeel_storage::Disk;
 
 #[doc(hidden)]
 pub use event::Nobody;
-pub use event::{Event, NoopObserver, Observer};
+pub use event::{Event, InjectedFault, NoopObserver, Observer, Occasion, StateView};
 pub use network::{Accepted, Inbound, MessageKind, Network, Peer, QUERY_TIMEOUT};
 pub use old_paths::*;
 

@@ -10,7 +10,7 @@ use std::pin::pin;
 use evenkeel_proto::peer::answer::Answer as Said;
 use evenkeel_proto::peer::ask::Question;
 use evenkeel_proto::{etcdserverpb as pb, peer};
-use evenkeel_raft::{Index, NodeId};
+use evenkeel_raft::{Index, NodeId, mutant};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
@@ -153,6 +153,8 @@ impl Integrity {
     /// Computes the verdict, records it in metrics and logs, and acts on it.
     async fn judge(&self, check: &str, poll: &Poll) -> Verdict {
         let verdict = poll.verdict();
+        mutant!(self.context.config.mutants, LeaderTrustsOwnHash,
+            when verdict == Verdict::Outvoted && self.consensus.leader_term().is_some() => return Verdict::Undecided);
         let result = match verdict {
             Verdict::Agreed => "agreed",
             Verdict::Outvoted => "damaged",

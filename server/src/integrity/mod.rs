@@ -25,6 +25,7 @@ pub mod wal;
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_raft::mutant;
 use tokio::sync::{Mutex, Notify, watch};
 
 use crate::consensus::Consensus;
@@ -87,6 +88,7 @@ impl Integrity {
     /// Makes a repair durable, so that a restart loads the repaired state and replays no part of the WAL that was
     /// written before. Returns false if this must be retried.
     async fn make_durable(&self, log: &WeakLog) -> bool {
+        mutant!(self.context.config.mutants, RepairNotDurable => return true);
         // Each attempt may use up a WAL segment.
         if self.context.space.room() != FreeSpace::Enough || self.consensus.read_barrier().await.is_err() {
             return false;

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use evenkeel_mvcc::{ValueRef, state_hash_of};
+use evenkeel_raft::mutant;
 use evenkeel_storage::{Purpose, ValueError};
 
 use super::Integrity;
@@ -38,6 +39,7 @@ impl Integrity {
                     "the in-memory key index is corrupt; check this machine's memory, then restart the member".into(),
                 );
             }
+            mutant!(self.context.config.mutants, ScrubSkipsPeriodic => continue);
             self.unreadable(None, 0).await;
         }
     }

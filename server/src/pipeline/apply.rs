@@ -274,6 +274,10 @@ impl Applier {
         });
         mutant!(self.context.config.mutants, enabled TxnStrip,
             when !arrived.is_awaited => super::mutants::strip_reads(&mut arrived.command, self.context.config.mutants));
+        mutant!(let _injected = (!arrived.is_awaited || request.lease_grant.is_some()).then(|| {
+            let value = request.put.as_ref().map(|put| &put.value);
+            super::mutants::corrupt_command(&*self.context.env.observer, &mut arrived.command, value);
+        }));
         Ok(())
     }
 
@@ -304,6 +308,7 @@ impl Applier {
                     Ok(Reply::done(state.store.revision().0))
                 }
             };
+            mutant!(let _injected = super::mutants::corrupt_roles(&*self.context.env.observer, state));
             Ok((answer, state.store.revision().0, state.hash()))
         };
         // The task that sends heartbeats may be waiting for this thread.

@@ -47,7 +47,8 @@ pub fn apply<'a>(
         mutant!(inputs.mutants, GateByRelease => return inputs.release);
         state.cluster().level()
     };
-    if let Some(refusal) = forbidden(state, request, inputs.mutants).or_else(|| alarmed(state, request)) {
+    if let Some(refusal) = forbidden(state, request, inputs.mutants).or_else(|| alarmed(state, request, inputs.mutants))
+    {
         state.store.note_applied(index.0, term.0);
         return Ok(Effect::Refused(refusal));
     }
@@ -115,7 +116,7 @@ fn apply_auth(state: &mut State, request: &pb::InternalRaftRequest) -> Effect<'s
 
 /// Returns the error if an active alarm rejects the request. NOSPACE rejects requests that would grow the store, and
 /// CORRUPT rejects requests on keys and leases. All members decide this identically.
-fn alarmed(state: &State, request: &pb::InternalRaftRequest) -> Option<RequestError> {
+fn alarmed(state: &State, request: &pb::InternalRaftRequest, mutants: Mutants) -> Option<RequestError> {
     let grows = quota::cost(request).is_some();
     let touches = grows
         || request.txn.is_some()
@@ -125,6 +126,7 @@ fn alarmed(state: &State, request: &pb::InternalRaftRequest) -> Option<RequestEr
     if touches && state.cluster().alarmed(pb::AlarmType::Corrupt) {
         return Some(RequestError::Corrupt);
     }
+    mutant!(mutants, AlarmAllowsGrants, when request.lease_grant.is_some() => return None);
     (grows && state.cluster().alarmed(pb::AlarmType::Nospace)).then_some(RequestError::NoSpace)
 }
 

@@ -36,7 +36,9 @@ use evenkeel_mvcc::Store;
 use evenkeel_raft::Index;
 use sha1::{Digest, Sha1};
 
+use crate::env::{Occasion, StateView};
 use crate::error::RequestError;
+use crate::member::Context;
 use auth::needs::Needs;
 
 pub use cluster::{Cluster, MemberInfo};
@@ -96,6 +98,14 @@ impl State {
     pub fn authorise(&self, caller: &Caller, request: &impl Needs) -> Result<(), RequestError> {
         let Some(auth) = &self.auth else { return Ok(()) };
         Ok(auth.authorise(caller, &request.needs(), self)?)
+    }
+
+    /// Shows the state to the member's observer.
+    pub(crate) fn show(&self, context: &Context, occasion: Occasion) {
+        let is_learner = self.cluster.members.get(&context.ids.member).map(|info| info.is_learner);
+        let view =
+            StateView { store: &self.store, users: self.auth.as_deref(), alarms: &self.cluster.alarms, is_learner };
+        context.env.observer.state(occasion, view);
     }
 
     /// The hash that corruption checks compare. It covers keys, leases, users and roles. It excludes the member list,

@@ -23,6 +23,7 @@ use super::published::Published;
 use super::recent_hashes::RecentHashes;
 use super::values::ValueReader;
 use crate::env::Clock;
+use crate::env::Occasion;
 use crate::error::RequestError;
 use crate::member::Context;
 use crate::release::Version;
@@ -67,6 +68,7 @@ impl Shared {
     pub fn open(context: &Arc<Context>, state: State, log: Arc<ValueLog>) -> Result<(Arc<Shared>, Writer), ValueError> {
         let recent = RecentHashes::default();
         recent.begin(&state);
+        state.show(context, Occasion::Loaded);
         let shared = Arc::new(Shared {
             recent,
             context: context.clone(),
@@ -211,6 +213,7 @@ impl Shared {
     pub fn held_state(&self) -> (State, evenkeel_storage::Hold) {
         // Take the hold under the lock, so that no value can be freed before it exists.
         let state = self.read();
+        state.show(&self.context, Occasion::Copied);
         (state.clone(), self.values.hold())
     }
 
@@ -218,6 +221,7 @@ impl Shared {
     pub(crate) fn checkpoint_state(&self) -> (BlockingDrop<State>, BTreeSet<u32>) {
         // Read both under the lock, so that the copy and the live-byte counts are consistent.
         let state = self.read();
+        state.show(&self.context, Occasion::Copied);
         (self.drop_off_thread(state.clone()), self.values.log().unused_segments())
     }
 
@@ -299,6 +303,7 @@ impl Writer {
         let outcome = change(&mut state);
         self.0.published.update(&state);
         self.0.recent.note(&state);
+        state.show(&self.0.context, Occasion::Changed);
         outcome
     }
 
@@ -326,6 +331,7 @@ impl Writer {
         // Always republish the users, because those of a corrupt state may have had the same auth revision.
         self.0.published.set_auth(current.auth().cloned());
         self.0.recent.begin(&current);
+        current.show(&self.0.context, Occasion::Loaded);
         mutant!(self.0.context.config.mutants, AuthCacheStale,
             differs previous_auth.as_ref() != current.auth() => self.0.published.set_auth(previous_auth));
         follow(&current.store);

@@ -29,6 +29,8 @@ pub fn in_clients(settings: &Settings, options: ConnectOptions) -> ConnectOption
             InClient::NeverLeavesBlackHole => Mutant::ClientKeepsBlackHole,
             InClient::WatchHangsWithoutLeader => Mutant::ClientWatchHangs,
             InClient::RepeatsDoubtfulWrite => Mutant::ClientRepeatsWrite,
+            InClient::LockSkipsRecheck => Mutant::LockSkipsRecheck,
+            InClient::SessionIgnoresPause => Mutant::SessionIgnoresPause,
         })
     }))
 }

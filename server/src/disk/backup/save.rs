@@ -14,6 +14,7 @@ use evenkeel_storage::{Hold, Purpose};
 use prost::Message;
 
 use super::schema::{self, Lease, Rows};
+use crate::env::Occasion;
 use crate::error::RequestError;
 use crate::member::Context;
 use crate::state::shared::Shared;
@@ -64,6 +65,7 @@ impl Backup {
         state: State,
         hold: Hold,
     ) -> Result<Backup, RequestError> {
+        state.show(context, Occasion::BackedUp);
         let leases = state.store.lease_records();
         let mut leases: Vec<_> =
             leases.map(|it| Lease { id: it.id.0, ttl: it.ttl_seconds, remaining: it.remaining_seconds }).collect();

@@ -3,6 +3,8 @@
 //! Start reading at [`send`], which keeps a sliding `window` of chunks in flight. [`receive`] reorders the chunks
 //! (`reorder`) and stores their [`values`].
 
+#[cfg(feature = "mutants")]
+mod mutants;
 pub mod receive;
 mod reorder;
 pub mod send;

@@ -220,6 +220,7 @@ impl Task {
     }
 
     fn arrived(&mut self, chunk: pb::SnapshotChunk) {
+        mutant!(let chunk = super::mutants::corrupt_chunk(&*self.context.env.observer, chunk));
         if crc32c::crc32c(&chunk.data) == chunk.crc {
             self.assembly.take(Chunk { offset: chunk.offset, data: chunk.data, last: chunk.last });
         }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use evenkeel_auth::{Caller, Operation, Proof};
+use evenkeel_raft::mutant;
 
 use crate::config::auth::Tokens;
 use crate::consensus::Consensus;
@@ -83,6 +84,10 @@ impl Access {
         let token = token.strip_prefix(b"Bearer ").unwrap_or(token);
         let (sessions, known_by, now) = (self.shared.sessions(), fingerprint(token), self.context.now());
         if let Some(session) = sessions.resume(&known_by, now, config.auth.token_ttl) {
+            mutant!(config.mutants, TokenOutlivesPassword, when session.expires_at.is_none() =>
+            if let Caller::User(name, Proof::Login(at)) = session.caller.clone() {
+                return Some(Caller::User(name, Proof::Watching(at)));
+            });
             return session.expires_at.is_none_or(|end| env.clock.wall() < end).then_some(session.caller);
         }
         let Tokens::Jwt(keys) = &config.auth.tokens else { return None };
