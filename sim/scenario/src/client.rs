@@ -3,6 +3,7 @@
 use crate::cluster::Release;
 use crate::field::{Bytes, Plain, Scalar, Share, Spread, Word, plain_fields, words};
 use crate::ops::Ops;
+use crate::permissions::Permissions;
 use crate::read::{Cx, Reader};
 use crate::section::{section, unset};
 use crate::select::Selector;
@@ -40,6 +41,14 @@ words! {
         /// Operates on the leases of any client: queries a lease's TTL and keys, lists the leases, or grants or revokes
         /// one.
         LeaseAny = "lease_any",
+        /// Opens a session of the client library, and acquires and releases a lock a few times.
+        Lock = "lock",
+        /// Opens a session of the client library, observes an election, and campaigns in it a few times.
+        Election = "election",
+        /// Asks any member for its status, the members, hashes, alarms, users or roles, and checks the response.
+        Inspect = "inspect",
+        /// Sends an invalid request, and checks the error.
+        Invalid = "invalid",
     }
 }
 
@@ -185,6 +194,13 @@ section! {
         watch_ahead: Spread<f64> = Some(Spread { low: 1.0, high: 5.0 }),
         /// The user that the clients log in as, after a `users` step has created it. By default, they log in as root.
         user: Option<Name> = unset(),
+        /// The user's permissions, such as `["read", "write 0..8"]`: `read`, `write` or `readwrite`, for all keys or for
+        /// a range of the group's key numbers. By default, the user may access all keys. If the `users` step has `for`,
+        /// or the scenario refers to the event `denied`, the default is random permissions until `quiesce`.
+        permissions: Option<Permissions> = unset(),
+        /// Fraction of requests that use a rare option: `RangeStream`, `ignore_value`, `ignore_lease`, `physical`,
+        /// `hashedPassword`, or a watch ID that the client chooses.
+        rare_options: Share = Some(Share(0.0)),
         /// The etcd release whose API the clients use; by default, the cluster's release. It currently has no effect,
         /// because every operation in `mix` exists in 3.5.
         api: Option<Release> = unset(),
@@ -237,12 +253,7 @@ pub(crate) fn read(cx: &mut Cx<'_>, node: &Node) -> Option<ClientSpec> {
             knobs.user.as_ref().is_some_and(|user| user.0 == "root"),
             "omitted for root, which is the default",
         );
-        let is_balanced = knobs.balanced.extremes().contains(&&true);
-        positive(
-            "user",
-            is_balanced && knobs.user.is_some(),
-            "omitted with `balanced`: checking a login requires knowing which member received it",
-        );
+        positive("permissions", knobs.user.is_none(), "omitted without `user`, because root has all permissions");
         if let Some(entry) = reader.entry("on")
             && matches!(knobs.on, Selector::SelfNode | Selector::Others)
         {

@@ -26,6 +26,7 @@ pub mod limits;
 pub mod matrix;
 pub mod monitor;
 pub mod ops;
+pub mod permissions;
 mod problem;
 mod read;
 pub mod reference;

@@ -259,6 +259,7 @@ fn read(cx: &mut Cx<'_>, node: &Node) -> Option<Scenario> {
         constants: constants.clone(),
     };
     check_ids(cx, clients, steps, expects);
+    check_users(cx, clients, steps);
     check_planted_selectors(cx, cluster_node);
 
     let seeds = root.get("seeds").map_or(Some(SEEDS_DEFAULT), |node| read_seeds(cx, node));
@@ -406,6 +407,24 @@ fn check_ids(cx: &mut Cx<'_>, clients: &[Node], steps: &[Node], expects: &[Node]
     for (id, span) in clients.iter().chain(&steps) {
         if is_reserved(id) {
             cx.problem(span.clone(), format!("\"{id}\" is already a selector: choose another id"));
+        }
+    }
+}
+
+/// Checks that a `users` step creates the users that are named, and that `permit` changes only stated permissions.
+fn check_users(cx: &mut Cx<'_>, clients: &[Node], steps: &[Node]) {
+    if !values_of(steps, "do").iter().any(|(verb, _)| verb == "users") {
+        for (user, span) in values_of(clients, "user").into_iter().filter(|(user, _)| user != "root") {
+            cx.problem(span, format!("no step creates the user \"{user}\": add a step with `do = \"users\"`"));
+        }
+    }
+    let states =
+        |node: &&Node| matches!(&node.tree, Tree::Table(keys) if keys.iter().any(|it| it.key == "permissions"));
+    let stated: Vec<_> =
+        clients.iter().filter(states).flat_map(|it| values_of(std::slice::from_ref(it), "user")).collect();
+    for (user, span) in values_of(steps, "user") {
+        if stated.iter().all(|(known, _)| *known != user) && !cx.names.bound.iter().any(|bound| bound.name == "user") {
+            cx.problem(span, format!("no client group has `user = \"{user}\"` together with `permissions`"));
         }
     }
 }

@@ -28,6 +28,7 @@ pub const EXIT_USAGE: u8 = 2;
 /// Runs the program with this process's arguments and standard streams.
 pub fn main(world: &World) -> ExitCode {
     crate::os::fork::displace_heap();
+    crate::observe::api::prepare();
     let args: Vec<String> = std::env::args().skip(1).collect();
     ExitCode::from(execute(&args, world, &mut io::stdout().lock()))
 }

@@ -2,23 +2,28 @@
 //! deadline and ends with an outcome.
 //!
 //! All clients of one member share a connection, like the tasks of one program. Clients that log in as users share a
-//! second connection, which has no certificate.
+//! second connection, which has no certificate. A group that is paused is a program of its own, with its own connections.
+//!
+//! Every request is recorded as a use of the API, and every error is passed to the check of errors.
 
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use evenkeel::error::RequestError;
 use evenkeel_check::history::*;
-use evenkeel_check::{LeaseId, MemberId};
+use evenkeel_check::rejections::ClientError;
+use evenkeel_check::{LeaseId, MemberId, Observation};
 use evenkeel_client::raw::{Call, Channel, Receiver, Sender};
 use evenkeel_client::{ConnectOptions, Error};
-use evenkeel_proto::etcdserverpb as pb;
+use evenkeel_proto::{etcdserverpb as pb, health};
 use prost::Message;
 use tonic::Status;
 
 use super::convert;
 use crate::env::timer::Time;
+use crate::observe::run_log::RunLog;
 
 /// [`Connection::open`] gives up at this time. If a member starts serving later, the first request connects to it.
 const OPEN_UNTIL: Duration = Duration::from_secs(3);
@@ -30,19 +35,42 @@ macro_rules! path {
     };
 }
 
-/// Defines the administrative RPCs, with the method names of generated gRPC clients.
+/// The path of the `Watch` RPC.
+pub const WATCH: &str = path!("Watch/Watch");
+
+/// Defines the RPCs that are not part of the history, with the method names of generated gRPC clients.
 macro_rules! calls {
-    ($($name:ident, $method:literal: $request:ident -> $answer:ident;)*) => {
+    ($package:ident, $prefix:literal; $($name:ident, $method:literal: $request:ident -> $answer:ident;)*) => {
         impl Connection {$(
             #[doc = concat!("Calls `", $method, "`, once.")]
-            pub async fn $name(&self, request: pb::$request) -> Result<pb::$answer, Status> {
-                Ok(Box::pin(self.unary(Call::write(path!($method)), request)).await?)
+            pub async fn $name(&self, request: $package::$request) -> Result<$package::$answer, Status> {
+                let (path, sent) = (concat!($prefix, $method), self.time.now());
+                let outcome = Box::pin(self.unary((path, Call::write(path)), request)).await;
+                Ok(outcome.inspect_err(|error| self.failed($method, sent, None, error))?)
             }
         )*}
     };
 }
 
 calls! {
+    health, "/grpc.health.v1.";
+    health_check, "Health/Check": HealthCheckRequest -> HealthCheckResponse;
+    health_list, "Health/List": HealthListRequest -> HealthListResponse;
+}
+
+calls! {
+    pb, "/etcdserverpb.";
+    put, "KV/Put": PutRequest -> PutResponse;
+    range, "KV/Range": RangeRequest -> RangeResponse;
+    txn, "KV/Txn": TxnRequest -> TxnResponse;
+    lease_grant, "Lease/LeaseGrant": LeaseGrantRequest -> LeaseGrantResponse;
+    hash, "Maintenance/Hash": HashRequest -> HashResponse;
+    hash_kv_at, "Maintenance/HashKV": HashKvRequest -> HashKvResponse;
+    auth_status, "Auth/AuthStatus": AuthStatusRequest -> AuthStatusResponse;
+    user_get, "Auth/UserGet": AuthUserGetRequest -> AuthUserGetResponse;
+    user_list, "Auth/UserList": AuthUserListRequest -> AuthUserListResponse;
+    role_get, "Auth/RoleGet": AuthRoleGetRequest -> AuthRoleGetResponse;
+    role_list, "Auth/RoleList": AuthRoleListRequest -> AuthRoleListResponse;
     status, "Maintenance/Status": StatusRequest -> StatusResponse;
     alarm, "Maintenance/Alarm": AlarmRequest -> AlarmResponse;
     defragment, "Maintenance/Defragment": DefragmentRequest -> DefragmentResponse;
@@ -95,6 +123,8 @@ pub enum Credentials {
     Root,
     /// A token, if the client has logged in.
     Token(Option<String>),
+    /// A user name and a password, with which the client library logs in.
+    Password,
 }
 
 /// A connection through which requests are sent to a member.
@@ -105,6 +135,10 @@ pub struct Connection {
     is_balanced: bool,
     time: Time,
     credentials: Credentials,
+    /// Whether requests use `RangeStream` and `physical` where they can.
+    uses_rare_options: bool,
+    /// The run, and the member that the connection leads to, unless the member belongs to another cluster.
+    run: Option<(RunLog, MemberId)>,
     odd: Arc<Mutex<Option<(tonic::Code, String)>>>,
 }
 
@@ -114,13 +148,42 @@ impl Connection {
     pub fn pinned(url: &str, options: impl Fn(Option<&str>) -> ConnectOptions, time: Time) -> Connection {
         let [of_root, of_users] =
             [Some(ROOT), None].map(|name| Channel::pinned(url, options(name).with_timeout(Duration::MAX)));
-        Connection { of_root, of_users, is_balanced: false, time, credentials: Credentials::Root, odd: Arc::default() }
+        let (credentials, odd) = (Credentials::Root, Arc::default());
+        Connection {
+            of_root,
+            of_users,
+            is_balanced: false,
+            time,
+            credentials,
+            uses_rare_options: false,
+            run: None,
+            odd,
+        }
     }
 
-    /// Returns a connection that sends root's requests through `balancer`. Its unexpected errors are recorded in this
-    /// one.
-    pub fn through(&self, balancer: Channel) -> Connection {
-        Connection { of_root: balancer, is_balanced: true, ..self.with(Credentials::Root) }
+    /// Reports the requests and errors of this connection, which leads to `member`, to the run.
+    #[must_use]
+    pub fn observed_by(self, run_log: &RunLog, member: MemberId) -> Connection {
+        Connection { run: Some((run_log.clone(), member)), ..self }
+    }
+
+    /// Returns a connection that sends its requests as `other` does. Its unexpected errors are recorded in this one.
+    pub fn over(&self, other: Connection) -> Connection {
+        Connection { of_root: other.of_root, of_users: other.of_users, ..self.clone() }
+    }
+
+    /// Returns a connection that sends requests through `balancer`, which logs in with a password if `is_user` is set.
+    /// Its unexpected errors are recorded in this one.
+    pub fn through(&self, balancer: Channel, is_user: bool) -> Connection {
+        let credentials = if is_user { Credentials::Password } else { Credentials::Root };
+        let run = self.run.clone().map(|(run_log, _)| (run_log, MemberId::ANY));
+        Connection { of_root: balancer, is_balanced: true, run, ..self.with(credentials) }
+    }
+
+    /// Sets whether requests use `RangeStream` and `physical` where they can.
+    #[must_use]
+    pub fn with_rare_options(self, uses_rare_options: bool) -> Connection {
+        Connection { uses_rare_options, ..self }
     }
 
     /// Connects as soon as the member serves clients, so that connecting does not delay the first request.
@@ -137,15 +200,66 @@ impl Connection {
 
     fn shown<'a>(&self, call: Call<'a>) -> (&Channel, Call<'a>) {
         match &self.credentials {
-            Credentials::Root => (&self.of_root, call),
+            Credentials::Root | Credentials::Password => (&self.of_root, call),
             Credentials::Token(None) => (&self.of_users, call),
             Credentials::Token(Some(token)) => (&self.of_users, call.with_metadata("token", token)),
         }
     }
 
-    async fn unary<A: Message + Default>(&self, call: Call<'_>, request: impl Message) -> Result<A, Error> {
+    fn record(&self, path: &'static str, request: &[u8]) {
+        self.run.iter().for_each(|(run_log, _)| run_log.api().record(path, request));
+    }
+
+    async fn unary<A: Message + Default>(
+        &self,
+        (path, call): (&'static str, Call<'_>),
+        request: impl Message,
+    ) -> Result<A, Error> {
         let (channel, call) = self.shown(call);
+        self.record(path, &request.encode_to_vec());
         channel.unary(&call, &request).await
+    }
+
+    /// Sends the only request of a server stream, and returns the stream of responses.
+    async fn server_stream(
+        &self,
+        (path, call): (&'static str, Call<'_>),
+        request: impl Message,
+    ) -> Result<Receiver, Error> {
+        let (channel, call) = self.shown(call);
+        self.record(path, &request.encode_to_vec());
+        let (requests, responses) = channel.stream(&call).await?;
+        requests.send(&request)?;
+        requests.finish();
+        Ok(responses)
+    }
+
+    /// Returns the first response of the health service's `Watch`.
+    pub async fn health_watch(&self) -> Result<health::HealthCheckResponse, Status> {
+        let path = "/grpc.health.v1.Health/Watch";
+        let mut responses =
+            self.server_stream((path, Call::write(path)), health::HealthCheckRequest::default()).await?;
+        responses.message().await?.ok_or_else(|| Status::unavailable("the stream ended"))
+    }
+
+    /// Reads a range with `RangeStream`, and joins the chunks.
+    async fn range_stream(&self, request: pb::RangeRequest, timeout: Duration) -> Result<pb::RangeResponse, Error> {
+        let path = path!("KV/RangeStream");
+        let mut chunks = self.server_stream((path, Call::read(path).with_timeout(timeout)), request).await?;
+        let mut whole = pb::RangeResponse::default();
+        loop {
+            match chunks.message::<pb::RangeStreamResponse>().await {
+                Ok(Some(chunk)) => whole
+                    .merge(&chunk.range_response.unwrap_or_default().encode_to_vec()[..])
+                    .expect("it was just encoded"),
+                Ok(None) => return Ok(whole),
+                // A compaction ends a stream that has begun, even if the request names no revision.
+                Err(error) if !whole.kvs.is_empty() && error.message() == RequestError::Compacted.text() => {
+                    return Err(Error::InDoubt(Status::cancelled("the revision of the stream was compacted")));
+                }
+                Err(error) => return Err(error),
+            }
+        }
     }
 
     /// Returns the same connection with other credentials.
@@ -155,22 +269,20 @@ impl Connection {
 
     /// Opens a watch stream.
     pub async fn watch(&self) -> Result<(Sender, Receiver), Error> {
-        let (channel, call) = self.shown(Call::write(path!("Watch/Watch")));
+        let (channel, call) = self.shown(Call::write(WATCH));
         channel.stream(&call).await
     }
 
     /// Requests a snapshot file, and returns the stream of its chunks.
     pub async fn snapshot(&self) -> Result<Receiver, Error> {
-        let (channel, call) = self.shown(Call::write(path!("Maintenance/Snapshot")));
-        let (requests, pieces) = channel.stream(&call).await?;
-        requests.send(&pb::SnapshotRequest {})?;
-        requests.finish();
-        Ok(pieces)
+        let path = path!("Maintenance/Snapshot");
+        self.server_stream((path, Call::write(path)), pb::SnapshotRequest {}).await
     }
 
     /// Requests the hash of the entire revision history.
     pub async fn hash_kv(&self, timeout: Duration) -> Result<pb::HashKvResponse, String> {
-        let call = Call::read(path!("Maintenance/HashKV")).with_timeout(timeout);
+        let path = path!("Maintenance/HashKV");
+        let call = (path, Call::read(path).with_timeout(timeout));
         self.unary(call, pb::HashKvRequest { revision: 0 }).await.map_err(|error| error.to_string())
     }
 
@@ -182,19 +294,66 @@ impl Connection {
         timeout: Duration,
         member: &(impl Fn(&pb::ResponseHeader) -> MemberId + Sync),
     ) -> Outcome {
+        self.try_call(request, timeout, member).await.0
+    }
+
+    /// Like [`Connection::call`], and also returns whether the member rejected the client library's password.
+    pub async fn try_call(
+        &self,
+        request: &Request,
+        timeout: Duration,
+        member: &(impl Fn(&pb::ResponseHeader) -> MemberId + Sync),
+    ) -> (Outcome, bool) {
+        let sent = self.time.now();
         // Box the future. Inline, it would enlarge every enclosing future, some of them twice.
-        let error = match Box::pin(self.send(request, timeout, member)).await {
-            Ok((header, body)) => return Outcome::Ok(header, body),
-            Err(error) => error,
-        };
+        let outcome = Box::pin(self.send(request, timeout, member)).await;
+        if self.run.as_ref().is_some_and(|(run_log, _)| run_log.divergence().excuses(sent)) {
+            return (Outcome::Unknown(UnknownReason::Cancelled), false);
+        }
+        match outcome {
+            Ok((header, body)) => (Outcome::Ok(header, body), false),
+            Err(error)
+                if self.credentials == Credentials::Password && error.message() == RequestError::AuthFailed.text() =>
+            {
+                let unknown = Outcome::Unknown(UnknownReason::Cancelled);
+                (if error.may_have_happened() { unknown } else { Outcome::DefinitelyNot(Rejection::NotLoggedIn) }, true)
+            }
+            Err(error) => (self.outcome_of(request, sent, &error), false),
+        }
+    }
+
+    fn outcome_of(&self, request: &Request, sent: Duration, error: &Error) -> Outcome {
         self.refused(request, error.status());
+        self.failed("the request", sent, Some(request), error);
         match convert::failed(error.status()) {
             // Trust the library's claim that the write had no effect, so that the checkers verify it.
             Outcome::Unknown(_) if self.is_balanced && request.may_write() && !error.may_have_happened() => {
                 Outcome::DefinitelyNot(Rejection::NotTaken)
             }
+            // The library has retried, and an earlier attempt may have been applied.
+            Outcome::DefinitelyNot(rejection)
+                if self.is_balanced
+                    && error.may_have_happened()
+                    && request.may_write()
+                    && rejection != Rejection::NoSpace =>
+            {
+                Outcome::Unknown(UnknownReason::Cancelled)
+            }
             outcome => outcome,
         }
+    }
+
+    /// Passes an error to the check of errors. The request was sent at `sent`.
+    pub fn failed(&self, rpc: &'static str, sent: Duration, request: Option<&Request>, error: &Error) {
+        let Some((run_log, member)) = self.run.as_ref().filter(|(run_log, _)| run_log.is_checked(sent)) else { return };
+        let is_about_token = RequestError::from_text(error.message())
+            .is_some_and(|it| it.is_about_the_caller() && it != RequestError::PermissionDenied);
+        if self.credentials == Credentials::Password && is_about_token && matches!(error, Error::Refused(_)) {
+            let message = format!("the client library has a password, but it returned \"{}\"", error.message());
+            run_log.report(evenkeel_check::access::NAME, message);
+        }
+        let (sent, request, message) = (sent.as_nanos() as u64, request.cloned(), error.message().to_owned());
+        run_log.observe(Observation::Failed(Box::new(ClientError { member: *member, sent, rpc, request, message })));
     }
 
     /// Records the error of a request if no member may return that error.
@@ -223,15 +382,22 @@ impl Connection {
         member: &(impl Fn(&pb::ResponseHeader) -> MemberId + Sync),
     ) -> Result<(Header, Body), Error> {
         let needs_leader = self.is_balanced && !request.is_serializable();
-        let read = |path| Call::read(path).with_timeout(timeout).with_leader(needs_leader);
-        let write = |path| Call::write(path).with_timeout(timeout).with_leader(needs_leader);
+        let read = |path| (path, Call::read(path).with_timeout(timeout).with_leader(needs_leader));
+        let write = |path| (path, Call::write(path).with_timeout(timeout).with_leader(needs_leader));
         Ok(match request {
             Request::Put(put) => {
                 let reply: pb::PutResponse = self.unary(write(path!("KV/Put")), convert::put(put)).await?;
                 (convert::header(reply.header.as_ref(), member), Body::Put(convert::put_reply(reply)))
             }
             Request::Range(range) => {
-                let reply: pb::RangeResponse = self.unary(read(path!("KV/Range")), convert::range(range)).await?;
+                let is_plain = range.sort_order == SortOrder::None && range.sort_target == SortTarget::Key;
+                let bounds = [range.min_modified, range.max_modified, range.min_created, range.max_created];
+                let streams =
+                    self.uses_rare_options && !self.is_balanced && is_plain && bounds.iter().all(|it| it.0 == 0);
+                let reply: pb::RangeResponse = match streams {
+                    true => self.range_stream(convert::range(range), timeout).await?,
+                    false => self.unary(read(path!("KV/Range")), convert::range(range)).await?,
+                };
                 (convert::header(reply.header.as_ref(), member), Body::Range(convert::range_reply(reply)))
             }
             Request::DeleteRange(delete) => {
@@ -247,7 +413,7 @@ impl Connection {
                 (header, Body::Txn(reply))
             }
             Request::Compact { revision } => {
-                let request = pb::CompactionRequest { revision: revision.0, physical: false };
+                let request = pb::CompactionRequest { revision: revision.0, physical: self.uses_rare_options };
                 let reply: pb::CompactionResponse = self.unary(write(path!("KV/Compact")), request).await?;
                 (convert::header(reply.header.as_ref(), member), Body::Compact)
             }

@@ -2,8 +2,10 @@
 
 use bytes::Bytes;
 use evenkeel::error::RequestError;
+use evenkeel_check::access::PermissionType;
 use evenkeel_check::history::*;
 use evenkeel_check::{LeaseId, MemberId, Revision, Term};
+use evenkeel_proto::authpb::permission::Type;
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_proto::mvccpb;
 
@@ -41,12 +43,14 @@ pub fn range(range: &Range) -> pb::RangeRequest {
 
 /// Converts a put request to protobuf.
 pub fn put(put: &Put) -> pb::PutRequest {
+    let ignore_value = put.value == Put::KEEP_VALUE;
     pb::PutRequest {
         key: put.key.clone(),
-        value: put.value.clone(),
-        lease: put.lease.0,
+        value: if ignore_value { Bytes::new() } else { put.value.clone() },
+        lease: put.named_lease().unwrap_or_default().0,
         prev_kv: put.prev_kv,
-        ..Default::default()
+        ignore_value,
+        ignore_lease: put.lease == LeaseId::KEEP,
     }
 }
 
@@ -161,6 +165,15 @@ pub fn txn_reply(reply: pb::TxnResponse) -> Option<TxnReply> {
         });
     }
     Some(TxnReply { succeeded: reply.succeeded, replies })
+}
+
+/// Converts a permission type from protobuf.
+pub fn rights_of(kind: Type) -> Vec<PermissionType> {
+    match kind {
+        Type::Read => vec![PermissionType::Read],
+        Type::Write => vec![PermissionType::Write],
+        Type::Readwrite => vec![PermissionType::Read, PermissionType::Write],
+    }
 }
 
 /// Converts a watch event from protobuf.

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use evenkeel::release::Release;
+use evenkeel_check::rejections;
 use evenkeel_check::suite::Config as OracleConfig;
 use evenkeel_client::ConnectOptions;
 use evenkeel_disk_model::Crash;
@@ -60,6 +61,19 @@ pub trait Cluster {
     fn spawn<F>(&self, task: F) -> JoinHandle<F::Output>
     where
         F: Future<Output: Send + 'static> + Send + 'static;
+
+    /// Spawns a task of the client group with this index, in a process that can be paused by itself.
+    fn spawn_in<F>(&self, _group: usize, task: F) -> JoinHandle<F::Output>
+    where
+        F: Future<Output: Send + 'static> + Send + 'static,
+    {
+        self.spawn(task)
+    }
+
+    /// Returns the limits that justify errors, if the members report enough for that check.
+    fn limits(&self) -> Option<rejections::Limits> {
+        None
+    }
 
     /// Starts a member. Panics if it is already running.
     fn start(&self, number: u64);

@@ -86,6 +86,30 @@ pub struct Draft {
 }
 
 impl Draft {
+    /// Adds a feature to the description.
+    pub(super) fn mention(&mut self, feature: &str) {
+        self.about = format!("{}, {feature}.", self.about.trim_end_matches('.'));
+    }
+
+    /// Returns a client group that uses the same keys and timeout as the first one.
+    pub(super) fn group_like_first(&self, id: &str) -> Table {
+        let mut group = Table::new().text("id", id);
+        for key in ["keys", "key_form", "timeout"] {
+            group.set(key, self.clients[0].get(key).expect("every generated group has it"));
+        }
+        group
+    }
+
+    /// Removes the limits with these names from the cluster's settings.
+    pub(super) fn lift_limits(cluster: &mut Table, names: &[&str]) {
+        let Some(limits) = cluster.get("limits") else { return };
+        let limits = limits.trim_matches(['{', '}', ' ']).split(", ");
+        let kept: Vec<&str> = limits
+            .filter(|it| it.split(' ').next().is_some_and(|name| !name.is_empty() && !names.contains(&name)))
+            .collect();
+        cluster.set("limits", format!("{{ {} }}", kept.join(", ")));
+    }
+
     /// Returns the text of the scenario file.
     pub fn text(&self) -> String {
         let mut out = String::new();

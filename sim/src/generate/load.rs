@@ -22,6 +22,8 @@ const OPERATIONS: &[(&str, f64, f64)] = &[
     ("lease", 0.5, 0.5),
     ("lease_any", 0.5, 0.4),
     ("compact", 0.4, 0.5),
+    ("inspect", 0.4, 0.4),
+    ("invalid", 0.2, 0.3),
 ];
 /// The range of the total request rate per second, for a normal workload and for a light one.
 const RATES: [(f64, f64); 2] = [(20.0, 140.0), (5.0, 25.0)];
@@ -37,15 +39,17 @@ const SIZES: [(&str, f64, f64); 4] = [
 /// Returns the maximum number of bytes that these clients write per second.
 pub(super) fn bytes_per_second(clients: &[Table]) -> f64 {
     let number = |client: &Table, key| client.get(key).and_then(|value| value.parse::<f64>().ok()).unwrap_or_default();
-    let largest = |client: &Table| {
-        let size = client.get("value_size").unwrap_or_default();
-        SIZES.iter().find(|(known, ..)| *known == size).map_or(0.0, |(_, _, largest)| *largest)
-    };
-    clients.iter().map(|client| number(client, "rate") * largest(client)).sum()
+    clients.iter().map(|client| number(client, "rate") * largest_value(client).unwrap_or_default()).sum()
+}
+
+/// Returns the size of a group's largest value, or `None` if its sizes are not among those that this module chooses.
+pub(super) fn largest_value(client: &Table) -> Option<f64> {
+    let size = client.get("value_size").unwrap_or(SIZES[1].0);
+    SIZES.iter().find(|(known, ..)| *known == size).map(|(_, _, largest)| *largest)
 }
 
 /// The operations that make the leader confirm its leadership without a write.
-const READS: [&str; 3] = ["get", "range", "lease_any"];
+const READS: [&str; 4] = ["get", "range", "lease_any", "inspect"];
 /// The fraction of seeds in which reads are rare. A leader can then be replaced between one read and the next.
 const RARE_READS: f64 = 0.15;
 /// The range of the total rate of those rare reads, per second.
@@ -116,7 +120,9 @@ fn group(
     if choices.chance(&at("lease_names"), 0.5) {
         table.set("lease_names", choices.log_whole(&at("lease_names/count"), 1, 6));
     }
-    for (key, probability, high) in [("attach", 0.5, 0.5), ("txn_spans", 0.5, 0.7), ("watch_cancels", 0.5, 0.4)] {
+    for (key, probability, high) in
+        [("attach", 0.5, 0.5), ("txn_spans", 0.5, 0.7), ("watch_cancels", 0.5, 0.4), ("rare_options", 0.4, 0.6)]
+    {
         if choices.chance(&at(key), probability) {
             table.set(key, share(choices.log(&at(&format!("{key}/share")), 0.05, high)));
         }

@@ -14,7 +14,8 @@
 //! - [`corpus`] keeps the scenarios that reached new coverage, and mutates them.
 //! - [`guide`] runs a coverage-guided search whose results do not depend on the degree of parallelism.
 //! - `swarm` adds random faults to a written scenario, as its `[swarm]` section requests.
-//! - `knobs`, `load`, `faults`, `corruption`, `operations` and `users` generate the parts of a scenario.
+//! - `knobs`, `load`, `faults`, `corruption`, `operations`, `users`, `locks`, `quota` and `recovery` generate the
+//!   parts of a scenario.
 
 pub mod choice;
 pub mod corpus;
@@ -24,8 +25,11 @@ mod faults;
 pub mod guide;
 mod knobs;
 mod load;
+mod locks;
 mod operations;
 pub mod profile;
+mod quota;
+mod recovery;
 pub mod scenario;
 mod swarm;
 mod users;

@@ -14,6 +14,8 @@ const GROWS_BELOW: u64 = 7;
 const REPEATS_MAX: u64 = 6;
 /// The maximum number of faults that are injected during membership changes.
 const AMID_MAX: u64 = 2;
+/// The fraction of runs with restarts in which one member is also shut down until all faults end.
+const STOPS: f64 = 0.05;
 
 /// Returns the steps of the enabled administrative families.
 pub(super) fn steps(frame: &Frame, choices: &mut Choices) -> Vec<Table> {
@@ -38,9 +40,17 @@ pub(super) fn steps(frame: &Frame, choices: &mut Choices) -> Vec<Table> {
                 step.text("do", "defrag").text("node", choices.pick(&format!("{label}/node"), &["all", "random(1)"]))
             } else {
                 let keep = choices.weighted(&format!("{label}/keep"), &[(0, 3.0), (1, 1.0), (5, 1.0), (30, 1.0)]);
-                step.text("do", "compact").with("keep", keep)
+                step.text("do", "compact")
+                    .with("keep", keep)
+                    .with("physical", choices.chance(&format!("{label}/physical"), 0.2))
             });
         }
+    }
+    if frame.has(Family::Crash) && choices.chance("stop", STOPS) {
+        let at = frame.moment("stop/at", choices);
+        steps.push(Table::new().text("id", "chosen").with("at", ms(at)).text("do", "bind").text("victim", "random(1)"));
+        steps.push(Table::new().text("id", "doomed").text("after", "chosen").text("do", "mark"));
+        steps.push(Table::new().text("after", "doomed").text("do", "stop").text("node", "victim"));
     }
     if frame.has(Family::Releases) {
         releases(frame, choices, &mut steps);
@@ -48,7 +58,7 @@ pub(super) fn steps(frame: &Frame, choices: &mut Choices) -> Vec<Table> {
     steps
 }
 
-fn moment(frame: &Frame, label: &str, choices: &mut Choices) -> Table {
+pub(super) fn moment(frame: &Frame, label: &str, choices: &mut Choices) -> Table {
     Table::new().with("at", ms(frame.moment(&format!("{label}/at"), choices)))
 }
 

@@ -7,7 +7,7 @@ use super::choice::{Choices, ms};
 use super::draft::{Draft, Table};
 use super::knobs::{Frame, cluster};
 use super::profile::{Family, PLAIN, Profile, SPECIAL};
-use super::{corruption, faults, load, operations, users};
+use super::{corruption, faults, load, locks, operations, quota, recovery, users};
 
 /// The ID, and failure signature, of the expectation that a run did a minimum amount of work.
 pub const IDLE: &str = "idle";
@@ -62,7 +62,8 @@ pub fn draft(profile: &Profile, seed: u64, planted: &MutantList) -> Draft {
     } else {
         profile
     };
-    let frame = Frame::draw(profile, choices);
+    let mut frame = Frame::draw(profile, choices);
+    let diverges = recovery::plan_divergence(&mut frame, choices);
     let mut cluster = cluster(&frame, profile.swarm, choices);
     if let Some(plants) = planted.toml() {
         cluster.set("mutants", plants);
@@ -99,6 +100,9 @@ pub fn draft(profile: &Profile, seed: u64, planted: &MutantList) -> Draft {
         steps,
     };
     users::add(&mut draft, &frame, choices);
+    locks::add(&mut draft, &frame, choices);
+    recovery::add(&mut draft, &frame, diverges, choices);
+    quota::add(&mut draft, &frame, choices);
     reconcile(&mut draft);
     draft
 }
@@ -113,6 +117,7 @@ pub(super) fn until_ms(steps: &[Table]) -> Option<f64> {
 pub(super) fn reconcile(draft: &mut Draft) {
     let Draft { cluster, clients, steps, expects, .. } = draft;
     corruption::limit_to_one_disk(steps);
+    recovery::keep_repairable(cluster, steps);
     // A client that is pinned to one member would have no endpoint left if that member were removed.
     if steps.iter().any(|step| step.get_text("change") == Some("remove")) {
         let alone = clients.iter_mut().filter(|client| client.get_text("on") == Some("n1"));
@@ -131,7 +136,9 @@ pub(super) fn reconcile(draft: &mut Draft) {
     let disk_fails = |step: &Table| {
         step.get_text("error") == Some("eio") || ["rot", corruption::KEY].iter().any(|key| step.get(key).is_some())
     };
-    let may_end = |step: &Table| disk_fails(step) || step.get_text("do") == Some("member");
+    let may_end = |step: &Table| {
+        disk_fails(step) || step.get_text("do") == Some("member") || step.get_text("what") == Some("value")
+    };
     expects.retain(|expect| expect.get_text("id") != Some(ENDS));
     if !steps.iter().any(may_end) {
         expects.push(Table::new().text("id", ENDS).text("never", "exit(code != 0)"));
@@ -238,11 +245,24 @@ mod tests {
     }
 
     #[test]
+    fn the_default_profile_generates_every_step_and_every_operation() {
+        use evenkeel_scenario::Word;
+        let drafts: Vec<Draft> = (0..SEEDS).map(|seed| draft(&Profile::default(), seed, &nothing())).collect();
+        let steps = || drafts.iter().flat_map(|draft| &draft.steps);
+        let mixes = || drafts.iter().flat_map(|draft| &draft.clients).filter_map(|client| client.get("mix"));
+        let verbs =
+            evenkeel_scenario::verb::names().filter(|verb| steps().all(|step| step.get_text("do") != Some(verb)));
+        let operations = evenkeel_scenario::client::Operation::ALL.iter().map(|(name, _)| *name);
+        let operations = operations.filter(|name| mixes().all(|mix| !mix.contains(&format!(" {name} ="))));
+        assert_eq!(verbs.chain(operations).collect::<Vec<_>>(), [""; 0], "add these to the generator");
+    }
+
+    #[test]
     fn a_member_may_end_by_itself_only_where_something_gives_it_a_reason() {
         let reason = |step: &Table| {
             let disk_fails = step.get_text("error") == Some("eio")
                 || ["rot", corruption::KEY].iter().any(|key| step.get(key).is_some());
-            disk_fails || step.get_text("do") == Some("member")
+            disk_fails || step.get_text("do") == Some("member") || step.get_text("what") == Some("value")
         };
         let mut watched = 0;
         for seed in 0..SEEDS {

@@ -1,46 +1,63 @@
-//! Users in generated runs: authentication is enabled and permissions change, usually while one member's disk is full.
+//! Users in generated runs: authentication is enabled while other faults happen, and permissions and passwords change.
 
 use super::choice::{Choices, ms};
 use super::draft::{Draft, Table};
 use super::knobs::Frame;
+use super::operations::moment;
 use super::profile::Family;
 
-/// The fraction of suitable runs that have users.
-const SHARE: f64 = 0.5;
-/// The fraction of those runs in which a disk is full.
-const FULL_DISK: f64 = 0.8;
+/// The fraction of runs that have users, without and with disk errors.
+const SHARES: [f64; 2] = [0.15, 0.35];
+/// The fraction of the runs with users and disk errors in which a disk is full while authentication is enabled.
+const FULL_DISK: f64 = 0.6;
 /// Segments this small fill within a second or two of load.
 const SEGMENT_BYTES: u64 = 4_096;
+/// The fraction of the runs with users in which the user has stated permissions instead of random ones.
+const STATED: f64 = 0.25;
 
-/// Adds users to some of the runs that have disk faults. Creating the first user requires every member to respond and
-/// to run the newest release, so runs that change members or releases are skipped.
+/// Adds users to some runs.
 pub(super) fn add(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
-    let is_suitable = frame.has(Family::BadDisk) && !frame.has(Family::Membership) && !frame.has(Family::Releases);
-    if !is_suitable || frame.nodes < 3 || !choices.chance("users", SHARE) {
+    if choices.chance("users", SHARES[usize::from(frame.has(Family::BadDisk))]) {
+        add_always(draft, frame, choices);
+    }
+}
+
+/// Adds a client group that logs in, and the steps that manage its user, unless the draft has them.
+pub(super) fn add_always(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
+    if draft.clients.iter().any(|client| client.get("user").is_some()) {
         return;
     }
-    let group = Table::new().text("id", "u").text("user", "app").with("rate", 30).with("count", 3);
-    let mut group =
-        group.with("mix", "{ put = 2, get = 2, lease_any = 4, lease = 1, watch = 0.3 }").with("serializable", 0.5);
-    for key in ["keys", "key_form", "timeout"] {
-        group.set(key, draft.clients[0].get(key).expect("every generated group has it"));
+    let mut group = draft.group_like_first("u").text("user", "app").with("rate", 30).with("count", 3);
+    let mix = "{ put = 2, get = 2, range = 0.5, txn = 0.5, txn_any = 0.5, delete = 0.5, watch = 0.5, lease = 1, lease_any = 3, compact = 0.1, inspect = 0.5 }";
+    group = group.with("mix", mix).with("serializable", 0.5).with("attach", 0.2).with("rare_options", 0.3);
+    group.set("balanced", choices.chance("users/balanced", 0.3));
+    draft.cluster.set("auth_token", choices.pick("users/token", &["\"simple\"", "\"jwt\""]));
+    if choices.chance("users/ttl", 0.4) {
+        draft.cluster.set("auth_token_ttl", choices.pick("users/ttl/value", &["\"2s\"", "\"4s\""]));
     }
-    draft.clients.push(group);
-    // A member with a full disk forwards calls to the leader, which may have forgotten a simple token. The checker does
-    // not model that.
-    draft.cluster.set("auth_token", "\"jwt\"");
 
     let window = frame.until_ms - frame.from_ms;
-    let begin = frame.from_ms + window * 0.7 * choices.unit("users/at");
-    let mut steps =
-        vec![Table::new().with("at", ms(begin)).text("do", "users").with("for", ms(frame.until_ms - begin))];
+    let begin = frame.from_ms + window * 0.7 * choices.unit("users/at").powi(2);
+    let users = Table::new().text("id", "secured").with("at", ms(begin)).text("do", "users");
+    let mut steps = Vec::new();
+    if choices.chance("users/stated", STATED) {
+        let permissions =
+            ["[\"readwrite\"]", "[\"read\", \"write 0..4\"]", "[\"readwrite 0..8\"]", "[\"write\"]", "[]"];
+        group.set("permissions", choices.pick("users/permissions", &permissions));
+        let permit = moment(frame, "users/permit", choices).text("do", "permit").text("user", "app");
+        steps.extend([users, permit.with("permissions", choices.pick("users/permit/permissions", &permissions))]);
+    } else {
+        steps.push(users.with("for", ms(frame.until_ms - begin)));
+    }
     // A member cannot bootstrap on a full disk.
-    if frame.election_ms < frame.from_ms && choices.chance("users/full", FULL_DISK) {
+    let may_fill = frame.has(Family::BadDisk) && 3 <= frame.nodes && frame.election_ms < frame.from_ms;
+    if may_fill && choices.chance("users/full", FULL_DISK) {
         let node = format!("n{}", choices.range("users/full/node", 1, frame.nodes));
         let full = Table::new().with("at", ms(frame.from_ms)).text("do", "disk").text("node", node);
         steps.push(full.text("error", "enospc").with("for", ms(window)));
         draft.cluster.set("segment_bytes", SEGMENT_BYTES);
     }
+    draft.clients.push(group);
     draft.steps.splice(0..0, steps);
-    draft.about = format!("{}, users.", draft.about.trim_end_matches('.'));
+    draft.mention("users");
 }

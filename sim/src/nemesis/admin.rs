@@ -153,7 +153,7 @@ impl Nemesis {
         };
         let request = pb::MoveLeaderRequest { target_id: self.cluster.names().id(to) };
         let connection = &self.connections[leader as usize - 1];
-        match self.bounded(connection.move_leader(request)).await {
+        match self.bounded(self.justified((to, Some(request.target_id)), true, connection.move_leader(request))).await {
             RequestOutcome::Done(_) => self.ended(id, None),
             RequestOutcome::Refused(reason) => self.ended(id, Some(&reason)),
             RequestOutcome::Silence => self.ended(id, Some("no answer")),
@@ -171,11 +171,28 @@ impl Nemesis {
         self.ended(id, None);
     }
 
-    pub(super) async fn disarm(&self, step: &verb::Disarm, id: &str) {
+    pub(super) async fn disarm(self: &Arc<Self>, step: &verb::Disarm, id: &str) {
+        self.ended(id, self.clear_alarms(step.compact).await.err().as_deref());
+        if step.keep_watching == Some(true) {
+            let (nemesis, compact) = (Arc::clone(self), step.compact);
+            tokio::spawn(async move {
+                while !nemesis.workload.has_stopped() {
+                    let list = |connection: Connection| async move { connection.alarm(Default::default()).await };
+                    if nemesis.ask(false, list).await.0.is_ok_and(|answer| !answer.alarms.is_empty()) {
+                        // The next round repeats whatever has failed.
+                        let _ = nemesis.clear_alarms(compact).await;
+                    }
+                    nemesis.run_log.time().sleep(RETRY_INTERVAL).await;
+                }
+            });
+        }
+    }
+
+    async fn clear_alarms(&self, compact: bool) -> Result<(), String> {
         let give_up = self.run_log.now() + OPERATOR_TIMEOUT;
-        while step.compact && !self.compact(0).await {
-            if give_up <= self.run_log.now() {
-                return self.ended(id, Some("history could not be compacted"));
+        while compact && !self.compact(0, false).await {
+            if give_up <= self.run_log.now() || self.workload.has_stopped() {
+                return Err("history could not be compacted".into());
             }
             self.run_log.time().sleep(RETRY_INTERVAL).await;
         }
@@ -183,16 +200,10 @@ impl Nemesis {
             let request = pb::AlarmRequest { action: action as i32, member_id: of.member_id, alarm: of.alarm };
             self.ask(false, move |connection| async move { connection.alarm(request).await })
         };
-        let raised = match send(AlarmAction::Get, pb::AlarmMember::default()).await.0 {
-            Ok(answer) => answer.alarms,
-            Err(reason) => return self.ended(id, Some(&reason)),
-        };
-        for alarm in raised {
-            if let (Err(reason), _) = send(AlarmAction::Deactivate, alarm).await {
-                return self.ended(id, Some(&reason));
-            }
+        for alarm in send(AlarmAction::Get, pb::AlarmMember::default()).await.0?.alarms {
+            send(AlarmAction::Deactivate, alarm).await.0?;
         }
-        self.ended(id, None);
+        Ok(())
     }
 
     pub(super) async fn downgrade(&self, step: &verb::Downgrade, id: &str) {
@@ -217,7 +228,7 @@ impl Nemesis {
 
     /// Waits until no other operation is in progress. Returns `None` if all faults have ended by then, because no new
     /// operation may start after that.
-    async fn turn(&self, id: &str) -> Option<MutexGuard<'_, ()>> {
+    pub(super) async fn turn(&self, id: &str) -> Option<MutexGuard<'_, ()>> {
         let turn = self.operator.lock().await;
         if self.is_quiesced() {
             self.ended(id, Some("all faults had ended before it was its turn"));
@@ -266,7 +277,8 @@ impl Nemesis {
             }
             let request = request.clone();
             async move {
-                let outcome = self.cluster.watch_add(connection.member_add(request)).await;
+                let outcome =
+                    self.justified((number, None), false, self.cluster.watch_add(connection.member_add(request))).await;
                 unanswered.store(!outcome.as_ref().is_err_and(is_refusal), Ordering::Relaxed);
                 outcome
             }
@@ -323,8 +335,9 @@ impl Nemesis {
     async fn promote(&self, number: u64, insist: bool) -> Result<(), String> {
         self.cluster.names().set_stays_learner(number, false);
         let id = self.cluster.names().id(number);
-        let ask =
-            |connection: Connection| async move { connection.member_promote(pb::MemberPromoteRequest { id }).await };
+        let ask = |connection: Connection| async move {
+            self.justified((number, Some(id)), false, connection.member_promote(pb::MemberPromoteRequest { id })).await
+        };
         match self.ask(insist, ask).await {
             (Ok(_), _) => Ok(()),
             (Err(reason), true) if reason.contains("can only promote") && is_already_done(&reason) => Ok(()),
@@ -336,8 +349,9 @@ impl Nemesis {
     async fn remove(&self, number: u64, insist: bool) -> Result<(), String> {
         self.cluster.names().removal_requested(number);
         let id = self.cluster.names().id(number);
-        let ask =
-            |connection: Connection| async move { connection.member_remove(pb::MemberRemoveRequest { id }).await };
+        let ask = |connection: Connection| async move {
+            self.justified((number, Some(id)), false, connection.member_remove(pb::MemberRemoveRequest { id })).await
+        };
         match self.ask(insist, ask).await {
             (Ok(_), _) => {}
             (Err(reason), true) if reason.contains("member not found") => {}
@@ -381,7 +395,7 @@ impl Nemesis {
         let peer_urls = vec![self.cluster.peer_url(number), self.cluster.spare_peer_url(number)];
         let ask = |connection: Connection| {
             let request = pb::MemberUpdateRequest { id, peer_urls: peer_urls.clone() };
-            async move { connection.member_update(request).await }
+            async move { self.justified((number, Some(id)), false, connection.member_update(request)).await }
         };
         self.ask(insist, ask).await.0.map(|_| ())
     }

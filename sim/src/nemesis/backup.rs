@@ -2,7 +2,9 @@
 //! cluster keeps running.
 //!
 //! The new members lose power immediately after the restore. Each is then started and asked for all keys, at the
-//! backup's revision and at earlier ones, and the checker compares the results with the original history.
+//! backup's revision and at earlier ones, and the checker compares the results with the original history. The state that
+//! each member loads must also equal the backup's source in its leases, users and roles. A copy of the file with one
+//! flipped bit must be rejected.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,9 +12,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use evenkeel::config::Config;
 use evenkeel::config::auth::AuthConfig;
-use evenkeel::env::{Env, NoopObserver};
+use evenkeel::env::{Env, Event, Observer, Occasion, StateView};
 use evenkeel::restore::{Options, restore};
-use evenkeel_check::backup::RestoredData;
+use evenkeel_check::backup::{NAME, RestoredData};
 use evenkeel_check::history::{Body, KeyRange, Outcome, Range, Request};
 use evenkeel_check::{MemberId, Observation, Revision};
 use evenkeel_client::ConnectOptions;
@@ -23,12 +25,15 @@ use evenkeel_scenario::verb;
 use madsim::runtime::{Handle, NodeHandle};
 
 use super::steps::{Nemesis, REQUEST_TIMEOUT};
+use crate::cluster::Cluster;
 use crate::cluster::connection::Connection;
 use crate::env::clock::SimClock;
 use crate::env::disk::SimDisk;
 use crate::env::net::{Quality, SimNet};
 use crate::env::runtime::{create_node, node_ip};
 use crate::env::secrets::SimSecrets;
+use crate::observe::copies::Contents;
+use crate::observe::run_log::RunLog;
 
 /// The machines of the new cluster.
 const MACHINES: [u8; 3] = [201, 202, 203];
@@ -72,28 +77,66 @@ async fn save(connection: &Connection) -> Result<(Bytes, i64), tonic::Status> {
     Err(tonic::Status::unavailable("the stream ended"))
 }
 
+/// Compares the state that a restored member loads with the source of its backup.
+struct Comparison {
+    source: Contents,
+    run_log: RunLog,
+}
+
+impl Observer for Comparison {
+    fn observe(&self, _: Event<'_>) {}
+
+    fn state(&self, occasion: Occasion, state: StateView<'_>) {
+        if occasion == Occasion::Loaded
+            && let Some(difference) = Contents::of(&state).difference(&self.source, false)
+        {
+            self.run_log.report(NAME, format!("a member was restored from a backup, but it {difference}"));
+        }
+    }
+}
+
 impl Nemesis {
+    /// Downloads a snapshot file from a member. Also returns the state from which the member made it.
+    pub(super) async fn save(&self, number: u64) -> Result<(Bytes, Contents), String> {
+        let (connection, sent) = (&self.connections[number as usize - 1], self.run_log.now());
+        let (file, revision) = match connection.bounded(Box::pin(save(connection)), TIMEOUT).await.ok_or("no answer")? {
+            Ok(saved) => saved,
+            Err(status) => {
+                connection.refused(&pb::SnapshotRequest {}, &status);
+                connection.failed("Maintenance/Snapshot", sent, None, &evenkeel_client::Error::InDoubt(status.clone()));
+                return Err(status.message().to_owned());
+            }
+        };
+        if !self.run_log.is_checked(sent) {
+            return Err("the cluster was rolled back, or a member had diverged".into());
+        }
+        let source = self.cluster.machine(number).observer.backup_source(revision);
+        if source.is_none() {
+            self.run_log
+                .report(NAME, format!("a backup from n{number} is labelled r{revision}, but it is of another state"));
+        }
+        Ok((file, source.ok_or("the backup has the wrong revision")?))
+    }
+
     pub(super) async fn backup(&self, step: &verb::Backup, id: &str) {
         for number in self.members(&step.node, id, &[]) {
-            let connection = &self.connections[number as usize - 1];
-            let (file, revision) = match connection.bounded(Box::pin(save(connection)), TIMEOUT).await {
-                Some(Ok(saved)) => saved,
-                Some(Err(status)) => {
-                    connection.refused(&pb::SnapshotRequest {}, &status);
-                    return self.ended(id, Some(status.message()));
-                }
-                None => return self.ended(id, Some("no answer")),
+            let (file, source) = match self.save(number).await {
+                Ok(saved) => saved,
+                Err(reason) => return self.ended(id, Some(&reason)),
             };
+            let saved = self.run_log.now();
             let mut machines = self.cluster.restored.lock().await;
             let machines =
                 machines.get_or_insert_with(|| MACHINES.map(|machine| create_node(&name(machine), machine)).into());
-            let found = self.restored(machines, file, revision, id).await;
+            let found = self.restored(machines, file, source, id).await;
             for machine in machines {
                 Handle::current().kill(machine.id());
                 Handle::current().restart(machine.id());
                 *machine = Handle::current().get_node(machine.id()).expect("the machine exists");
             }
-            self.run_log.observe(Observation::Restored { member: MemberId(number), found });
+            if !self.run_log.was_rolled_back_since(saved) {
+                self.run_log.observe(Observation::Restored { member: MemberId(number), found });
+            }
         }
         self.ended(id, None);
     }
@@ -102,16 +145,25 @@ impl Nemesis {
         &self,
         machines: &[NodeHandle],
         file: Bytes,
-        revision: i64,
+        source: Contents,
         id: &str,
     ) -> Result<Vec<RestoredData>, String> {
+        let revision = source.store.revision().0;
+        let observer = Arc::new(Comparison { source, run_log: self.run_log.clone() });
+        let (mut corrupt, bit) =
+            (file.to_vec(), self.draws.below(self.draws.label(&format!("step/{id}/bit")), 8 * file.len() as u64));
+        corrupt[bit as usize / 8] ^= 1 << (bit % 8);
+        let disk = SimDisk::new("corrupt", &self.draws, Latencies { sync: QUICK, read: QUICK, name: QUICK });
+        if restore(&config(MACHINES[0]), &disk.mount(), &Bytes::from(corrupt), Options::default()).await.is_ok() {
+            return Err(format!("a copy of it in which bit {bit} is flipped was accepted"));
+        }
         let quality = Quality { latency: QUICK, loss: 0.0, duplicate: 0.0, reorder: 0.0, bandwidth: None };
         let (net, mut members) = (SimNet::start(&self.draws, quality, Box::new(|_| {})), Vec::new());
         for machine in MACHINES {
             let disk = SimDisk::new(&name(machine), &self.draws, Latencies { sync: QUICK, read: QUICK, name: QUICK });
-            let made = restore(&config(machine), &disk.mount(), &file, Options::default())
-                .await
-                .map_err(|error| error.to_string())?;
+            let config = Config { mutants: self.cluster.machine(1).config.mutants, ..config(machine) };
+            let made =
+                restore(&config, &disk.mount(), &file, Options::default()).await.map_err(|error| error.to_string())?;
             if made.revision != revision || made.warnings.iter().any(|warning| warning.contains("lease")) {
                 return Err(format!("it was said to be of r{revision}, and gives {made:?}"));
             }
@@ -127,7 +179,7 @@ impl Nemesis {
                 clock: Arc::new(SimClock::new(0)),
                 seed: self.draws.draw(self.draws.label(&format!("step/{id}/seed"))) ^ u64::from(machine),
                 secrets: Arc::new(SimSecrets(self.draws.clone())),
-                observer: Arc::new(NoopObserver),
+                observer: observer.clone(),
             };
             let started = node.spawn(async move { evenkeel::serve(config(machine), env).await.map(drop) });
             started.await.expect("the machine is not killed during startup").map_err(|error| error.to_string())?;

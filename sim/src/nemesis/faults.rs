@@ -1,5 +1,6 @@
 //! Steps that require a simulated cluster, mainly network, disk and clock faults.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_disk_model::Crash;
@@ -19,7 +20,7 @@ fn sides(way: Way) -> impl Iterator<Item = Side> {
 
 impl Nemesis {
     /// Executes a step that requires a simulated cluster.
-    pub(crate) async fn fault(&self, action: &Action, id: &str) {
+    pub(crate) async fn fault(self: &Arc<Self>, action: &Action, id: &str) {
         let hold = action.hold().map(|hold| hold.to_std());
         match action {
             Action::Cut(cut) => self.network(&cut.link, cut.matching.as_ref(), Effect::Cut, hold, id).await,
@@ -56,7 +57,13 @@ impl Nemesis {
                 self.clients(action, sides(slow.way).map(slowed).collect(), id).await;
             }
             Action::ResetClients(_) => self.clients(action, vec![ClientFault::Lost], id).await,
-            Action::DiskStep(disk) => self.disk(disk, hold, id).await,
+            Action::DiskStep(disk) => {
+                self.before_disk_step(disk);
+                let fills = disk.error == Some(DiskError::Enospc);
+                self.count_full_disks(i64::from(fills));
+                self.disk(disk, hold, id).await;
+                self.count_full_disks(-i64::from(fills && hold.is_some()));
+            }
             Action::ClockStep(clock) => {
                 let members = self.members(&clock.node, id, &[]);
                 let is_trouble = clock.drift.is_some_and(|drift| DRIFT_TOLERATED < drift.abs());
@@ -94,7 +101,18 @@ impl Nemesis {
             Action::Swizzle(step) => self.swizzle(step, id).await,
             Action::Users(step) => Box::pin(self.users(step, id)).await,
             Action::Backup(step) => Box::pin(self.backup(step, id)).await,
-            other => unreachable!("the step {} is handled by `Stage::act`", other.verb()),
+            Action::Permit(step) => Box::pin(self.permit(step, id)).await,
+            Action::Restore(step) => Box::pin(self.restore(step, id)).await,
+            Action::Corrupt(step) => Box::pin(self.corrupt(step, id)).await,
+            Action::PauseClients(pause) => {
+                let group = self.view.groups.iter().position(|group| *group == pause.client.0);
+                self.fault_started();
+                self.cluster.pause_clients(group, true);
+                self.run_log.time().sleep(pause.hold.to_std()).await;
+                self.cluster.pause_clients(group, false);
+                self.fault_ended();
+            }
+            other => unreachable!("the step {} is handled by `Nemesis::act`", other.verb()),
         }
     }
 
@@ -145,6 +163,9 @@ impl Nemesis {
     /// Ends all stalls and all network, disk and clock faults.
     pub(crate) fn heal_all(&self, rules: Vec<RuleId>) {
         self.run_log.points().release();
+        self.run_log.divergence().disarm();
+        self.cluster.pause_clients(None, false);
+        self.count_full_disks(i64::MIN);
         for rule in rules {
             self.cluster.net.remove_rule(rule);
         }

@@ -23,7 +23,7 @@ use crate::env::rng::Draws;
 use crate::observe::failpoints::{self, Arrived};
 use crate::observe::run_log::{GOES_ON, RunLog};
 use crate::record::trace::Value;
-use crate::workload::client::Bound;
+use crate::workload::client::{Bound, Shared};
 
 /// The interval at which conditions are polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -61,8 +61,11 @@ pub struct Nemesis {
     pub view: RunProbes,
     /// The effect of a power loss on unsynced data, as the scenario configures it.
     pub power: Mutex<Power>,
-    /// The users that the client groups name.
-    pub users: Arc<crate::workload::users::Users>,
+    /// The state that the clients share.
+    pub workload: Arc<Shared>,
+    /// The applied index and the revision at the time of the first copy of a disk.
+    #[cfg(madsim)]
+    pub(super) first_copy: Mutex<Option<(evenkeel_check::Index, evenkeel_check::Revision)>>,
     troubles: Mutex<ActiveFaults>,
     /// The member that triggered each step, by step ID.
     subjects: Mutex<BTreeMap<String, u64>>,
@@ -92,29 +95,26 @@ pub struct Power {
 struct ActiveFaults {
     rules: Vec<RuleId>,
     count: u64,
+    /// The number of active steps that have filled a disk.
+    #[cfg(madsim)]
+    full_disks: u64,
     quiesced: bool,
 }
 
 impl Nemesis {
-    /// Creates a stage without active faults.
-    pub fn new(
-        cluster: Arc<ActiveCluster>,
-        run_log: RunLog,
-        draws: Draws,
-        connections: Vec<Connection>,
-        bound: Bound,
-        view: RunProbes,
-        power: Power,
-    ) -> Nemesis {
+    /// Creates a nemesis without active faults.
+    pub fn new(cluster: Arc<ActiveCluster>, workload: Arc<Shared>, view: RunProbes, power: Power) -> Nemesis {
         Nemesis {
             cluster,
-            run_log,
-            draws,
-            connections,
-            bound,
+            run_log: workload.run_log.clone(),
+            draws: workload.draws.clone(),
+            connections: workload.connections.clone(),
+            bound: Arc::clone(&workload.bound),
             view,
             power: Mutex::new(power),
-            users: Arc::default(),
+            workload,
+            #[cfg(madsim)]
+            first_copy: Mutex::default(),
             troubles: Mutex::default(),
             subjects: Mutex::default(),
             acting: Mutex::default(),
@@ -141,6 +141,25 @@ impl Nemesis {
         let all_run = self.cluster.members().all(|machine| machine.is_meant_to_run());
         if troubles.count == 0 && all_run {
             self.run_log.observe(Observation::Calm);
+        }
+    }
+
+    /// Returns whether a fault other than the caller's own is active.
+    #[cfg(madsim)]
+    pub(super) fn has_other_faults(&self) -> bool {
+        let troubles = self.troubles.lock().expect("one thread");
+        !troubles.quiesced && 1 < troubles.count
+    }
+
+    /// Changes the number of steps that have filled a disk, and reports whether there is any.
+    #[cfg(madsim)]
+    pub(super) fn count_full_disks(&self, change: i64) {
+        use evenkeel_check::rejections::Condition;
+        let full = &mut self.troubles.lock().expect("one thread").full_disks;
+        let before = std::mem::replace(full, full.saturating_add_signed(change));
+        if (before == 0) != (*full == 0) {
+            let member = evenkeel_check::MemberId::ANY;
+            self.run_log.observe(Observation::Condition { member, condition: Condition::DiskFull, holds: 0 < *full });
         }
     }
 
@@ -420,7 +439,7 @@ impl Nemesis {
                 }
             }
             Action::Compact(compact) => {
-                self.compact(compact.keep).await;
+                self.compact(compact.keep, compact.physical).await;
             }
             Action::Mark(mark) => {
                 if let Some(hold) = mark.hold {
@@ -440,7 +459,7 @@ impl Nemesis {
 
     /// Sends one compaction request to the leader, if there is one, to keep the last `keep` revisions. Returns whether
     /// the history is now compacted that far.
-    pub(super) async fn compact(&self, keep: u64) -> bool {
+    pub(super) async fn compact(&self, keep: u64, physical: bool) -> bool {
         use evenkeel_check::history::{Outcome, Rejection, Request};
         let newest = self.cluster.members().map(|m| m.observer.with(|seen| seen.revision)).max().unwrap_or(0);
         let revision = newest - keep as i64;
@@ -451,7 +470,7 @@ impl Nemesis {
         let request = Request::Compact { revision: evenkeel_check::Revision(revision) };
         let op = self.run_log.call(0, evenkeel_check::ClientId(0), evenkeel_check::MemberId(leader), &request);
         let names = self.cluster.names().clone();
-        let outcome = self.connections[leader as usize - 1]
+        let outcome = (self.connections[leader as usize - 1].clone().with_rare_options(physical))
             .call(&request, REQUEST_TIMEOUT, &move |header| names.responder(header))
             .await;
         let is_done = matches!(outcome, Outcome::Ok(..) | Outcome::DefinitelyNot(Rejection::Compacted));

@@ -66,24 +66,41 @@ struct Membership {
     /// The configurations that were appended to Raft logs, with their learners, by index and term. They may still be
     /// truncated.
     appended: BTreeMap<(u64, u64), (BTreeSet<u64>, Configuration)>,
+    /// The configurations that were applied before that one, by index.
+    earlier: BTreeMap<u64, Configuration>,
     /// Machines that were added as learners, and whose promotion no step has requested.
     stay_learners: BTreeSet<u64>,
     /// The cluster ID in the first response.
     cluster: Option<u64>,
     /// A different cluster ID from a later response, if there was one.
     stray: Option<u64>,
+    /// The IDs of the clusters that restores have replaced. `None` is a cluster that had not responded yet.
+    replaced_clusters: Vec<Option<u64>>,
 }
 
 impl Names {
     /// Creates the mapping for the initial members, whose IDs are given starting with n1.
     pub fn new(ids: Vec<u64>) -> Names {
         let names = Names::default();
-        names.membership().configuration.voters = ids.iter().copied().map(NodeId).collect();
-        for (number, id) in (1..).zip(ids) {
-            names.learn(number, id);
-            names.joined(number);
-        }
+        names.bootstrap(ids);
         names
+    }
+
+    fn bootstrap(&self, ids: Vec<u64>) {
+        self.membership().configuration.voters = ids.iter().copied().map(NodeId).collect();
+        for (number, id) in (1..).zip(ids) {
+            self.learn(number, id);
+            self.joined(number);
+        }
+    }
+
+    /// Starts over with the members of a restored cluster. Late responses of the old cluster remain acceptable.
+    pub fn start_over(&self, ids: Vec<u64>, cluster: u64) {
+        let old = std::mem::take(&mut *self.membership());
+        let replaced_clusters = old.replaced_clusters.into_iter().chain([old.cluster]).collect();
+        let (numbers, stray, cluster) = (old.numbers, old.stray, Some(cluster));
+        *self.membership() = Membership { numbers, stray, cluster, replaced_clusters, ..Membership::default() };
+        self.bootstrap(ids);
     }
 
     fn membership(&self) -> MutexGuard<'_, Membership> {
@@ -103,7 +120,8 @@ impl Names {
     /// Returns the member that sent a response. Also records a cluster ID that differs from that of the first response.
     pub fn responder(&self, header: &ResponseHeader) -> MemberId {
         let mut membership = self.membership();
-        if *membership.cluster.get_or_insert(header.cluster_id) != header.cluster_id {
+        let is_replaced = membership.replaced_clusters.iter().any(|old| old.is_none_or(|old| old == header.cluster_id));
+        if *membership.cluster.get_or_insert(header.cluster_id) != header.cluster_id && !is_replaced {
             membership.stray = Some(header.cluster_id);
         }
         drop(membership);
@@ -126,6 +144,11 @@ impl Names {
     /// Returns the ID of the member with this number, or 0 if the machine never had one.
     pub fn id(&self, number: u64) -> u64 {
         self.membership().ids.get(&number).and_then(|ids| ids.last().copied()).unwrap_or(0)
+    }
+
+    /// Returns all IDs that the machine has had.
+    pub fn ids(&self, number: u64) -> Vec<u64> {
+        self.membership().ids.get(&number).cloned().unwrap_or_default()
     }
 
     /// Records the current ID of the machine's member. Returns whether it replaces a different ID.
@@ -168,6 +191,19 @@ impl Names {
         self.membership().configuration.clone()
     }
 
+    /// The index of that configuration.
+    pub fn configuration_index(&self) -> u64 {
+        self.membership().settled
+    }
+
+    /// Returns the configuration at `index`, which was applied, and all that were applied or appended since.
+    pub fn configurations_since(&self, index: u64) -> Vec<Configuration> {
+        let membership = self.membership();
+        let applied = membership.earlier.range(index..).map(|(_, it)| it).chain([&membership.configuration]);
+        let appended = membership.appended.range((index, 0)..).map(|(_, (_, it))| it);
+        applied.chain(appended).cloned().collect()
+    }
+
     /// Returns whether any Raft log has, or had, a configuration that is newer than the applied one.
     pub fn may_change(&self) -> bool {
         let membership = self.membership();
@@ -197,7 +233,9 @@ impl Names {
         if membership.settled < index
             && let Some((learners, configuration)) = membership.appended.remove(&(index, term))
         {
-            (membership.settled, membership.learners, membership.configuration) = (index, learners, configuration);
+            let before = (membership.settled, std::mem::replace(&mut membership.configuration, configuration));
+            membership.earlier.extend([before]);
+            (membership.settled, membership.learners) = (index, learners);
         }
     }
 

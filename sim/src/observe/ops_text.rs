@@ -64,7 +64,7 @@ fn when(revision: i64) -> RevisionSpec {
 }
 
 fn put(put: &history::Put) -> ScriptedRequest {
-    let lease = (put.lease != LeaseId::NONE).then(|| lease_name(put.lease));
+    let lease = put.named_lease().map(lease_name);
     ScriptedRequest::Put { key: put.key.to_vec(), lease, size: put.value.len() as u64, prev_kv: put.prev_kv }
 }
 

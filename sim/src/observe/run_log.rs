@@ -8,14 +8,18 @@ use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use evenkeel_check::access::{AuthEvent, Fact};
 use evenkeel_check::history::{Body, Outcome, QuorumRequest, Request};
 use evenkeel_check::observation::Observation;
-use evenkeel_check::{Checkers, ClientId, MemberId, Moment, OpId, Violation};
+use evenkeel_check::{Checkers, ClientId, MemberId, Moment, OpId, Rollback, Violation};
 use evenkeel_scenario::Nanos;
 use evenkeel_scenario::expr::Event;
 use serde_json::{Value as Json, json};
 
+use super::api::ApiUse;
+use super::copies::Digests;
 use super::coverage::Coverage;
+use super::divergence::Divergence;
 use super::event_index::EventIndex;
 use super::failpoints::Failpoints;
 use super::stats::Stats;
@@ -42,6 +46,8 @@ pub struct RunLog {
     time: Time,
     points: Arc<Failpoints>,
     coverage: Arc<Coverage>,
+    api: Arc<ApiUse>,
+    divergence: Arc<Mutex<Divergence>>,
 }
 
 /// The state behind a [`RunLog`].
@@ -54,6 +60,10 @@ pub struct Inner {
     pub stats: Stats,
     /// The cluster version and the downgrade state, as of the newest entry known to have set them.
     pub agreed: Agreed,
+    /// The digests of the states that members have copied.
+    pub digests: Digests,
+    /// The time at which the cluster was last rolled back.
+    rolled_back: Option<Duration>,
     releases: BTreeMap<u64, &'static str>,
     sequence: u64,
     operations: u64,
@@ -93,6 +103,8 @@ impl RunLog {
             happenings: EventIndex::default(),
             stats: Stats::new(groups),
             agreed: Agreed::default(),
+            digests: Digests::default(),
+            rolled_back: None,
             releases: BTreeMap::new(),
             sequence: 0,
             operations: 0,
@@ -100,7 +112,8 @@ impl RunLog {
             broken: false,
             tells_branches: false,
         };
-        RunLog { inner: Arc::new(Mutex::new(inner)), recorder, time, points: Arc::default(), coverage: Arc::default() }
+        let (points, coverage, api, divergence) = Default::default();
+        RunLog { inner: Arc::new(Mutex::new(inner)), recorder, time, points, coverage, api, divergence }
     }
 
     /// The run's clock.
@@ -116,6 +129,53 @@ impl RunLog {
     /// The run's coverage.
     pub fn coverage(&self) -> &Coverage {
         &self.coverage
+    }
+
+    /// The RPCs and fields that the run has used.
+    pub fn api(&self) -> &ApiUse {
+        &self.api
+    }
+
+    /// The injected divergence of a member's state.
+    pub fn divergence(&self) -> MutexGuard<'_, Divergence> {
+        self.divergence.lock().expect("one thread")
+    }
+
+    /// Returns whether the cluster was rolled back at or after `time`.
+    pub fn was_rolled_back_since(&self, time: Duration) -> bool {
+        self.lock().rolled_back.is_some_and(|rolled_back| time <= rolled_back)
+    }
+
+    /// Returns whether the response to a request that was sent at `sent` must be right. It need not be if a member had
+    /// an undetected divergence, or if the cluster has been rolled back.
+    pub fn is_checked(&self, sent: Duration) -> bool {
+        !self.divergence().excuses(sent) && !self.was_rolled_back_since(sent)
+    }
+
+    /// Records a violation of the check `name` that was found outside the checkers.
+    pub fn report(&self, name: &'static str, message: String) {
+        let mut inner = self.lock();
+        let moment = inner.moment(self.now());
+        inner.oracles.report(moment, name, message);
+        self.log_violation(&mut inner);
+    }
+
+    /// Passes what the response to an Auth RPC, which was sent at `sent`, says to the access checker.
+    pub fn stated(&self, sent: Duration, fact: Fact) {
+        if self.is_checked(sent) {
+            self.observe(Observation::Users(Box::new(AuthEvent::Stated(sent.as_nanos() as u64, fact))));
+        }
+    }
+
+    /// Starts the checks over, because the whole cluster is rolled back.
+    pub fn roll_back(&self, rollback: &Rollback) {
+        self.happened("rolled_back", None);
+        let (mut inner, now) = (self.lock(), self.now());
+        let moment = inner.moment(now);
+        inner.oracles.roll_back(moment, rollback);
+        (inner.rolled_back, inner.digests) = (Some(now), Digests::default());
+        inner.agreed.index = 0;
+        *self.divergence() = Divergence::default();
     }
 
     /// Time since the run began.
@@ -151,6 +211,10 @@ impl RunLog {
 
     fn tell(&self, inner: &mut Inner, now: Duration, observation: Observation) {
         inner.observe(now, observation);
+        self.log_violation(inner);
+    }
+
+    fn log_violation(&self, inner: &mut Inner) {
         if !inner.broken
             && let Some(violation) = inner.oracles.violations().first()
         {

@@ -39,6 +39,10 @@ pub struct Status {
     pub fatal: Option<String>,
     /// A failure that it reported although no injected fault or step explains it. This fails the run.
     pub unexplained_failure: Option<String>,
+    /// How often it has found data to be corrupt.
+    pub detections: u64,
+    /// How often it has completed a repair.
+    pub repairs: u64,
     /// The release that it runs, such as `3.6`.
     pub release: Option<&'static str>,
     /// Its storage version.

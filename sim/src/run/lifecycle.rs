@@ -8,9 +8,11 @@ use std::time::Duration;
 use evenkeel_check::observation::Observation;
 use evenkeel_check::suite::Config as OracleConfig;
 use evenkeel_check::{Checkers, MemberId, Violation};
-use evenkeel_scenario::cluster::Cluster as Settings;
+use evenkeel_scenario::client::Operation;
+use evenkeel_scenario::cluster::{Cluster as Settings, Release};
 use evenkeel_scenario::expr::{Expr, STEP_EVENT, eval};
 use evenkeel_scenario::step::Step;
+use evenkeel_scenario::verb::Corruption;
 use evenkeel_scenario::{Action, Decisions, Monitor, Nanos, Resolved, RunLength, Selector, Value, monitor};
 use serde_json::json;
 
@@ -156,8 +158,22 @@ impl Run {
         let has_users = resolved.steps.iter().any(|step| matches!(step.action, Action::Users(_)));
         let options = |name: Option<&str>| cluster.client_options(name.filter(|_| has_users));
         let urls: Vec<String> = cluster.machines().iter().map(|machine| cluster.client_url(machine.number)).collect();
+        let pinned = |url: &String| Connection::pinned(url, options, time.clone());
         let connections: Vec<Connection> =
-            urls.iter().map(|url| Connection::pinned(url, options, time.clone())).collect();
+            urls.iter().zip(1..).map(|(url, number)| pinned(url).observed_by(&run_log, MemberId(number))).collect();
+        let is_paused = |id: &String| {
+            resolved.steps.iter().any(|it| matches!(&it.action, Action::PauseClients(it) if it.client.0 == *id))
+        };
+        let paused = resolved.clients.iter().enumerate().filter(|(_, group)| is_paused(&group.id));
+        let own = || connections.iter().zip(&urls).map(|(shared, url)| shared.over(pinned(url))).collect();
+        let own_connections = paused.map(|(index, _)| (index, own())).collect();
+        let rolls_back = |action: &Action| {
+            matches!(action, Action::Restore(_)) || matches!(action, Action::DiskStep(it) if it.put_back.is_some())
+        };
+        if resolved.steps.iter().any(|step| rolls_back(&step.action)) {
+            run_log.lock().oracles.expect_rollback();
+        }
+        cluster.limits().into_iter().for_each(|limits| run_log.lock().oracles.check_rejections(limits));
         run_log.lock().tells_branches = resolved.mentions(TXN);
         let bound = client::Bound::default();
         let view = RunProbes {
@@ -174,8 +190,14 @@ impl Run {
             run_log: run_log.clone(),
             names: cluster.names().clone(),
             draws: draws.clone(),
-            connections: connections.clone(),
+            connections,
+            own_connections,
             urls,
+            library_of_users: mutant_config::in_clients(&resolved.cluster, options(None)),
+            is_white_box: !ActiveCluster::IS_REAL && !resolved.is_black_box(),
+            has_range_stream: resolved.cluster.release == Release::V3_7
+                && !resolved.steps.iter().any(|step| matches!(step.action, Action::Roll(_))),
+            rollbacks: Default::default(),
             library: mutant_config::in_clients(&resolved.cluster, options(Some(ROOT))),
             observers: cluster.machines().iter().map(|machine| machine.observer.clone()).collect(),
             stop: stopped,
@@ -189,10 +211,7 @@ impl Run {
             users: Arc::new(Users::of(&resolved)),
             bound: Arc::clone(&bound),
         });
-        let mut nemesis =
-            Nemesis::new(Arc::clone(&cluster), run_log.clone(), draws.clone(), connections, bound, view.clone(), power);
-        nemesis.users = shared.users.clone();
-        let nemesis = Arc::new(nemesis);
+        let nemesis = Arc::new(Nemesis::new(Arc::clone(&cluster), Arc::clone(&shared), view.clone(), power));
         let monitors = resolved.default_expects().iter().chain(&resolved.expects).map(Monitor::new).collect();
         let load = Vec::new();
         let (quiesced_since, loaded) = Default::default();
@@ -217,7 +236,7 @@ impl Run {
             for (place, op) in (0..).zip(ops) {
                 let client = Client::new(Arc::clone(&self.shared), Arc::clone(&group), index, next_client, place);
                 next_client += 1;
-                self.load.push(self.cluster.spawn(scripted::play(client, op.clone(), leases.clone())));
+                self.load.push(self.spawn(index, scripted::play(client, op.clone(), leases.clone())));
             }
             if !ops.is_empty() {
                 continue;
@@ -225,7 +244,7 @@ impl Run {
             for place in 0..group.knobs.count {
                 let client = Client::new(Arc::clone(&self.shared), Arc::clone(&group), index, next_client, place);
                 next_client += 1;
-                self.load.push(self.cluster.spawn(client.run()));
+                self.load.push(self.spawn(index, client.run()));
             }
         }
         if self.is_audited()
@@ -236,7 +255,7 @@ impl Run {
                 let (shared, place) = (Arc::clone(&self.shared), group.knobs.count);
                 let client = Client::new(shared, Arc::clone(&group), 0, next_client, place);
                 next_client += 1;
-                self.cluster.spawn(watcher::audit(client, MemberId(number)));
+                self.spawn(0, watcher::audit(client, MemberId(number)));
             }
         }
         let mut script_done_at = None;
@@ -271,6 +290,14 @@ impl Run {
             if over || self.settled(now) {
                 return None;
             }
+        }
+    }
+
+    /// Spawns a task of the client group with this index.
+    fn spawn(&self, group: usize, task: impl Future<Output = ()> + Send + 'static) -> tokio::task::JoinHandle<()> {
+        match self.shared.own_connections.contains_key(&group) {
+            true => self.cluster.spawn_in(group, task),
+            false => self.cluster.spawn(task),
         }
     }
 
@@ -338,7 +365,11 @@ impl Run {
             return Some(RunFailure::by(&violation));
         }
         // `DataLoss` is the correct response for a corrupt value, so allow it if the scenario corrupts a disk.
-        let rots = |step: &Step| matches!(&step.action, Action::DiskStep(disk) if disk.rot.is_some() || disk.damaged.is_some());
+        let rots = |step: &Step| match &step.action {
+            Action::DiskStep(disk) => disk.rot.is_some() || disk.damaged.is_some(),
+            Action::Corrupt(corrupt) => corrupt.what == Corruption::Value,
+            _ => false,
+        };
         let told = self.shared.connections.iter().find_map(Connection::odd);
         if let Some((code, message)) = told
             && !(code == tonic::Code::DataLoss && self.resolved.steps.iter().any(rots))
@@ -458,6 +489,7 @@ impl Run {
         }
         counters
             .extend(self.run_log.points().visits().into_iter().map(|(name, count)| (format!("point {name}"), count)));
+        counters.extend(self.run_log.api().names().into_iter().map(|name| (name, 1)));
         let inner = self.run_log.lock();
         let until = self.loaded.unwrap_or_else(|| self.run_log.now());
         counters.extend(summary::figures(&inner.happenings, &inner.stats, self.resolved.clients.len(), until));
@@ -474,6 +506,19 @@ fn not_simulated(resolved: &Resolved) -> Option<String> {
     use evenkeel_scenario::MessageKind;
     if resolved.swarm.is_some() {
         return Some("[swarm]: the section was not expanded into steps".into());
+    }
+    let uses_locks = |(operation, weight): &(Operation, f64)| {
+        matches!(operation, Operation::Lock | Operation::Election) && 0.0 < *weight
+    };
+    let locking = resolved.clients.iter().find(|group| group.knobs.mix.0.iter().any(uses_locks));
+    if let Some(group) = locking.filter(|_| ActiveCluster::IS_REAL || resolved.is_black_box()) {
+        return Some(format!("client {}: locks and elections can be checked only with the white-box checks", group.id));
+    }
+    let needs_checks = |step: &&Step| matches!(&step.action, Action::Corrupt(it) if it.what != Corruption::Snapshot);
+    if let Some(step) =
+        resolved.steps.iter().find(needs_checks).filter(|_| resolved.cluster.corrupt_check == Nanos::ZERO)
+    {
+        return Some(format!("step {}: members look for corruption only if the cluster sets `corrupt_check`", step.id));
     }
     for plant in resolved.cluster.mutants.0.iter().chain(&resolved.cluster.switches.0) {
         if !matches!(plant.on, Selector::All | Selector::Node(_)) {

@@ -154,8 +154,12 @@ fn why_not(step: &Step, missing: &Missing) -> Option<String> {
         | Action::ResetClients(_)
         | Action::Swizzle(_) => Some("faults cannot be injected into real connections"),
         Action::DiskStep(step) if step.wiped == Some(true) => Some("the disk of a real server cannot be wiped"),
-        Action::Users(_) => Some("a real server does not report at which revision its users change"),
-        Action::Backup(_) => Some("real runs do not start a second cluster"),
+        Action::Users(_) | Action::Permit(_) => {
+            Some("a real server does not report at which revision its users change")
+        }
+        Action::Backup(_) | Action::Restore(_) => Some("real runs do not start a second cluster"),
+        Action::Corrupt(_) => Some("a release build cannot be made to corrupt its data"),
+        Action::PauseClients(_) => Some("the clients run in the simulator's own process"),
         Action::Stall(_) => Some("a release build has no failpoints"),
         Action::DiskStep(_) => Some("the behavior of real disks cannot be controlled"),
         Action::ClockStep(_) => Some("processes share the machine's clock"),

@@ -8,7 +8,8 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use evenkeel_check::history::WatchRequest;
+use evenkeel::error::RequestError;
+use evenkeel_check::history::{Header, WatchRequest};
 use evenkeel_check::{MemberId, Observation, Revision, StreamId, WatchKey};
 use evenkeel_client::Error;
 use evenkeel_client::raw::Channel;
@@ -22,6 +23,8 @@ use crate::cluster::convert;
 pub(super) struct Balancer {
     channel: Channel,
     members: Vec<u64>,
+    /// The password with which the library logs in, if any.
+    password: Option<String>,
 }
 
 impl Client {
@@ -32,8 +35,9 @@ impl Client {
         let urls = || members.iter().map(|number| self.shared.urls[*number as usize - 1].clone()).collect::<Vec<_>>();
         let mut balancer = self.balancer.lock().expect("one thread");
         let balancer = balancer.get_or_insert_with(|| {
-            let options = self.shared.library.clone().with_seed(self.below("library", u64::MAX));
-            Balancer { channel: Channel::balanced(&urls(), options), members: members.clone() }
+            let (options, password) = self.library_options();
+            let channel = Channel::balanced(&urls(), options.with_seed(self.below("library", u64::MAX)));
+            Balancer { channel, members: members.clone(), password }
         });
         if balancer.members != members {
             balancer.channel.set_endpoints(&urls());
@@ -42,40 +46,65 @@ impl Client {
         balancer.channel.clone()
     }
 
+    /// Returns the password of the current balanced channel.
+    pub(super) fn library_password(&self) -> Option<String> {
+        self.balancer.lock().expect("one thread").as_ref()?.password.clone()
+    }
+
     /// Runs a watch through the client library until the time `until`.
     pub(super) async fn watch_anywhere(&self, request: WatchRequest, until: Duration) {
         let (run_log, mut finish) = (&self.shared.run_log, self.shared.finish.clone());
         let watch = WatchKey(1 + self.shared.watches.fetch_add(1, Ordering::Relaxed));
         let (create, stream) = (convert::watch(&request), StreamId(watch.0));
         run_log.aside("watching", || json!({"watch": watch.0, "client": self.id.0}));
+        let ((connection, login), opened) = (self.credentials(MemberId::ANY), run_log.now());
+        self.watch_opened(watch, MemberId::ANY, &request, login.clone());
         run_log.observe(Observation::WatchOpen { watch, stream, member: MemberId::ANY, request, resumes: None });
         self.watched(watch, true);
         tokio::select! {
             biased;
             _ = finish.wait_for(|finish| *finish) => {}
             () = run_log.time().alarm(until) => {}
-            ended = self.read_watch(watch, create) => if let Err(error) = ended {
-                self.shared.connections[0].refused(&"Watch", error.status());
+            ended = self.read_watch(watch, create) => match ended {
+                Ok(()) => {}
+                Err(error) if error.message() == RequestError::AuthFailed.text() => self.password_rejected(login),
+                Err(error) if self.watch_ended(watch, error.message()).is_some() => {
+                    connection.failed("Watch", opened, None, &error);
+                    run_log.happened("watch_cancelled", None);
+                }
+                Err(error) => connection.refused(&"Watch", error.status()),
             },
         }
+        self.watch_ended(watch, "");
         self.watched(watch, false);
         run_log.observe(Observation::WatchClosed { watch });
     }
 
-    /// Opens the watch and records its responses. Returns an error only if the watch could not be opened. Any later end
-    /// is recorded as a cancellation, for which compaction is the only valid reason.
+    /// Opens the watch and records its responses. Returns an error only if the watch could not be opened, or if its user
+    /// was rejected. Any other end is recorded as a cancellation, for which compaction is the only valid reason.
     async fn read_watch(&self, watch: WatchKey, create: pb::WatchCreateRequest) -> Result<(), Error> {
         let run_log = &self.shared.run_log;
         let signed =
             |header: Option<&pb::ResponseHeader>| convert::header(header, |it| self.shared.names.responder(it));
+        let opened = run_log.now();
+        let is_excused = |header: &Header| run_log.divergence().excuses_watch(header.member.0, opened);
         let (watcher, mut answers) = self.balancer().watch(create).await?;
         let mut last = signed(Some(watcher.header()));
+        if is_excused(&last) {
+            return Ok(());
+        }
         run_log.observe(Observation::WatchCreated { watch, watch_id: 0, header: last });
         let (compacted, reason) = loop {
             let answer = match answers.message().await {
+                Ok(Some(answer)) if is_excused(&signed(answer.header.as_ref())) => return Ok(()),
+                Ok(Some(answer)) if answer.canceled && self.watch_ended(watch, &answer.cancel_reason).is_some() => {
+                    run_log.happened("watch_cancelled", None);
+                    return Ok(());
+                }
                 Ok(Some(answer)) if answer.canceled => break (answer.compact_revision, answer.cancel_reason),
                 Ok(Some(answer)) => answer,
                 Ok(None) => break (0, String::new()),
+                Err(error) if self.group.knobs.user.is_some() && is_about_the_user(&error) => return Err(error),
                 Err(error) => break (0, error.to_string()),
             };
             let header = signed(answer.header.as_ref());
@@ -85,7 +114,8 @@ impl Client {
             if answer.events.is_empty() {
                 run_log.observe(Observation::WatchProgress { stream: StreamId(watch.0), watch: Some(watch), header });
             } else {
-                let events = answer.events.into_iter().map(convert::event).collect();
+                let events: Vec<_> = answer.events.into_iter().map(convert::event).collect();
+                self.watch_delivered(opened, &events);
                 run_log.observe(Observation::WatchEvents { watch, header, events, fragment: answer.fragment });
                 self.watched(watch, true);
             }
@@ -98,4 +128,9 @@ impl Client {
         run_log.observe(Observation::WatchCanceled { watch, compact_revision: Revision(compacted), reason });
         Ok(())
     }
+}
+
+fn is_about_the_user(error: &Error) -> bool {
+    RequestError::from_text(error.message())
+        .is_some_and(|it| it.is_about_the_caller() || it == RequestError::AuthFailed)
 }

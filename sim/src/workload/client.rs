@@ -17,7 +17,7 @@ use evenkeel_scenario::{Label, Scalar, Spread};
 
 use super::balanced::Balancer;
 use super::users::{Session, Users};
-use super::{keys, leases, watcher};
+use super::{keys, leases, locks, watcher};
 use crate::cluster::MemberObserver;
 use crate::cluster::connection::Connection;
 use crate::cluster::convert;
@@ -51,10 +51,20 @@ pub struct Shared {
     pub draws: Draws,
     /// One connection per member, starting with n1.
     pub connections: Vec<Connection>,
+    /// The connections of the groups that do not use those, by the index of the group.
+    pub own_connections: BTreeMap<usize, Vec<Connection>>,
     /// One client URL per member, starting with n1.
     pub urls: Vec<String>,
     /// The connection options of balanced clients.
     pub library: ConnectOptions,
+    /// The same for balanced clients that log in as users, which have no certificate.
+    pub library_of_users: ConnectOptions,
+    /// Whether the checkers are told what the members apply.
+    pub is_white_box: bool,
+    /// Whether all members have the `RangeStream` RPC throughout the run.
+    pub has_range_stream: bool,
+    /// How often the whole cluster has been rolled back.
+    pub rollbacks: AtomicU64,
     /// One observer per member, starting with n1.
     pub observers: Vec<Arc<MemberObserver>>,
     /// Set when clients must stop sending requests.
@@ -78,6 +88,13 @@ pub struct Shared {
     pub users: Arc<Users>,
     /// The member numbers for each name that `bind` has defined.
     pub bound: Bound,
+}
+
+impl Shared {
+    /// Whether the run's load has ended.
+    pub fn has_stopped(&self) -> bool {
+        *self.stop.borrow()
+    }
 }
 
 /// Maps each name defined by `bind` to member numbers.
@@ -113,8 +130,8 @@ pub struct Client {
     pub label: Arc<str>,
     /// The number of unique values that it has generated.
     pub values: Arc<AtomicU64>,
-    /// The number of its running watch tasks and lease tasks, in that order.
-    pub kept: Arc<[AtomicU64; 2]>,
+    /// The number of its running watch tasks, lease tasks and sessions, in that order.
+    pub kept: Arc<[AtomicU64; 3]>,
     /// The number of its operations that are still outstanding in the background.
     late: Arc<AtomicU64>,
     labels: Arc<Mutex<BTreeMap<&'static str, Label>>>,
@@ -173,9 +190,20 @@ impl Client {
         spread.at(self.shared.draws.draw(self.about(what)))
     }
 
+    /// Returns whether the next request uses a rare option.
+    pub(super) fn is_rare(&self) -> bool {
+        let share = self.group.knobs.rare_options.0;
+        0.0 < share && self.chance("rare", share)
+    }
+
+    /// Returns root's connection to `member`.
+    pub(super) fn pinned(&self, member: MemberId) -> &Connection {
+        &self.shared.own_connections.get(&self.group_index).unwrap_or(&self.shared.connections)[member.0 as usize - 1]
+    }
+
     /// Whether the run's load has ended.
     pub fn stopped(&self) -> bool {
-        *self.shared.stop.borrow()
+        self.shared.has_stopped()
     }
 
     /// Whether the run has ended.
@@ -241,9 +269,14 @@ impl Client {
         let shared = &self.shared;
         let op = shared.run_log.call(self.group_index, self.id, member, &request);
         shared.names.called(op, &request);
-        let connection = self.connection(op, member, &request);
-        let timeout = self.group.knobs.timeout.to_std();
-        let outcome = connection.call(&request, timeout, &|header| shared.names.responder(header)).await;
+        let is_rare = self.is_rare() && (shared.has_range_stream || !matches!(request, Request::Range(_)));
+        let (connection, login) = self.connection(op, member, &request);
+        let (connection, timeout) = (connection.with_rare_options(is_rare), self.group.knobs.timeout.to_std());
+        let (outcome, is_wrong_password) =
+            connection.try_call(&request, timeout, &|header| shared.names.responder(header)).await;
+        if is_wrong_password {
+            self.password_rejected(login);
+        }
         if let Outcome::Ok(_, Body::LeaseGrant { lease, .. }) = &outcome {
             shared.leases.granted(*lease);
         }
@@ -251,7 +284,7 @@ impl Client {
             shared.newest.fetch_max(header.revision.0, Ordering::Relaxed);
         }
         shared.run_log.returned(op, outcome.clone());
-        self.log_in_if_required(&outcome).await;
+        self.log_in_if_required(member, &outcome).await;
         (op, outcome)
     }
 
@@ -294,7 +327,13 @@ impl Client {
     /// background, so that one unresponsive member does not stop the load. [`LATE_MAX`] limits such operations.
     async fn answered(&self, member: MemberId) -> Option<Outcome> {
         let client = self.clone();
-        let mut step = Box::pin(async move { client.step(member).await });
+        let mut step = Box::pin(async move {
+            match client.step(member).await {
+                // The client has logged in since. If it waited for its next turn, the new token could expire too.
+                Outcome::DefinitelyNot(Rejection::NotLoggedIn) => Box::pin(client.step(member)).await,
+                outcome => outcome,
+            }
+        });
         if self.late.load(Ordering::Relaxed) < LATE_MAX / self.group.knobs.count {
             tokio::select! {
                 biased;
@@ -341,6 +380,7 @@ impl Client {
             Operation::Put => Request::Put(self.put(prev_kv)),
             Operation::Get => Request::Range(self.read(KeyRange::one(self.key()))),
             Operation::Range => Request::Range(self.range()),
+            Operation::Txn if self.shared.is_white_box && self.is_rare() => Request::Txn(self.partial_put()),
             Operation::Txn => Request::Txn(self.txn()),
             Operation::TxnAny => Request::Txn(self.any_txn()),
             Operation::TxnCas => return self.compare_and_swap(member).await,
@@ -352,10 +392,7 @@ impl Client {
             },
             Operation::Watch => {
                 if self.kept[0].fetch_add(1, Ordering::Relaxed) < WATCHES_MAX {
-                    match self.group.knobs.user {
-                        Some(_) => tokio::spawn(self.clone().watch_as_user(member)),
-                        None => tokio::spawn(watcher::keep(self.clone())),
-                    };
+                    tokio::spawn(watcher::keep(self.clone()));
                 } else {
                     self.kept[0].fetch_sub(1, Ordering::Relaxed);
                 }
@@ -370,6 +407,20 @@ impl Client {
                 Request::Range(self.read(KeyRange::one(self.key())))
             }
             Operation::LeaseAny => self.about_leases(),
+            operation @ (Operation::Lock | Operation::Election) => {
+                if self.kept[2].compare_exchange(0, 1, Ordering::Relaxed, Ordering::Relaxed).is_ok() {
+                    tokio::spawn(locks::keep(self.clone(), operation == Operation::Election));
+                }
+                Request::Range(self.read(KeyRange::one(self.key())))
+            }
+            Operation::Inspect => {
+                tokio::spawn(self.clone().inspect());
+                Request::Range(self.read(KeyRange::one(self.key())))
+            }
+            Operation::Invalid => {
+                tokio::spawn(self.clone().send_invalid());
+                Request::Put(self.put(prev_kv))
+            }
         };
         self.call_again(member, request).await
     }

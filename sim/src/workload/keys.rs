@@ -51,6 +51,15 @@ pub fn between(form: KeyForm, from: u64, to: u64) -> KeyRange {
     if from < to { KeyRange::span(from, to) } else { KeyRange::span(to, from) }
 }
 
+/// Returns ranges that contain the keys with these indexes, and none with another index.
+pub fn ranges(form: KeyForm, places: std::ops::Range<u64>) -> Vec<KeyRange> {
+    match form {
+        // Only these keys are ordered by their indexes.
+        KeyForm::Plain if !places.is_empty() && places.end < 10_000 => vec![between(form, places.start, places.end)],
+        _ => places.map(|place| KeyRange::one(name(form, place))).collect(),
+    }
+}
+
 /// Returns the range of all keys with the prefix `key`, encoded as etcd clients encode it.
 pub fn beginning_with(key: &Bytes) -> KeyRange {
     let mut end = key.to_vec();

@@ -63,7 +63,7 @@ impl Client {
         }
     }
 
-    fn lease_ttl(&self) -> i64 {
+    pub(super) fn lease_ttl(&self) -> i64 {
         self.at("lease-ttl", &self.group.knobs.lease_ttl).to_std().as_secs().max(1) as i64
     }
 

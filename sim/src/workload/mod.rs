@@ -2,13 +2,18 @@
 //!
 //! - [`client`] runs one client. `target` chooses the member that it calls, and `balanced` leaves that to the library.
 //! - [`watcher`], [`leases`], `transactions` and [`users`] add watches, leases, transactions and authentication.
+//! - `locks` uses the library's sessions, locks and elections.
+//! - `inspect` sends the read-only RPCs of operators, and `invalid` sends requests that must be rejected.
 //! - [`scripted`] sends the operations that a scenario lists explicitly.
 //! - `keys` generates keys and values.
 
 mod balanced;
 pub mod client;
+mod inspect;
+mod invalid;
 pub(crate) mod keys;
 pub mod leases;
+mod locks;
 pub mod scripted;
 mod target;
 mod transactions;

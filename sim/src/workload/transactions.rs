@@ -56,6 +56,23 @@ impl Client {
         self.some_txn(DEPTH_MAX, &mut Written::default())
     }
 
+    /// Generates a transaction that keeps the value or the lease of an existing key while it puts the other. Its first
+    /// put has a unique value, which identifies the transaction.
+    pub(super) fn partial_put(&self) -> Txn {
+        let (first, key) = (self.key(), self.key());
+        let mut success = vec![TxnOp::Put(Put { key: first.clone(), value: self.value(), ..Put::default() })];
+        let (value, lease) = match self.below("partial", 3) {
+            0 => (Put::KEEP_VALUE, self.some_lease()),
+            1 => (self.value(), LeaseId::KEEP),
+            _ => (Put::KEEP_VALUE, LeaseId::KEEP),
+        };
+        if key != first {
+            success.push(TxnOp::Put(Put { key: key.clone(), value, lease, prev_kv: self.chance("partial", 0.3) }));
+        }
+        let exists = Compare { keys: KeyRange::one(key), relation: Relation::Greater, target: Target::Version(0) };
+        Txn { compares: vec![exists], success, failure: Vec::new() }
+    }
+
     /// Generates a transaction of serializable reads, which any member can serve from its local state.
     fn local_txn(&self) -> Txn {
         let read = || TxnOp::Range(Range { serializable: true, ..self.read_inside() });

@@ -1,35 +1,80 @@
 //! Clients that authenticate as users. They log in when the server requires it, and report to the access checker which
-//! login each request uses.
+//! login each request uses. A balanced client leaves the logins to the client library.
 //!
 //! All other clients, and the operator, present a certificate for root ([`crate::cluster::connection::Credentials`]).
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use evenkeel::error::RequestError;
 use evenkeel_check::access::{AuthEvent, Login};
-use evenkeel_check::history::{Outcome, Rejection, Request};
-use evenkeel_check::{MemberId, Observation, OpId, Revision};
+use evenkeel_check::history::{Event, KeyRange, Outcome, Range, Rejection, Request, WatchRequest};
+use evenkeel_check::{MemberId, Observation, OpId, WatchKey};
+use evenkeel_client::ConnectOptions;
+use evenkeel_proto::authpb::permission::Type;
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_scenario::Resolved;
 use evenkeel_scenario::client::ClientKnobs;
 use evenkeel_scenario::cluster::Tokens;
+use evenkeel_scenario::permissions::Permissions;
+use evenkeel_scenario::verb::Action;
 
 use super::client::Client;
+use super::keys;
 use crate::cluster::connection::{Connection, Credentials};
 
 /// The fraction of logins that use the previous password.
 const OLD_PASSWORDS: f64 = 0.25;
-/// The duration of a user's watch.
-const WATCH_TIME: Duration = Duration::from_secs(4);
+/// The roles of the users with random permissions.
+pub const ROLES: [&str; 3] = ["red", "green", "blue"];
+/// The access checker knows a watch by its key plus this, as if it were an operation.
+const WATCH_OPS: u64 = 1 << 62;
+
+/// A permission for a range of keys.
+#[derive(Clone)]
+pub struct Grant(pub Type, pub KeyRange);
+
+impl Grant {
+    /// Returns the permission to read and write all keys.
+    pub fn everything() -> Grant {
+        Grant(Type::Readwrite, KeyRange::all())
+    }
+
+    /// Converts the stated permissions of a group's user. Permissions for the same keys are merged, because a role has
+    /// only one for each range.
+    pub fn all(group: &ClientKnobs, permissions: &Permissions) -> Vec<Grant> {
+        let mut types: BTreeMap<KeyRange, (bool, bool)> = BTreeMap::new();
+        for permission in &permissions.0 {
+            let ranges = match permission.keys.clone() {
+                None => vec![KeyRange::all()],
+                Some(numbers) => keys::ranges(group.key_form, numbers.start..numbers.end.min(group.keys)),
+            };
+            for keys in ranges {
+                let (reads, writes) = types.entry(keys).or_default();
+                (*reads, *writes) = (*reads || permission.reads, *writes || permission.writes);
+            }
+        }
+        let kind = |(reads, writes)| {
+            if reads && writes {
+                Type::Readwrite
+            } else if reads {
+                Type::Read
+            } else {
+                Type::Write
+            }
+        };
+        types.into_iter().map(|(keys, allows)| Grant(kind(allows), keys)).collect()
+    }
+}
 
 /// The users of a run.
 #[derive(Default)]
 pub struct Users {
     /// The settings of each user's client group, which determine the keys that the user accesses.
     pub groups: BTreeMap<String, ClientKnobs>,
+    /// The permissions of the users that do not get random ones.
+    pub stated: Mutex<BTreeMap<String, Vec<Grant>>>,
     /// The number of each user's newest password.
     pub(crate) passwords: Mutex<BTreeMap<String, u64>>,
     /// The time for which a token is guaranteed to be valid.
@@ -55,50 +100,101 @@ impl Users {
         } else {
             resolved.cluster.auth_token_ttl.to_std() / 2
         };
-        Users { groups: named.collect(), passwords: Mutex::default(), token_time }
+        let changes =
+            |step: &evenkeel_scenario::step::Step| matches!(&step.action, Action::Users(it) if it.hold.is_some());
+        let is_random = resolved.steps.iter().any(changes) || resolved.mentions("denied");
+        let mut stated: BTreeMap<String, Vec<Grant>> = BTreeMap::new();
+        for (user, group) in named.clone() {
+            if let Some(permissions) = &group.permissions {
+                stated.entry(user).or_default().extend(Grant::all(&group, permissions));
+            }
+        }
+        for (user, _) in named.clone().filter(|_| !is_random) {
+            stated.entry(user).or_insert_with(|| vec![Grant::everything()]);
+        }
+        Users { groups: named.collect(), stated: Mutex::new(stated), passwords: Mutex::default(), token_time }
+    }
+
+    /// Returns the users whose permissions are chosen and changed at random.
+    pub fn with_random_permissions(&self) -> Vec<&str> {
+        let stated = self.stated.lock().expect("one thread");
+        self.groups.keys().filter(|user| !stated.contains_key(*user)).map(String::as_str).collect()
+    }
+
+    fn newest_password(&self, user: &str) -> u64 {
+        self.passwords.lock().expect("one thread").get(user).copied().unwrap_or(0)
     }
 }
 
 impl Client {
-    /// Returns a connection to `member` that uses this client's token, and the login that produced the token.
-    fn as_user(&self, member: MemberId) -> (Connection, Option<Login>) {
+    /// Returns the options of a new balanced channel, and the password with which it logs in, if any.
+    pub(super) fn library_options(&self) -> (ConnectOptions, Option<String>) {
+        let Some(user) = &self.group.knobs.user else { return (self.shared.library.clone(), None) };
+        let password = password(&user.0, self.shared.users.newest_password(&user.0));
+        (self.shared.library_of_users.clone().with_user(user.0.clone(), password.clone()), Some(password))
+    }
+
+    /// Returns this client's connection to `member`, and the login that its requests use.
+    pub(super) fn credentials(&self, member: MemberId) -> (Connection, Option<Login>) {
+        let user = self.group.knobs.user.as_ref().map(|user| user.0.clone());
+        if member == MemberId::ANY {
+            let connection = self.pinned(MemberId(1)).through(self.balancer(), user.is_some());
+            // The library may log in at any time during the call, and renews its token as needed.
+            let now = self.shared.run_log.now();
+            let during = now.as_nanos() as u64..(now + self.group.knobs.timeout.to_std()).as_nanos() as u64;
+            let login = user.zip(self.library_password());
+            return (connection, login.map(|(user, password)| Login { user, password, during, good_until: 0 }));
+        }
+        if user.is_none() {
+            return (self.pinned(member).clone(), None);
+        }
         let (token, login) = self.session.lock().expect("one thread").clone().unzip();
-        (self.shared.connections[member.0 as usize - 1].with(Credentials::Token(token)), login)
+        (self.pinned(member).with(Credentials::Token(token)), login)
     }
 
     /// Returns the connection for an operation that was just recorded. Reports a user's request to the access checker.
-    pub(super) fn connection(&self, op: OpId, member: MemberId, request: &Request) -> Connection {
-        if member == MemberId::ANY {
-            return self.shared.connections[0].through(self.balancer());
+    pub(super) fn connection(&self, op: OpId, member: MemberId, request: &Request) -> (Connection, Option<Login>) {
+        let (connection, login) = self.credentials(member);
+        if self.group.knobs.user.is_some() {
+            self.tell(AuthEvent::Calls(op, member, request.clone(), login.clone()));
         }
-        if self.group.knobs.user.is_none() {
-            return self.shared.connections[member.0 as usize - 1].clone();
-        }
-        let (connection, login) = self.as_user(member);
-        self.tell(AuthEvent::Calls(op, member, request.clone(), login));
-        connection
+        (connection, login)
     }
 
     /// Logs in if the outcome says that a login is required, and records denied requests.
-    pub(super) async fn log_in_if_required(&self, outcome: &Outcome) {
-        match (outcome, &self.group.knobs.user) {
-            (Outcome::DefinitelyNot(Rejection::NotLoggedIn), Some(user)) => Box::pin(self.log_in(&user.0)).await,
-            (Outcome::DefinitelyNot(Rejection::Denied), _) => _ = self.shared.run_log.happened("denied", None),
+    pub(super) async fn log_in_if_required(&self, member: MemberId, outcome: &Outcome) {
+        match outcome {
+            Outcome::DefinitelyNot(Rejection::NotLoggedIn) if member != MemberId::ANY => Box::pin(self.log_in()).await,
+            Outcome::DefinitelyNot(Rejection::Denied) => _ = self.shared.run_log.happened("denied", None),
             _ => {}
         }
     }
 
-    async fn log_in(&self, user: &str) {
-        let (users, run_log, member) = (&self.shared.users, &self.shared.run_log, self.member());
-        let newest = users.passwords.lock().expect("one thread").get(user).copied().unwrap_or(0);
-        let password = password(user, newest.saturating_sub(self.chance("old password", OLD_PASSWORDS).into()));
-        let (connection, asked) = (self.as_user(member).0, run_log.now().as_nanos() as u64);
+    /// Handles the rejection of the client library's password as an application would, by reading its secret again.
+    pub(super) fn password_rejected(&self, login: Option<Login>) {
+        let Some(mut login) = login else { return };
+        if self.library_password().as_ref() == Some(&login.password) {
+            self.balancer.lock().expect("one thread").take();
+        }
+        // The library may have joined a login that an earlier call began.
+        login.during.start = login.during.start.saturating_sub(login.during.end - login.during.start);
+        self.tell(AuthEvent::LoggedIn(login, false));
+    }
+
+    /// Logs in, if the client has a user.
+    pub(super) async fn log_in(&self) {
+        let Some(user) = self.group.knobs.user.as_ref().map(|user| user.0.as_str()) else { return };
+        let (users, run_log, member) = (&self.shared.users, &self.shared.run_log, self.one_of(&self.group.knobs.on));
+        let number = users.newest_password(user).saturating_sub(self.chance("old password", OLD_PASSWORDS).into());
+        let (connection, password, sent) = (self.credentials(member).0, password(user, number), run_log.now());
         let request = pb::AuthenticateRequest { name: user.to_owned(), password: password.clone() };
         let answer =
             connection.bounded(Box::pin(connection.authenticate(request)), self.group.knobs.timeout.to_std()).await;
+        let asked = sent.as_nanos() as u64;
         let (during, good_until) = (asked..run_log.now().as_nanos() as u64, asked + users.token_time.as_nanos() as u64);
         let login = Login { user: user.to_owned(), password, during, good_until };
         match answer {
+            _ if run_log.divergence().excuses(sent) => {}
             Some(Ok(answer)) => {
                 *self.session.lock().expect("one thread") = Some((answer.token, login.clone()));
                 run_log.happened("login", Some(member.0));
@@ -111,27 +207,33 @@ impl Client {
         }
     }
 
-    /// Runs a watch for a while to detect events that the user must not see. Missing events are detected by the watches
-    /// of root.
-    pub(super) async fn watch_as_user(self, member: MemberId) {
-        let ((connection, login), keys) = (self.as_user(member), self.keys());
-        let create = pb::WatchCreateRequest { key: keys.key, range_end: keys.end, ..Default::default() };
-        let request = pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) };
-        let watching = async {
-            let (requests, mut answers) = connection.watch().await.ok()?;
-            requests.send(&request).ok()?;
-            requests.finish();
-            while let Some(answer) =
-                answers.message::<pb::WatchResponse>().await.ok()?.filter(|answer| !answer.canceled)
-            {
-                for kv in answer.events.into_iter().filter_map(|event| event.kv) {
-                    self.tell(AuthEvent::Saw(login.clone().map(|login| login.user), kv.key, Revision(kv.mod_revision)));
-                }
-            }
-            Some(())
-        };
-        connection.bounded(Box::pin(watching), WATCH_TIME).await;
-        self.kept[0].fetch_sub(1, Ordering::Relaxed);
+    /// Reports a user's new watch to the access checker, for which it is a read of the watched keys.
+    pub(super) fn watch_opened(&self, watch: WatchKey, member: MemberId, request: &WatchRequest, login: Option<Login>) {
+        if self.group.knobs.user.is_some() {
+            let read = Request::Range(Range::of(request.keys.clone()));
+            self.tell(AuthEvent::Calls(OpId(WATCH_OPS + watch.0), member, read, login));
+        }
+    }
+
+    /// Reports the events that a user has received on a watch that was opened at `opened`.
+    pub(super) fn watch_delivered(&self, opened: Duration, events: &[Event]) {
+        let Some(user) = self.group.knobs.user.as_ref() else { return };
+        for event in events.iter().filter(|_| !self.shared.run_log.was_rolled_back_since(opened)) {
+            self.tell(AuthEvent::Saw(Some(user.0.clone()), event.kv.key.clone(), event.kv.modified));
+        }
+    }
+
+    /// Reports the end of a user's watch. Returns the rejection if `reason` says that the user may not watch.
+    pub(super) fn watch_ended(&self, watch: WatchKey, reason: &str) -> Option<Rejection> {
+        self.group.knobs.user.as_ref()?;
+        let error = RequestError::from_text(reason.rsplit(" desc = ").next()?).filter(|it| it.is_about_the_caller());
+        let is_denied = error == Some(RequestError::PermissionDenied);
+        let rejection = error.map(|_| if is_denied { Rejection::Denied } else { Rejection::NotLoggedIn });
+        self.tell(AuthEvent::WatchEnded(OpId(WATCH_OPS + watch.0), rejection));
+        if is_denied {
+            self.shared.run_log.happened("denied", None);
+        }
+        rejection
     }
 
     fn tell(&self, event: AuthEvent) {

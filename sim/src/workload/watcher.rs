@@ -12,6 +12,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use evenkeel_check::access::Login;
 use evenkeel_check::history::*;
 use evenkeel_check::observation::Observation;
 use evenkeel_check::{MemberId, Revision, StreamId, WatchKey};
@@ -19,9 +20,11 @@ use evenkeel_client::raw::Sender;
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_scenario::Nanos;
 use futures_util::future::join_all;
+use prost::Message;
 use serde_json::json;
 
 use super::client::Client;
+use crate::cluster::connection::{Connection, WATCH};
 use crate::cluster::convert;
 
 /// The client abandons a stream that is silent for this long, because a network partition produces no error.
@@ -46,6 +49,8 @@ pub const PAUSES_MAX: Duration = Duration::from_secs(2);
 
 /// The watch ID of a response that applies to all watches of a stream.
 const ALL: i64 = -1;
+/// The watch IDs that clients choose are above this, and so above those that the server assigns.
+const CHOSEN_IDS: i64 = 1_000;
 
 /// How a stream ended.
 enum End {
@@ -55,6 +60,8 @@ enum End {
     Cancelled,
     /// The stream failed or was silent for too long.
     Broken,
+    /// The member rejected the token.
+    NotLoggedIn,
 }
 
 /// How a client reads its stream.
@@ -121,14 +128,14 @@ pub async fn audit(client: Client, member: MemberId) {
     while !client.finished() {
         let mut follow = WatchStream::new(&client, Pace::STEADY, true);
         follow.open(member, &[(request.clone(), before.take())]);
-        let end = follow.run(member.0, Duration::MAX).await;
+        let end = follow.run(Duration::MAX).await;
         let line = &follow.lines[0];
         if !line.cancelled {
             client.shared.run_log.observe(Observation::WatchClosed { watch: line.key });
         }
         match end {
             End::Cancelled => request.start = follow.compacted.max(Revision(1)),
-            End::Closed | End::Broken => (request.start, before) = (line.next, Some(line.key)),
+            End::Closed | End::Broken | End::NotLoggedIn => (request.start, before) = (line.next, Some(line.key)),
         }
         client.shared.run_log.time().sleep(RESUME_PAUSE).await;
     }
@@ -156,14 +163,18 @@ pub async fn follow(
         if round == 0 {
             client.watched(*follow.first.insert(follow.lines[0].key), true);
         }
-        let end = follow.run(member.0, until).await;
+        let end = follow.run(until).await;
         for line in follow.lines.iter().filter(|line| !line.cancelled) {
+            client.watch_ended(line.key, "");
             client.shared.run_log.observe(Observation::WatchClosed { watch: line.key });
+        }
+        if let End::NotLoggedIn = end {
+            Box::pin(client.log_in()).await;
         }
         match end {
             End::Closed | End::Cancelled => break,
-            End::Broken if client.finished() || until <= client.shared.run_log.now() => break,
-            End::Broken => {
+            _ if client.finished() || until <= client.shared.run_log.now() => break,
+            End::Broken | End::NotLoggedIn => {
                 let left = follow.lines.iter().filter(|line| !line.cancelled && !line.unwanted);
                 let again =
                     |line: &WatchState| (WatchRequest { start: line.next, ..line.request.clone() }, Some(line.key));
@@ -183,6 +194,8 @@ pub async fn follow(
 struct WatchState {
     key: WatchKey,
     request: WatchRequest,
+    /// The watch ID that the client has chosen, or 0.
+    chosen_id: i64,
     /// The watch ID that the server assigned, once the watch is created.
     id: Option<i64>,
     /// The revision at which to resume the watch, or 0 if that is not known yet.
@@ -199,6 +212,9 @@ struct WatchStream<'a> {
     first: Option<WatchKey>,
     /// The member that serves the stream.
     member: MemberId,
+    /// The connection to that member, and the login that the stream uses.
+    credentials: Option<(Connection, Option<Login>)>,
+    opened: Duration,
     pace: Pace,
     /// Whether this is an audit, which reads without pausing and records the revision that it has reached.
     audits: bool,
@@ -221,6 +237,8 @@ impl<'a> WatchStream<'a> {
             stream: StreamId(0),
             first: None,
             member: MemberId(0),
+            credentials: None,
+            opened: Duration::ZERO,
             pace,
             audits,
             lines: Vec::new(),
@@ -239,7 +257,10 @@ impl<'a> WatchStream<'a> {
     fn open(&mut self, member: MemberId, wanted: &[(WatchRequest, Option<WatchKey>)]) {
         self.lines.clear();
         self.created.clear();
-        self.member = member;
+        (self.member, self.opened) = (member, self.client.shared.run_log.now());
+        // An audit must see every key, so it runs as root.
+        let root = || (self.client.pinned(member).clone(), None);
+        self.credentials = Some(if self.audits { root() } else { self.client.credentials(member) });
         for (request, resumes) in wanted {
             self.note_open(request.clone(), *resumes);
         }
@@ -254,9 +275,23 @@ impl<'a> WatchStream<'a> {
         let (stream, member) = (self.stream, self.member);
         shared.run_log.aside("watching", || json!({"watch": watch.0, "client": self.client.id.0}));
         shared.run_log.observe(Observation::WatchOpen { watch, stream, member, request: request.clone(), resumes });
+        self.client.watch_opened(
+            watch,
+            member,
+            &request,
+            self.credentials.as_ref().and_then(|(_, login)| login.clone()),
+        );
         self.created.push_back(self.lines.len());
-        let next = request.start;
-        self.lines.push(WatchState { key: watch, request, id: None, next, unwanted: false, cancelled: false });
+        let (next, chosen_id) = (request.start, if self.client.is_rare() { CHOSEN_IDS + watch.0 as i64 } else { 0 });
+        self.lines.push(WatchState {
+            key: watch,
+            request,
+            chosen_id,
+            id: None,
+            next,
+            unwanted: false,
+            cancelled: false,
+        });
     }
 
     /// Cancels a random watch, with the probability that the group configures.
@@ -266,31 +301,36 @@ impl<'a> WatchStream<'a> {
             return;
         }
         let place = self.client.below("watch-cancel", self.lines.len() as u64) as usize;
-        let line = &mut self.lines[place];
-        let (Some(watch_id), Some(requests)) = (line.id, &self.requests) else { return };
-        if !line.unwanted && !line.cancelled && requests.send(&cancel_request(watch_id)).is_ok() {
-            line.unwanted = true;
-            self.client.shared.run_log.observe(Observation::WatchCancel { watch: line.key });
+        let WatchState { key: watch, id: Some(watch_id), unwanted: false, cancelled: false, .. } = self.lines[place]
+        else {
+            return;
+        };
+        if self.send(&cancel_request(watch_id)) {
+            self.lines[place].unwanted = true;
+            self.client.shared.run_log.observe(Observation::WatchCancel { watch });
         }
+    }
+
+    /// Sends a request on the stream. Returns false if the stream has ended.
+    fn send(&self, request: &pb::WatchRequest) -> bool {
+        self.client.shared.run_log.api().record(WATCH, &request.encode_to_vec());
+        self.requests.as_ref().is_some_and(|requests| requests.send(request).is_ok())
     }
 
     /// Sometimes opens a new watch on the stream to replace one that the client cancelled.
     fn open_another(&mut self) {
-        let Some(requests) = self.requests.clone() else { return };
         if self.opened_later == OPENED_LATER_MAX || !self.client.chance("watch-again", 0.7) {
             return;
         }
-        let request = draw(self.client);
-        if requests.send(&create(&request)).is_ok() {
-            self.opened_later += 1;
-            self.note_open(request, None);
-        }
+        self.opened_later += 1;
+        self.note_open(draw(self.client), None);
+        self.send(&create(self.lines.last().expect("it was just added")));
     }
 
-    async fn run(&mut self, member: u64, until: Duration) -> End {
+    async fn run(&mut self, until: Duration) -> End {
         let shared = &self.client.shared;
         let time = shared.run_log.time();
-        let connection = &shared.connections[member as usize - 1];
+        let (connection, _) = self.credentials.clone().expect("the stream was opened");
         let can_time_out = !shared.quiet.load(Ordering::Relaxed);
         let opened = tokio::select! {
             biased;
@@ -304,14 +344,14 @@ impl<'a> WatchStream<'a> {
                 return End::Broken;
             }
         };
-        if self.lines.iter().any(|line| requests.send(&create(&line.request)).is_err()) {
+        self.requests = Some(requests);
+        if !self.lines.iter().all(|line| self.send(&create(line))) {
             return End::Broken;
         }
-        self.requests = Some(requests.clone());
         // Some clients request progress immediately, before they have received the past events.
         let from_the_past = self.lines.iter().any(|line| line.request.start.0 != 0);
         if !self.audits && from_the_past && self.client.chance("eager-progress", 0.25) {
-            let _ = requests.send(&progress_request());
+            self.send(&progress_request());
         }
         let mut heard = shared.run_log.now();
         let mut ping = shared.run_log.now() + self.pace.ping;
@@ -327,6 +367,7 @@ impl<'a> WatchStream<'a> {
                 biased;
                 () = async { let _ = finish.wait_for(|finish| *finish).await.is_ok(); } => return End::Closed,
                 message = incoming.message() => match message {
+                    Ok(Some(_)) if shared.run_log.divergence().excuses_watch(self.member.0, self.opened) => return End::Broken,
                     Ok(Some(message)) => {
                         heard = shared.run_log.now();
                         if let Some(end) = self.take(message) {
@@ -346,6 +387,7 @@ impl<'a> WatchStream<'a> {
                     Ok(None) => return End::Broken,
                     Err(error) => {
                         connection.refused(&"Watch", error.status());
+                        connection.failed("Watch", self.opened, None, &error);
                         return End::Broken;
                     }
                 },
@@ -356,7 +398,7 @@ impl<'a> WatchStream<'a> {
                     }
                     if ping <= now {
                         ping = now + self.pace.ping;
-                        let _ = requests.send(&progress_request());
+                        self.send(&progress_request());
                         self.cancel_some();
                     }
                 }
@@ -394,6 +436,9 @@ impl<'a> WatchStream<'a> {
             && let Some(place) = self.created.pop_front()
         {
             self.lines[place].id = Some(message.watch_id);
+            if ![0, message.watch_id].contains(&self.lines[place].chosen_id) && !message.canceled {
+                return self.stray(&message);
+            }
         }
         if self.line(message.watch_id).is_none() && message.watch_id != ALL {
             return self.stray(&message);
@@ -408,8 +453,12 @@ impl<'a> WatchStream<'a> {
         }
         if message.canceled {
             let Some(line) = self.line(message.watch_id) else { return self.stray(&message) };
-            line.cancelled = true;
             let (key, unwanted) = (line.key, line.unwanted);
+            let rejection = client.watch_ended(key, &message.cancel_reason);
+            if rejection == Some(Rejection::NotLoggedIn) {
+                return Some(End::NotLoggedIn);
+            }
+            line.cancelled = true;
             self.compacted = Revision(message.compact_revision);
             if !unwanted {
                 run_log.happened("watch_cancelled", None);
@@ -417,11 +466,11 @@ impl<'a> WatchStream<'a> {
             if message.compact_revision != 0 {
                 run_log.happened("watch_compacted", None);
             }
-            run_log.observe(Observation::WatchCanceled {
-                watch: key,
-                compact_revision: Revision(message.compact_revision),
-                reason: message.cancel_reason,
-            });
+            // The access checker has judged a rejection.
+            if rejection.is_none() {
+                let (compact_revision, reason) = (Revision(message.compact_revision), message.cancel_reason);
+                run_log.observe(Observation::WatchCanceled { watch: key, compact_revision, reason });
+            }
             run_log.observe(Observation::WatchClosed { watch: key });
             if unwanted {
                 self.open_another();
@@ -449,6 +498,9 @@ impl<'a> WatchStream<'a> {
         }
         self.watched(true);
         let events: Vec<Event> = message.events.into_iter().map(convert::event).collect();
+        if !self.audits {
+            client.watch_delivered(self.opened, &events);
+        }
         let line = self.line(message.watch_id)?;
         // The connection may break between fragments, in which case the entire response must be requested again.
         if let Some(last) = events.last().filter(|_| !message.fragment) {
@@ -479,7 +531,7 @@ fn cancel_request(watch_id: i64) -> pb::WatchRequest {
     pb::WatchRequest { request_union: Some(cancel) }
 }
 
-fn create(request: &WatchRequest) -> pb::WatchRequest {
-    let create = convert::watch(request);
+fn create(watch: &WatchState) -> pb::WatchRequest {
+    let create = pb::WatchCreateRequest { watch_id: watch.chosen_id, ..convert::watch(&watch.request) };
     pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) }
 }

@@ -389,7 +389,7 @@ section! {
         /// Number of revisions to retain before the current revision.
         keep: u64 = Some(0),
         /// Corresponds to the `physical` flag of a compaction request, which delays the response until the space is
-        /// freed. The simulator currently ignores this key.
+        /// freed.
         physical: bool = Some(false),
     }
 }
@@ -448,6 +448,8 @@ section! {
     DisarmSpec => Disarm, "the step `disarm`" {
         /// Whether to compact the history first. A failed compaction is retried.
         compact: bool = Some(false),
+        /// Whether the operator also clears every later alarm, until the workload ends.
+        keep_watching: Option<bool> = unset(),
     }
 }
 section! {
@@ -462,7 +464,7 @@ section! {
     /// authentication.
     UsersSpec => Users, "the step `users`" {
         /// Period during which the step then changes permissions, roles and passwords at random, and deletes and adds
-        /// users and roles.
+        /// users and roles. This affects only the users whose client groups state no `permissions`.
         hold as "for": Option<Nanos> = unset(),
         /// Time between two changes.
         gap: Spread<Nanos> = Some(Spread { low: Nanos::from_millis(20), high: Nanos::from_millis(400) }),

@@ -3,6 +3,8 @@
 //! A fault with `for` ends automatically after that time. A fault without `for` lasts until `quiesce`.
 
 mod args;
+mod clients;
+mod recovery;
 
 use crate::field::quote;
 use crate::problem::unknown;
@@ -13,6 +15,8 @@ use crate::select::Selector;
 use crate::time::Nanos;
 use crate::tree::Node;
 pub use args::*;
+pub use clients::*;
+pub use recovery::*;
 
 macro_rules! verbs {
     ($($(#[doc = $doc:literal])* $name:ident, $open:ident, $text:literal;)*) => {
@@ -132,7 +136,7 @@ verbs! {
     Disarm, DisarmSpec, "disarm";
     /// Sends a defragmentation request to members.
     Defrag, DefragSpec, "defrag";
-    /// Creates the users that the clients name, grants them random roles and enables authentication.
+    /// Creates the users that the clients name, grants them permissions and enables authentication.
     Users, UsersSpec, "users";
     /// Saves a snapshot file, restores it into a separate new cluster, and checks the restored data against the
     /// history.
@@ -141,6 +145,14 @@ verbs! {
     Swizzle, SwizzleSpec, "swizzle";
     /// Restarts members repeatedly.
     Attrition, AttritionSpec, "attrition";
+    /// Suspends the process of a client group, including its client library, and later resumes it.
+    PauseClients, PauseClientsSpec, "pause_clients";
+    /// Replaces the permissions of a user.
+    Permit, PermitSpec, "permit";
+    /// Corrupts one member's data, and requires that this member detects the corruption in time and repairs it.
+    Corrupt, CorruptSpec, "corrupt";
+    /// Saves a snapshot file, and then restores the cluster from it while the clients keep running.
+    Restore, RestoreSpec, "restore";
 }
 
 /// Action names from other fault injection tools, each with the equivalent to suggest in the error message.
@@ -217,6 +229,10 @@ fn check(cx: &mut Cx<'_>, node: &Node, reader: &mut Reader<'_>, action: &ActionS
                 cx.problem(span, "the step `downgrade` needs the key `to`, the target release");
             }
         }
+        ActionSpec::PauseClients(pause) if !cx.names.clients.contains(&pause.client.0) => {
+            let message = unknown("client group", &pause.client.0, cx.names.clients.iter().map(String::as_str));
+            cx.problem(reader.entry("client").map_or(span, |entry| entry.value.span.clone()), message);
+        }
         ActionSpec::Member(member) => {
             let new = |change: &MemberChange| matches!(change, MemberChange::Add | MemberChange::AddLearner);
             if member.node.is_none() && !member.change.extremes().into_iter().all(new) {
@@ -244,6 +260,7 @@ fn hold_spec(action: &ActionSpec) -> Option<Vec<Nanos>> {
         ActionSpec::SlowClients(slow) => slow.hold.as_ref(),
         ActionSpec::ResetClients(reset) => reset.hold.as_ref(),
         ActionSpec::Pause(pause) => Some(&pause.hold),
+        ActionSpec::PauseClients(pause) => Some(&pause.hold),
         ActionSpec::Stall(stall) => stall.hold.as_ref(),
         ActionSpec::DiskStep(disk) => disk.hold.as_ref(),
         ActionSpec::ClockStep(clock) => clock.hold.as_ref(),
@@ -270,6 +287,7 @@ impl Action {
             Action::SlowClients(slow) => slow.hold,
             Action::ResetClients(reset) => reset.hold,
             Action::Pause(pause) => Some(pause.hold),
+            Action::PauseClients(pause) => Some(pause.hold),
             Action::Stall(stall) => stall.hold,
             Action::DiskStep(disk) => disk.hold,
             Action::ClockStep(clock) => clock.hold,
@@ -355,6 +373,8 @@ impl Action {
             Action::Stop(stop) => return vec![&stop.node],
             Action::Transfer(transfer) => return vec![&transfer.to],
             Action::Backup(backup) => return vec![&backup.node],
+            Action::Corrupt(corrupt) => return vec![&corrupt.node],
+            Action::Restore(restore) => return vec![&restore.node],
             Action::Defrag(defrag) => return vec![&defrag.node],
             Action::Swizzle(swizzle) => return vec![&swizzle.node],
             Action::Attrition(attrition) => return vec![&attrition.node],
@@ -364,6 +384,8 @@ impl Action {
             | Action::Mark(_)
             | Action::Compact(_)
             | Action::Users(_)
+            | Action::Permit(_)
+            | Action::PauseClients(_)
             | Action::Disarm(_)
             | Action::Roll(_)
             | Action::Downgrade(_) => return Vec::new(),
@@ -375,6 +397,7 @@ impl Action {
     pub fn busy(&self) -> Nanos {
         match self {
             Action::Restart(restart) => restart.stagger.high + restart.down.high,
+            Action::Restore(restore) => restore.age,
             other => other.hold().unwrap_or(Nanos::ZERO),
         }
     }

@@ -22,16 +22,26 @@ const WANTED: &[&str] = &[
     "fault.power_loss",
     "fault.corrupt_tail",
     "wal.tail_dropped",
+    "login",
+    "denied",
+    "alarm",
+    "lock_acquired",
+    "session_lost",
+    "fault.corrupt",
+    "corruption_detected",
+    "repaired",
+    "state_repaired",
+    "rolled_back",
 ];
 /// The number of points in a campaign at which cumulative coverage is printed.
 const GROWTH: usize = 10;
 /// The maximum number of unreached failpoints and events that are listed.
 const UNMET_TOLD: usize = 40;
 
-/// The failpoints and events that a long campaign should reach, named as in the result file.
+/// The failpoints, events, RPCs and request fields that a long campaign should reach, named as in the result file.
 pub fn wanted(world: &World) -> Vec<String> {
     let points = world.points.iter().map(|(name, _)| format!("point {name}"));
-    points.chain(WANTED.iter().map(|name| format!("event {name}"))).collect()
+    points.chain(WANTED.iter().map(|name| format!("event {name}"))).chain(crate::observe::api::all()).collect()
 }
 
 /// Prints the tables of a campaign. `wall` is its wall-clock time, if it ran in this process.
@@ -66,7 +76,12 @@ pub fn tell(summary: &Summary, world: &World, wall: Option<Duration>, out: &mut 
     let seen = summary.seen();
     let wanted = wanted(world);
     let unmet: Vec<&String> = wanted.iter().filter(|name| !seen.contains_key(name.as_str())).collect();
-    writeln!(out, "\nreached: {} of {} failpoints and events", wanted.len() - unmet.len(), wanted.len())?;
+    writeln!(
+        out,
+        "\nreached: {} of {} failpoints, events, RPCs and request fields",
+        wanted.len() - unmet.len(),
+        wanted.len()
+    )?;
     for name in unmet.iter().take(UNMET_TOLD) {
         writeln!(out, "  not reached: {name}")?;
     }

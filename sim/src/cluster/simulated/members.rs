@@ -1,5 +1,6 @@
 //! Starts, kills, pauses and restarts members that run the server's `serve` with a simulated disk, clock and network.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -12,8 +13,8 @@ use evenkeel::config::{ClusterState, CompactionRetention, Config, WatchLimits};
 use evenkeel::env::Env;
 use evenkeel::error::ServeError;
 use evenkeel::serve;
-use evenkeel_check::MemberId;
 use evenkeel_check::observation::Observation;
+use evenkeel_check::{MemberId, availability, rejections};
 use evenkeel_client::ConnectOptions;
 use evenkeel_disk_model::{Crash, Faults, Latencies};
 use evenkeel_mvcc::PullLimit;
@@ -42,6 +43,8 @@ use crate::observe::names::Names;
 use crate::observe::run_log::RunLog;
 use crate::observe::traffic;
 
+mod restore;
+
 /// The cluster token of every run.
 const TOKEN: &str = "simulation";
 /// The machine that clients run on.
@@ -63,7 +66,7 @@ pub struct SimHost {
     disk_errors: f64,
     node: NodeHandle,
     /// The part of the server's configuration that is the same for every start.
-    config: Config,
+    pub config: Config,
     incarnation: Mutex<Option<Incarnation>>,
     /// The time at which its last pause ended, or `None` while it is paused.
     resumed: Mutex<Option<Duration>>,
@@ -88,6 +91,13 @@ pub struct SimCluster {
     run_log: RunLog,
     draws: Draws,
     clients: NodeHandle,
+    /// The processes of the client groups that can be paused, by the index of the group.
+    groups: Mutex<BTreeMap<usize, NodeHandle>>,
+    initial_members: u64,
+    /// Whether the network loses messages even without a fault.
+    pub is_lossy: bool,
+    /// Set while the members are kept from starting, because their data is being restored.
+    is_shut_down: AtomicBool,
     /// The time at which [`Cluster::converged`] last sampled the commit index, and that index.
     caught_up: Mutex<(Duration, u64)>,
     contacts: Contacts,
@@ -152,6 +162,10 @@ impl Cluster for SimCluster {
             run_log: run_log.clone(),
             draws: draws.clone(),
             clients,
+            groups: Mutex::default(),
+            initial_members: settings.nodes,
+            is_lossy: 0.0 < settings.net.loss.0,
+            is_shut_down: AtomicBool::new(false),
             caught_up,
             contacts,
             wrong_refusal,
@@ -189,7 +203,34 @@ impl Cluster for SimCluster {
         self.clients.spawn(task)
     }
 
+    fn spawn_in<F>(&self, group: usize, task: F) -> JoinHandle<F::Output>
+    where
+        F: Future<Output: Send + 'static> + Send + 'static,
+    {
+        let mut groups = self.groups.lock().expect("one thread");
+        let new = || Handle::current().create_node().name(format!("clients{group}")).build();
+        groups.entry(group).or_insert_with(new).spawn(task)
+    }
+
+    fn limits(&self) -> Option<rejections::Limits> {
+        let config = &self.machines[0].config;
+        let settles = config.election_timeout * availability::ELECTIONS_MAX as u32 + config.limits.healthy_for;
+        Some(rejections::Limits {
+            quota_bytes: config.quota_backend_bytes,
+            leases: config.capacity.leases as u64,
+            watchers: config.capacity.watchers as u64,
+            watchers_per_stream: config.capacity.watchers_per_stream as u64,
+            watch_streams: config.capacity.watch_streams as u64,
+            memory_bytes: config.capacity.bytes_in_flight.min(config.capacity.bytes_per_connection) as u64,
+            settle_nanos: settles.as_nanos() as u64 + availability::SERVE_GRACE_NANOS,
+            is_lossy: self.is_lossy || 0.0 < self.machines[0].disk_errors,
+        })
+    }
+
     fn start(&self, number: u64) {
+        if self.is_shut_down.load(Ordering::Relaxed) {
+            return;
+        }
         let machine = self.machine(number);
         assert!(!machine.is_up(), "n{number} is already running");
         self.discard_dropped(machine);
@@ -384,6 +425,14 @@ impl SimCluster {
         (is_quorum && has_run(leader) && !configuration.is_joint() && !self.names.may_change()).then_some(leader)
     }
 
+    /// Pauses or resumes the process of the client group with this index, or of all groups.
+    pub fn pause_clients(&self, group: Option<usize>, is_paused: bool) {
+        let groups = self.groups.lock().expect("one thread");
+        for (_, node) in groups.iter().filter(|(index, _)| group.is_none_or(|group| group == **index)) {
+            if is_paused { Handle::current().pause(node.id()) } else { Handle::current().resume(node.id()) }
+        }
+    }
+
     /// Returns the machine's ID in the network. This is the ID that an initial member on it has, and it never changes.
     pub fn station(&self, number: u64) -> NodeId {
         station(number)
@@ -455,7 +504,8 @@ fn new_machine(number: u64, settings: &Settings, run_log: &RunLog, draws: &Draws
     let offset = draws.with(|d| settings.clock.offset.draw(d, &format!("clock/n{number}/offset")));
     let drift = draws.with(|d| settings.clock.drift.draw(d, &format!("clock/n{number}/drift")));
     let clock = SimClock::new(offset.0);
-    let observer = MemberObserver::new(number, run_log.clone(), names.clone(), disk.clone());
+    let config = base_config(number, settings);
+    let observer = MemberObserver::new(number, run_log.clone(), names.clone(), disk.clone(), &config);
     let node = create_node(&name(number), number as u8);
     let host = SimHost {
         disk,
@@ -463,7 +513,7 @@ fn new_machine(number: u64, settings: &Settings, run_log: &RunLog, draws: &Draws
         drift,
         disk_errors: settings.disk.error_rate.0,
         node,
-        config: base_config(number, settings),
+        config,
         incarnation: Mutex::default(),
         resumed: Mutex::new(Some(Duration::ZERO)),
         has_drifted: AtomicBool::new(false),

@@ -5,8 +5,10 @@ use std::ops::Deref;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use evenkeel::config::Config;
 use evenkeel_check::configurations::Configuration;
 use evenkeel_check::observation::{Observation, Stored};
+use evenkeel_check::rejections::Condition;
 use evenkeel_check::{Index, MemberId, Revision, Term};
 use evenkeel_mvcc::ValueRef;
 use evenkeel_raft::HardState;
@@ -22,6 +24,10 @@ use crate::record::trace::Value;
 mod auth;
 mod corruption;
 mod events;
+mod state;
+
+/// The name of the check that corruption is detected and repaired, by the member that has it.
+pub const DETECTION: &str = "detection";
 
 /// Receives all events of one member for the whole run, across restarts.
 pub struct MemberObserver {
@@ -30,6 +36,9 @@ pub struct MemberObserver {
     /// The WAL batches that were written but were not yet durable at the last check.
     undurable: Mutex<Vec<Batch>>,
     tail: Mutex<corruption::Tail>,
+    shown: Mutex<state::Shown>,
+    /// The backlog of committed entries above which the member rejects writes.
+    backlog_max: u64,
 }
 
 struct Batch {
@@ -49,12 +58,14 @@ impl Deref for MemberObserver {
 
 impl MemberObserver {
     /// An observer of the member with this number.
-    pub fn new(number: u64, run_log: RunLog, names: Names, disk: SimDisk) -> Arc<MemberObserver> {
+    pub fn new(number: u64, run_log: RunLog, names: Names, disk: SimDisk, config: &Config) -> Arc<MemberObserver> {
         Arc::new(MemberObserver {
             reporter: StatusReporter::new(number, run_log, names),
             disk,
             undurable: Mutex::default(),
             tail: Mutex::default(),
+            shown: Mutex::default(),
+            backlog_max: config.limits.apply_backlog as u64,
         })
     }
 
@@ -67,6 +78,7 @@ impl MemberObserver {
     /// Records that the process is gone, and forgets its pending writes.
     pub fn stopped(&self) {
         self.undurable.lock().expect("one thread").clear();
+        self.condition(Condition::Leaderless, true);
         self.reporter.stopped();
     }
 
@@ -78,6 +90,25 @@ impl MemberObserver {
         if is_out_of_space(reason) || counters.errors + counters.silent_faults == 0 {
             let unexplained_failure = format!("does not trust what it has, and its disk never failed: {reason}");
             self.change(|seen| _ = seen.unexplained_failure.get_or_insert(unexplained_failure));
+        }
+    }
+
+    /// Handles a running member's report of corrupt data.
+    fn distrusted(&self, reason: &str) {
+        let (member, now) = (self.number.0, self.run_log.now());
+        self.change(|seen| seen.detections += 1);
+        self.condition(Condition::Corrupt, true);
+        self.run_log.happened("corruption_detected", Some(member));
+        let is_explained = match reason {
+            _ if reason.contains("inconsistency with peers") => self.run_log.divergence().detected(now, member),
+            // With fewer than three voters, one divergence leaves no majority.
+            _ if reason.contains("no majority") => {
+                self.names.voters().len() < 3 && self.run_log.divergence().detected(now, member)
+            }
+            _ => self.run_log.divergence().got_bad_snapshot(member),
+        };
+        if !is_explained {
+            self.reported_corruption(reason);
         }
     }
 
@@ -177,7 +208,8 @@ impl MemberObserver {
     /// Reports a state that the member did not reach by applying entries. The state at index 0 is not compared, because
     /// a joining member has no data yet.
     fn found(&self, index: u64, revision: i64, state_hash: u128) {
-        if 0 < index {
+        let is_right = self.run_log.divergence().reached(self.run_log.now(), self.number.0, (index, state_hash), true);
+        if 0 < index && is_right {
             let (index, revision, hash) = (Index(index), Revision(revision), folded(state_hash));
             self.run_log.observe(Observation::StateFound { member: self.number, index, revision, hash });
         }
@@ -210,7 +242,7 @@ fn convert(configuration: &evenkeel_raft::Configuration, name: impl Fn(u64) -> M
 }
 
 /// Returns whether an error message reports a full disk.
-fn is_out_of_space(reason: &str) -> bool {
+pub(crate) fn is_out_of_space(reason: &str) -> bool {
     reason.contains(&std::io::Error::from_raw_os_error(libc::ENOSPC).to_string())
 }
 
@@ -227,7 +259,8 @@ fn folded(hash: u128) -> u64 {
     hash as u64 ^ (hash >> 64) as u64
 }
 
-fn segment_file(segment: u32) -> String {
+/// Returns the path of a WAL segment.
+pub(crate) fn segment_file(segment: u32) -> String {
     // This runs twice per entry, so avoid `format!`, which pads one character at a time.
     let mut name = *b"wal/0000000000000000.seg";
     for (digit, shift) in name[..20].iter_mut().rev().zip((0..u32::BITS).step_by(4)) {

@@ -2,17 +2,18 @@
 
 use bytes::Bytes;
 use evenkeel::config::CompactionRetention;
-use evenkeel::env::{Event, Observer};
+use evenkeel::env::{Event, InjectedFault, Observer, Occasion, StateView};
 use evenkeel_check::access;
 use evenkeel_check::model::{Live, Write};
 use evenkeel_check::observation::{Applied, Booted, Cause, Observation, Stored};
+use evenkeel_check::rejections::Condition;
 use evenkeel_check::{Index, LeaseId, Revision, Term};
 use evenkeel_mvcc::{EventKind, ValueRef};
 use evenkeel_raft::{Payload, SoftState};
 use evenkeel_scenario::Value as ExprValue;
 use serde_json::json;
 
-use super::{MemberObserver, auth, folded};
+use super::{DETECTION, MemberObserver, auth, folded};
 use crate::observe::failpoints::Pause;
 use crate::observe::trace_text;
 use crate::record::trace::Value;
@@ -24,7 +25,22 @@ const WRONG_TOPIC: &str = "`observe` passes each event to the handler of its top
 
 impl Observer for MemberObserver {
     fn point(&self, name: &'static str) -> Option<Pause> {
+        if matches!(name, "apply.notified" | "apply.installed") {
+            self.note_backlog(true);
+        }
         self.run_log.points().visit(&self.run_log, self.number.0, name)
+    }
+
+    fn state(&self, occasion: Occasion, state: StateView<'_>) {
+        self.on_state(occasion, &state);
+    }
+
+    fn injects(&self, fault: InjectedFault) -> bool {
+        let injects = self.run_log.divergence().injects(self.number.0, fault);
+        if injects {
+            self.run_log.happened("fault.corrupt", Some(self.number.0));
+        }
+        injects
     }
 
     fn observe(&self, event: Event<'_>) {
@@ -75,6 +91,10 @@ impl MemberObserver {
             seen.release = Some(release.minor());
         });
         *self.tail.lock().expect("one thread") = Default::default();
+        self.note_backlog(true);
+        self.condition(Condition::Leaderless, true);
+        self.condition(Condition::Down, true);
+        self.run_log.divergence().repair_ended(member.0, false);
         self.run_log.runs(member.0, release.minor());
         let fields = [node, ("term", Value::U64(hard_state.term.0)), ("last", Value::U64(last_index.0))];
         self.run_log.log_with("booted", &fields, || {
@@ -108,7 +128,10 @@ impl MemberObserver {
     fn on_raft(&self, event: Event<'_>) {
         let member = self.number;
         match event {
-            Event::Standing(standing) => self.standing_changed(standing),
+            Event::Standing(standing) => {
+                self.condition(Condition::Leaderless, standing.leader.is_none());
+                self.standing_changed(standing);
+            }
             Event::Appended { entries } => {
                 let now = self.run_log.now();
                 self.change(|seen| seen.appended.add(now, entries.len() as u64));
@@ -136,6 +159,7 @@ impl MemberObserver {
             }
             Event::Committed { index } => {
                 self.change(|seen| seen.committed = index.0);
+                self.note_backlog(false);
                 self.run_log.aside("committed", || json!({"node": member.0, "index": index.0}));
                 self.run_log.observe(Observation::Committed { member, index: Index(index.0) });
             }
@@ -183,18 +207,15 @@ impl MemberObserver {
                     }
                     detail
                 });
-                let applied = Applied {
-                    index: Index(index.0),
-                    term: Term(term.0),
-                    revision: Revision(revision),
-                    hash: Some(folded(state_hash)),
-                    cause,
-                    writes,
-                };
+                let is_right =
+                    self.run_log.divergence().reached(self.run_log.now(), member.0, (index.0, state_hash), false);
+                let position = Applied { index: Index(index.0), term: Term(term.0), ..Applied::default() };
+                let (revision, hash) = (Revision(revision), Some(folded(state_hash)));
+                let applied = if is_right { Applied { revision, hash, cause, writes, ..position } } else { position };
                 self.run_log.observe(Observation::Applied { member, applied });
             }
             Event::UsersChanged { index, revision, request } => {
-                if let Some(change) = auth::change(request) {
+                if let Some(change) = auth::change(request).filter(|_| !self.run_log.divergence().is_wrong(member.0)) {
                     self.run_log.log("users_changed", &[node, ("what", Value::Text(&format!("{change:?}")))]);
                     let changed = access::AuthEvent::Changed(Index(index.0), Revision(revision), change);
                     self.run_log.observe(Observation::Users(Box::new(changed)));
@@ -202,6 +223,7 @@ impl MemberObserver {
             }
             Event::Compacting { revision, keep } => {
                 let age_nanos = match keep {
+                    _ if self.run_log.divergence().has_diverged(member.0) => 0,
                     CompactionRetention::Time(time) => time.as_nanos() as u64,
                     CompactionRetention::Revisions { .. } => 0,
                 };
@@ -236,6 +258,7 @@ impl MemberObserver {
             }
             Event::SnapshotInstalled { index, term, revision } => {
                 self.change(|seen| seen.committed = seen.committed.max(index.0));
+                self.note_backlog(false);
                 let fields = [node, ("index", Value::U64(index.0))];
                 self.run_log.log_with("snapshot_installed", &fields, || json!({"revision": revision, "term": term.0}));
                 let (to, leader) = self.with(|seen| (seen.release, seen.standing.leader));
@@ -324,6 +347,7 @@ impl MemberObserver {
             Event::Ready => {
                 let now = self.run_log.now();
                 self.change(|seen| (seen.ready, seen.ready_since) = (true, now));
+                self.condition(Condition::Down, false);
                 self.run_log.log("ready", &[node]);
             }
             Event::LastBatchDropped => self.last_batch_dropped(),
@@ -331,13 +355,19 @@ impl MemberObserver {
                 self.run_log.log("state_repaired", &[node, ("index", Value::U64(index.0))]);
                 self.run_log.happened("state_repaired", Some(member.0));
                 self.found(index.0, revision, state_hash);
+                if !self.run_log.divergence().state_replaced(member.0) && self.disk.counters().silent_faults == 0 {
+                    self.run_log
+                        .report(DETECTION, format!("{member} replaces its state as corrupt, but it was intact"));
+                }
             }
             Event::Repaired => {
+                self.change(|seen| seen.repairs += 1);
+                self.run_log.divergence().repair_ended(member.0, true);
                 self.run_log.log("repaired", &[node]);
                 self.run_log.happened("repaired", Some(member.0));
             }
             Event::Distrusted { reason } => {
-                self.reported_corruption(reason);
+                self.distrusted(reason);
                 self.run_log.log("distrusted", &[node, ("reason", Value::Text(reason))]);
             }
             Event::Fatal { reason } => {

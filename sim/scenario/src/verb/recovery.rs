@@ -1,0 +1,50 @@
+//! The arguments of the steps that test corruption checks and disaster recovery.
+
+use crate::field::words;
+use crate::section::{needed, section};
+use crate::select::Selector;
+use crate::time::Nanos;
+
+words! {
+    /// The data that a `corrupt` step changes.
+    pub enum Corruption, "kind of corruption" {
+        /// The member applies a put with a different value.
+        Key = "key",
+        /// The member does not apply a put.
+        Write = "write",
+        /// The member grants a lease with a different TTL.
+        Lease = "lease",
+        /// The member gets a role that nobody has added.
+        Role = "role",
+        /// A bit of a value flips on the member's disk.
+        Value = "value",
+        /// A bit flips in the next Raft snapshot that the member receives.
+        Snapshot = "snapshot",
+    }
+}
+
+section! {
+    /// The arguments of `corrupt`, which corrupts one member's data and requires that the member detects and repairs it.
+    CorruptSpec => Corrupt, "the step `corrupt`" {
+        /// The affected member.
+        node: Selector = Some(Selector::Any),
+        /// What to corrupt. With `key`, `write`, `lease` and `role`, the member's state diverges at the next suitable
+        /// entry. `value` flips a bit on its disk. These need `corrupt_check`. `snapshot` flips a bit in the next Raft
+        /// snapshot that it receives.
+        what: Corruption = needed(),
+        /// Whether the member is killed and restarted after its repair, which shows that the repair is durable.
+        restart: bool = Some(false),
+    }
+}
+section! {
+    /// The arguments of `restore`, which saves a snapshot file, and then replaces the cluster with one that is restored
+    /// from it on the initial machines. The clients keep running.
+    RestoreSpec => Restore, "the step `restore`" {
+        /// The member from which the snapshot file is saved.
+        node: Selector = Some(Selector::Any),
+        /// Time from saving the file until the members are killed. The writes of this period are lost.
+        age: Nanos = Some(Nanos::ZERO),
+        /// The number to add to the revision, as with `--bump-revision` and `--mark-compacted`.
+        bump_revision: u64 = Some(0),
+    }
+}

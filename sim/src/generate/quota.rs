@@ -1,0 +1,32 @@
+//! A space quota that generated runs reach, and an operator who compacts the history and clears each alarm.
+
+use super::choice::{Choices, ms};
+use super::draft::{Draft, Table};
+use super::knobs::Frame;
+use super::load::largest_value;
+
+/// The fraction of runs with a small quota.
+const SHARE: f64 = 0.12;
+/// An upper bound on what a stored version or a put counts in addition to its key and value.
+const ITEM_BYTES: f64 = 256.0;
+/// The length of the longest key, for keys of the form `long` and for all others.
+const KEY_BYTES: (f64, f64) = (310.0, 16.0);
+/// The number of puts for which there is room beyond the current keys. A transaction has fewer than the minimum.
+const SPARE_PUTS: (f64, f64) = (24.0, 100.0);
+
+/// Lowers the quota in some runs. It always has room for all keys, so that a compaction makes the cluster writable.
+pub(super) fn add(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
+    let largest: Option<Vec<f64>> = draft.clients.iter().map(largest_value).collect();
+    let Some(largest) = largest.filter(|_| choices.chance("quota", SHARE)) else { return };
+    let first = &draft.clients[0];
+    let key = if first.get_text("key_form") == Some("long") { KEY_BYTES.0 } else { KEY_BYTES.1 };
+    let keys: f64 = first.get("keys").and_then(|keys| keys.parse().ok()).expect("every generated group has keys");
+    let item = largest.into_iter().fold(0.0, f64::max) + key;
+    let spare = choices.log("quota/spare", SPARE_PUTS.0, SPARE_PUTS.1);
+    draft
+        .cluster
+        .set("quota", (keys * (item + ITEM_BYTES / 4.0) + spare * (item + ITEM_BYTES / 4.0) + 8.0 * ITEM_BYTES) as u64);
+    let operator = Table::new().with("at", ms(frame.from_ms)).text("do", "disarm");
+    draft.steps.insert(0, operator.with("compact", true).with("keep_watching", true));
+    draft.mention("quota");
+}

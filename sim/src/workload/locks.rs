@@ -1,0 +1,204 @@
+//! The workload of the client library's upper layer: sessions, locks and elections.
+//!
+//! A client opens a session and competes for a few locks or elections. It sometimes stops waiting, and it sometimes
+//! lets its session expire while it holds one. It reports what the library tells it to [`evenkeel_check::locks`].
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use evenkeel_check::history::{Body, KeyValue, Outcome, Request};
+use evenkeel_check::locks::{LockEvent, PREFIX};
+use evenkeel_check::{LeaseId, MemberId, Observation, Revision};
+use evenkeel_client::{
+    Client as Library, Compare, Error, LockOptions, ProclaimOptions, ResignOptions, ResponseHeader, Session, Txn, TxnOp,
+};
+
+use super::client::Client;
+
+/// The maximum number of locks, and of elections, that a group competes for.
+const NAMES_MAX: u64 = 2;
+/// The maximum number of acquisitions in one session.
+const ROUNDS_MAX: u64 = 8;
+/// The probability that a waiter has a timeout, and the longest timeout.
+const IMPATIENT: (f64, Duration) = (0.3, Duration::from_millis(400));
+/// The longest time for which a lock is held.
+const HOLD_MAX: Duration = Duration::from_millis(300);
+/// The interval at which a client asks whether its session is lost.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The probability that a client abandons its session while it holds a lock.
+const ABANDONS: f64 = 0.05;
+
+/// A client with an open session.
+struct Contender<'a> {
+    client: &'a Client,
+    library: Library,
+    session: &'a Session,
+    lease: LeaseId,
+    name: String,
+}
+
+fn revision(header: Option<&ResponseHeader>) -> Revision {
+    Revision(header.map_or(0, ResponseHeader::revision))
+}
+
+fn key_value(kv: &evenkeel_client::KeyValue) -> KeyValue {
+    KeyValue {
+        key: Bytes::copy_from_slice(kv.key()),
+        value: Bytes::copy_from_slice(kv.value()),
+        created: Revision(kv.create_revision()),
+        modified: Revision(kv.mod_revision()),
+        version: kv.version(),
+        lease: LeaseId(kv.lease()),
+    }
+}
+
+/// Runs one session, in which the client competes for a lock or in an election.
+pub async fn keep(client: Client, is_election: bool) {
+    let grant = Request::LeaseGrant { lease: LeaseId::NONE, ttl: client.lease_ttl() };
+    if let Outcome::Ok(_, Body::LeaseGrant { lease, ttl }) = client.call(MemberId::ANY, grant).await.1 {
+        client.tell_locks(LockEvent::SessionBegan(lease));
+        let began = client.shared.run_log.now();
+        if let Err(error) = Box::pin(compete(&client, lease, ttl, is_election)).await {
+            client.credentials(MemberId::ANY).0.failed("Lock", began, None, &error);
+        }
+        client.tell_locks(LockEvent::SessionEnded(lease));
+    }
+    client.kept[2].fetch_sub(1, Ordering::Relaxed);
+}
+
+async fn compete(client: &Client, lease: LeaseId, ttl: i64, is_election: bool) -> Result<(), Error> {
+    let library = Library::from(client.balancer());
+    let session = library.session_of(lease.0).await?;
+    let number = client.below("lock", client.group.knobs.keys.min(NAMES_MAX));
+    let name = format!("{PREFIX}{}{number}", if is_election { "election" } else { "lock" });
+    let contender = Contender { client, library, session: &session, lease, name };
+    let closes = tokio::select! {
+        biased;
+        () = contender.until_lost(ttl) => false,
+        error = contender.observe(), if is_election => return Err(error),
+        closes = contender.rounds(is_election) => closes.unwrap_or(true),
+    };
+    client.tell_locks(LockEvent::GaveUp(lease));
+    if closes {
+        client.tell_locks(LockEvent::Revokes(lease));
+        session.close().await?;
+    }
+    Ok(())
+}
+
+impl Contender<'_> {
+    /// Resolves when the session is lost.
+    async fn until_lost(&self, ttl: i64) {
+        let run_log = &self.client.shared.run_log;
+        while !self.session.is_lost() {
+            self.client.tell_locks(LockEvent::Alive(self.lease, ttl));
+            tokio::select! {
+                biased;
+                () = run_log.time().sleep(POLL_INTERVAL) => {}
+                _ = self.session.lost() => {}
+            }
+        }
+        run_log.happened("session_lost", None);
+    }
+
+    /// Reports each leader of the election, until that fails.
+    async fn observe(&self) -> Error {
+        let observing = async {
+            let mut leaders = self.library.observe(self.name.as_str()).await?;
+            while let Some(leader) = leaders.message().await? {
+                leader
+                    .kv()
+                    .into_iter()
+                    .for_each(|kv| self.client.tell_locks(LockEvent::Observed(self.lease, key_value(kv))));
+            }
+            Ok(())
+        };
+        match observing.await {
+            Err(error) => error,
+            Ok(()) => std::future::pending().await,
+        }
+    }
+
+    /// Acquires and releases a few times. Returns whether the session is to be closed instead of abandoned.
+    async fn rounds(&self, is_election: bool) -> Result<bool, Error> {
+        for _ in 0..1 + self.client.below("lock", ROUNDS_MAX) {
+            let goes_on = if is_election { self.lead().await? } else { self.lock().await? };
+            if !goes_on || self.client.stopped() {
+                return Ok(goes_on);
+            }
+        }
+        Ok(true)
+    }
+
+    fn key(&self) -> Bytes {
+        format!("{}/{:x}", self.name, self.lease.0).into()
+    }
+
+    /// Awaits an acquisition. Returns `None` if the client stops waiting, which cancels it.
+    async fn wait<T>(&self, acquisition: impl Future<Output = Result<T, Error>>) -> Result<Option<T>, Error> {
+        let (client, time) = (self.client, self.client.shared.run_log.time());
+        let timeout = client
+            .chance("lock-timeout", IMPATIENT.0)
+            .then(|| client.between("lock-timeout", Duration::ZERO, IMPATIENT.1));
+        let waiting = async {
+            while timeout.is_none() {
+                client.tell_locks(LockEvent::Waiting(self.lease, self.key()));
+                time.sleep(Duration::from_secs(1)).await;
+            }
+            time.sleep(timeout.unwrap_or_default()).await;
+        };
+        let outcome = tokio::select! {
+            biased;
+            acquired = acquisition => acquired.map(Some),
+            () = waiting => Ok(None),
+        };
+        client.tell_locks(LockEvent::GaveUp(self.lease));
+        outcome
+    }
+
+    /// Holds what was acquired for a while, and then tests `is_held`. Returns false if the client abandons its session.
+    async fn hold(&self, header: Option<&ResponseHeader>, is_held: Compare) -> Result<bool, Error> {
+        let client = self.client;
+        client.tell_locks(LockEvent::Acquired(self.lease, self.key(), revision(header)));
+        client.shared.run_log.happened("lock_acquired", None);
+        client.pause(client.between("lock-hold", Duration::ZERO, HOLD_MAX)).await;
+        let fenced = self.library.txn(Txn::new().when([is_held]).and_then([TxnOp::get(self.key(), None)])).await?;
+        client.tell_locks(LockEvent::Fenced(self.lease, fenced.succeeded(), revision(fenced.header())));
+        Ok(!client.chance("lock-abandon", ABANDONS))
+    }
+
+    async fn lock(&self) -> Result<bool, Error> {
+        let options = Some(LockOptions::new().with_lease(self.lease.0));
+        let Some(lock) = self.wait(self.library.lock(self.name.as_str(), options)).await? else { return Ok(true) };
+        if !self.hold(lock.header(), lock.is_held()).await? {
+            return Ok(false);
+        }
+        let released = self.library.unlock(lock.key()).await?;
+        self.client.tell_locks(LockEvent::Released(self.lease, revision(released.header())));
+        Ok(true)
+    }
+
+    async fn lead(&self) -> Result<bool, Error> {
+        let (library, name, value) = (&self.library, self.name.as_str(), || self.client.value().to_vec());
+        let Some(won) = self.wait(library.campaign(name, value(), self.lease.0)).await? else { return Ok(true) };
+        let key = won.leader().expect("a campaign returns its key");
+        if !self.hold(won.header(), key.is_held()).await? {
+            return Ok(false);
+        }
+        let proclaimed = library.proclaim(value(), Some(ProclaimOptions::new().with_leader(key.clone()))).await?;
+        self.client.tell_locks(LockEvent::Fenced(self.lease, true, revision(proclaimed.header())));
+        let leader = library.leader(name).await?;
+        let (prefix, kv) = (format!("{name}/").into(), key_value(leader.kv().expect("a leader has a key")));
+        self.client.tell_locks(LockEvent::Leader(self.lease, prefix, kv, revision(leader.header())));
+        let resigned = library.resign(Some(ResignOptions::new().with_leader(key.clone()))).await?;
+        self.client.tell_locks(LockEvent::Released(self.lease, revision(resigned.header())));
+        Ok(true)
+    }
+}
+
+impl Client {
+    fn tell_locks(&self, event: LockEvent) {
+        self.shared.run_log.observe(Observation::Locks(Box::new(event)));
+    }
+}
