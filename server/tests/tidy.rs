@@ -13,8 +13,8 @@ use std::path::{Path, PathBuf};
 const LINES_MAX: usize = 700;
 
 /// The files and directories that may use `std::fs`: the implementation of the disk interface, the code that runs
-/// before and around the server, the simulator's command line and its runs with real servers, the benchmark, and
-/// build scripts.
+/// before and around the server, the simulator's command line and its runs with real servers, the benchmark, the
+/// coverage and mutation tools, and build scripts.
 const TOUCH_FILES: &[&str] = &[
     "client/src/tls.rs",
     "proto/build.rs",
@@ -28,6 +28,7 @@ const TOUCH_FILES: &[&str] = &[
     "server/src/process/util/",
     "server/storage/src/real.rs",
     "server/storage/src/real/",
+    "sim/measure/",
     "sim/src/cli/",
     "sim/src/cluster/process/",
     "sim/src/os/",
