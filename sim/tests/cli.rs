@@ -5,6 +5,8 @@
 
 #![allow(clippy::disallowed_methods, reason = "real files and real time, outside every run")]
 
+#[path = "cli/generated.rs"]
+mod generated;
 #[path = "cli/options.rs"]
 mod options;
 #[path = "cli/sampling.rs"]
@@ -632,6 +634,7 @@ fn main() -> ExitCode {
         what_depends_on_addresses_is_found_and_located,
         what_depends_on_the_salt_of_maps_is_found,
         the_schema_is_printed,
+        generated::every_generated_scenario_passes_lint,
         shards_in_processes_are_disjoint_complete_and_merge_to_one_campaign,
         a_campaign_that_was_run_twice_must_have_been_the_same,
         of_two_runs_of_a_seed_the_failing_one_is_kept,

@@ -363,3 +363,110 @@ at_end = "role(n4) == 'learner' && role(n1) != 'learner'"
 "#,
     );
 }
+
+/// The member that serves the watches is partitioned from 3 s to 9 s, and the only key that changes does so at 7 s.
+#[test]
+fn a_watch_stalls_only_while_an_event_is_due_to_it() {
+    holds(
+        r#"
+[run]
+for = "16s"
+[[client]]
+id = "w"
+ops = ["1800ms n2 put quiet", "7s n2 put busy"]
+[[client]]
+id = "quiet"
+ops = ["2500ms n1 watch quiet for=13s", "2500ms n1 watch busy rev=100 for=13s"]
+[[client]]
+id = "busy"
+ops = ["2500ms n1 watch busy for=13s"]
+[[client]]
+id = "nearby"
+ops = ["2500ms n2 watch busy for=13s"]
+[[step]]
+at = "3s"
+do = "cut"
+link = "n1 <-> others"
+for = "6s"
+[[expect]]
+id = "stalls"
+at_end = "watch_stall(quiet) == 0s && watch_stall(busy) > 1900ms && watch_stall(busy) < 4s"
+[[expect]]
+id = "a connected member delivers at once"
+at_end = "watch_stall(nearby) * 10 < watch_stall(busy)"
+"#,
+    );
+}
+
+/// The stream breaks at 3 s, and its member is down until 6.5 s.
+#[test]
+fn a_watch_stalls_while_it_is_being_resumed() {
+    holds(
+        r#"
+[run]
+for = "12s"
+[[client]]
+id = "w"
+ops = ["5500ms n2 put k"]
+[[client]]
+id = "watcher"
+on = "n1"
+ops = ["2500ms n1 watch k for=9s"]
+[[step]]
+at = "3s"
+do = "restart"
+node = "n1"
+down = "3500ms"
+[[expect]]
+id = "it waits from the put until the member is back"
+at_end = "watch_stall(watcher) > 900ms && watch_stall(watcher) < 3s"
+"#,
+    );
+}
+
+#[test]
+fn a_check_is_disabled_by_the_name_that_its_failure_prints() {
+    let scenario = "[run]\nfor = '4s'\n[[client]]\nid = 'w'\n";
+    let options = ["--seed", "0", "--mutant", "ack-before-fsync"];
+    let (code, text) = played(scenario, &options);
+    assert!(code == 1 && text.contains("\n  ledger at "), "{text}");
+    assert_eq!(played(&format!("opt_out = ['ledger']\n{scenario}"), &options).0, 0);
+    for name in evenkeel_check::suite::NAMES {
+        let (code, text) = played(&format!("opt_out = ['{name}']\n{scenario}"), &["--seed", "0"]);
+        assert_eq!(code, 0, "{name}: {text}");
+    }
+    for (file, mutant, check) in [
+        ("watch-survives-leader-change", "watch-from-now", "watch"),
+        ("users-among-faults", "auth-not-at-apply", "access"),
+    ] {
+        let path = format!("{}/../scenarios/{file}.toml", env!("CARGO_MANIFEST_DIR"));
+        let source = std::fs::read_to_string(path).expect("a scenario");
+        let sections = &source[source.find("\n[").expect("it has sections")..];
+        let fails = |head: &str| {
+            let (_, text) = played(&format!("{head}{sections}"), &["--seeds", "2", "--mutant", mutant]);
+            assert!(text.contains("verdict"), "{text}");
+            text.contains(&format!("\n  {check} at "))
+        };
+        assert!(fails("") && !fails(&format!("opt_out = ['{check}']")), "{check}");
+    }
+}
+
+#[test]
+fn a_member_that_only_another_cell_adds_is_untested() {
+    let scenario = r#"
+[matrix]
+grows = [true, false]
+[run]
+for = "3s"
+[[step]]
+only = "grows"
+at = "2s"
+do = "member"
+change = "add"
+[[expect]]
+id = "n4 does not lead"
+never = "leader == 'n4' || role(n4) == 'leader'"
+"#;
+    let (code, text) = played(scenario, &["--seed", "0", "--cell", "grows=false", "--strict"]);
+    assert!(code == 1 && text.contains("NEVER TESTED n4 does not lead") && text.contains("n4 never started"), "{text}");
+}

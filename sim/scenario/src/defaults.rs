@@ -25,9 +25,34 @@ pub struct DefaultExpect {
 /// The `opt_out` name that disables all white-box checks, so that only behavior visible to clients is checked.
 pub const WHITE_BOX: &str = "white_box";
 
-/// Returns the names that `opt_out` accepts.
+/// Returns the names of the default expectations, and [`WHITE_BOX`].
 pub fn opt_outs() -> impl Iterator<Item = &'static str> {
     DEFAULTS.iter().map(|default| default.name).chain([WHITE_BOX])
+}
+
+/// The names that failures print for the built-in checks, with the default expectations that report each check.
+const CHECKS: &[(&str, &[&str])] = &[
+    ("raft", &["leaders_per_term", "log_match", "committed_never_lost"]),
+    ("watch", &["watch_ok"]),
+    ("lease", &["lease_ok"]),
+    ("state-hash", &["hash_agree"]),
+    ("availability", &["heals"]),
+    ("panic", &["no_panic"]),
+    ("hash-kv", &[]),
+    ("headers", &[]),
+    ("access", &[]),
+    ("backup", &[]),
+    ("roles", &[]),
+    ("admission", &[]),
+    ("trust", &[]),
+    ("overstays", &[]),
+    ("answers", &[]),
+    ("cluster id", &[]),
+];
+
+/// Returns the names that `opt_out` accepts: those of [`opt_outs`], and those that failures print.
+pub fn check_names() -> impl Iterator<Item = &'static str> {
+    opt_outs().chain(CHECKS.iter().map(|(check, _)| *check))
 }
 
 const fn inside(name: &'static str, kind: &'static str, text: &'static str, doc: &'static str) -> DefaultExpect {
@@ -98,7 +123,8 @@ pub fn calls_seconds(count: f64, rate: f64) -> f64 {
 /// Returns the default expectations that `opt_out` does not disable. `heals` applies only if `calls` is set.
 pub fn expects(cluster: &Cluster, opt_out: &[String], calls: Option<Nanos>) -> Vec<Expect> {
     let wanted = |default: &&DefaultExpect| {
-        let out = |name: &String| name == default.name || (name == WHITE_BOX && default.inside);
+        let reports = |name: &str| CHECKS.iter().any(|(check, by)| *check == name && by.contains(&default.name));
+        let out = |name: &String| name == default.name || reports(name) || (name == WHITE_BOX && default.inside);
         !opt_out.iter().any(out) && (calls.is_some() || default.name != "heals")
     };
     DEFAULTS.iter().filter(wanted).map(|default| expect(default, cluster, calls)).collect()

@@ -18,6 +18,8 @@ use std::ops::Range;
 pub struct Names {
     /// The smallest cluster size of any run. A selector such as `n3` must be valid at that size.
     pub nodes: u64,
+    /// The largest number of members in any run, including those that steps add.
+    pub nodes_max: u64,
     pub clients: Vec<String>,
     pub steps: Vec<String>,
     pub verbs: Vec<String>,

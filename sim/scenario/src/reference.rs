@@ -19,7 +19,8 @@ This file is generated from the code; do not edit it. For an introduction with e
 ## File structure
 
 A scenario is one TOML file. It starts with `scn = 1` (the language version), `name` and an optional `about`. The
-optional `opt_out` lists the default expectations to disable. The sections are:
+optional `opt_out` lists the default expectations and built-in checks to disable. It also accepts a check under the name
+that its failure prints. The sections are:
 
 | Section | Contents |
 |---|---|
@@ -57,7 +58,7 @@ fault without `for` lasts until `quiesce`.
 A selector chooses members: `n1`, `leader`, `follower`, `followers`, `others`, `all`, `any`, `random(2)`,
 `random(follower)`, `minority`, `self`, a name defined by `bind`, or a list of selectors such as `n1, n2`.
 
-A link is `a -> b` for one direction or `a -/- b` for both directions, where `a` and `b` are selectors. To vary a link
+A link is `a -> b` for one direction, or `a <-> b` or `a -/- b` for both directions, where `a` and `b` are selectors. To vary a link
 by cell, set `link.by` to a matrix parameter and add one `link.VALUE` key for each value of that parameter.
 
 ## Expectations
@@ -73,7 +74,11 @@ An expectation has an `id`, an optional `only` condition, and exactly one of the
 An expectation that has the name of a default expectation replaces it.
 
 An expectation is reported as `NEVER TESTED` if it passed vacuously in every run: its condition never applied, its step
-affected no member, or the value that it bounds never reached a tenth of the bound. `--strict` makes this a failure.
+affected no member, the run never had its member or its time window, or the value that it bounds never reached a tenth of
+the bound (rounded down for a count). `--strict` makes this a failure.
+
+With fewer seeds than the file asks for, a `sometimes`, `ratio` or `across` expectation is reported as `undecided` unless
+the runs are conclusive. That is not a failure.
 
 ## Expressions
 

@@ -218,7 +218,7 @@ pub const PROBES: &[ProbeDoc] = &[
         CLIENT,
         Kind::Duration,
         false,
-        "The longest time so far that a watch stream received no events, whether or not it was resumed.",
+        "The longest time so far that a watch waited for an event that was due to it, even across a resumption.",
     ),
     probe(
         "max_unavail",

@@ -3,7 +3,7 @@
 use crate::client::{self, ClientSpec};
 use crate::cluster::{self, Cluster, ClusterSpec};
 use crate::decision::Decisions;
-use crate::defaults::opt_outs;
+use crate::defaults::check_names;
 use crate::expect::{self, ExpectSpec};
 use crate::expr::{CONSTANTS, eval};
 use crate::field::{Field, ResolveContext, Scalar, Setting};
@@ -247,10 +247,12 @@ fn read(cx: &mut Cx<'_>, node: &Node) -> Option<Scenario> {
     let expects = tables(cx, &mut root, "expect");
     let step_ids = step::step_ids(steps);
     let constants = fixed_constants(&base, &params);
-    let smallest = |spec: &ClusterSpec| spec.nodes.extremes().into_iter().copied().min().unwrap_or(1);
+    let specs = overlays.get("nodes").map_or(std::slice::from_ref(&base), Vec::as_slice);
+    let sizes = || specs.iter().flat_map(|spec| spec.nodes.extremes()).copied();
+    let added = steps.iter().map(|step| members_added(cx.source, step)).fold(0, u64::saturating_add);
     cx.names = Names {
-        nodes: overlays.get("nodes").map_or(smallest(&base), |specs| specs.iter().map(smallest).min().unwrap_or(1))
-            + values_of(steps, "change").into_iter().filter(|(change, _)| change.starts_with("add")).count() as u64,
+        nodes: sizes().min().unwrap_or(1).saturating_add(added),
+        nodes_max: sizes().max().unwrap_or(1).saturating_add(added),
         clients: ids(clients).into_iter().map(|(id, _)| id).collect(),
         steps: step_ids.clone(),
         verbs: values_of(steps, "do").into_iter().map(|(verb, _)| verb).collect(),
@@ -291,6 +293,16 @@ fn read(cx: &mut Cx<'_>, node: &Node) -> Option<Scenario> {
     })
 }
 
+/// Returns the largest number of members that a step can add. Errors in the step are reported when it is parsed.
+fn members_added(source: &Source, step: &Node) -> u64 {
+    let cx = &mut Cx { source, problems: Vec::new(), names: Names::default(), points: Vec::new() };
+    let Some(mut step) = Reader::new(cx, step, "[[step]]") else { return 0 };
+    let changes = step.get("change").and_then(|node| cx.texts(node, "a change")).unwrap_or_default();
+    let repeat = step.get("repeat").and_then(|node| <step::Repeat as Field>::read(cx, node));
+    let times = repeat.and_then(|repeat| repeat.times.extremes().into_iter().max().copied()).unwrap_or(1);
+    if changes.iter().any(|(change, _)| change.starts_with("add")) { times } else { 0 }
+}
+
 fn read_version(cx: &mut Cx<'_>, root: &mut Reader<'_>) {
     match root.get("scn") {
         None => cx.problem(0..1, format!("a scenario must begin with `scn = {VERSION}`, the version of the language")),
@@ -304,8 +316,8 @@ fn read_version(cx: &mut Cx<'_>, root: &mut Reader<'_>) {
 fn read_opt_out(cx: &mut Cx<'_>, node: &Node) -> Option<Vec<String>> {
     let names = cx.texts(node, "a list of default expectations")?;
     for (name, node) in &names {
-        if !opt_outs().any(|known| known == PROBES.old(name)) {
-            let message = unknown("default expectation", name, opt_outs().map(|known| PROBES.current(known)));
+        if !check_names().any(|known| known == PROBES.old(name)) {
+            let message = unknown("default expectation", name, check_names().map(|known| PROBES.current(known)));
             cx.problem(node.span.clone(), message);
         }
     }

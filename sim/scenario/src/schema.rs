@@ -10,7 +10,7 @@
 
 use crate::client::ClientKnobs;
 use crate::cluster::Cluster;
-use crate::defaults::opt_outs;
+use crate::defaults::check_names;
 use crate::expect::KINDS;
 use crate::field::{Bytes, Field, Share, Spread};
 use crate::problem::Source;
@@ -79,9 +79,9 @@ fn root() -> Value {
         ("scn", "The version of the scenario language.", json!({ "const": VERSION })),
         ("name", "The scenario's name: the file name without `.toml`.", name()),
         ("about", "What the scenario does and checks.", json!({ "type": "string" })),
-        ("opt_out", "Default expectations to disable.", {
+        ("opt_out", "Default expectations and built-in checks to disable.", {
             let old = PROBES.pairs.iter().map(|(old, _)| *old);
-            let word = json!({ "enum": opt_outs().map(|name| PROBES.current(name)).chain(old).collect::<Vec<_>>() });
+            let word = json!({ "enum": check_names().map(|name| PROBES.current(name)).chain(old).collect::<Vec<_>>() });
             json!({ "anyOf": [word, { "type": "array", "items": word }] })
         }),
         ("cluster", "The members' configuration and their simulated network, disks and clocks.", Cluster::schema()),

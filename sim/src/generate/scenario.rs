@@ -118,6 +118,7 @@ pub(super) fn reconcile(draft: &mut Draft) {
     let Draft { cluster, clients, steps, expects, .. } = draft;
     corruption::limit_to_one_disk(steps);
     recovery::keep_repairable(cluster, steps);
+    start_before_quiesce(steps);
     // A client that is pinned to one member would have no endpoint left if that member were removed.
     if steps.iter().any(|step| step.get_text("change") == Some("remove")) {
         let alone = clients.iter_mut().filter(|client| client.get_text("on") == Some("n1"));
@@ -142,6 +143,16 @@ pub(super) fn reconcile(draft: &mut Draft) {
     expects.retain(|expect| expect.get_text("id") != Some(ENDS));
     if !steps.iter().any(may_end) {
         expects.push(Table::new().text("id", ENDS).text("never", "exit(code != 0)"));
+    }
+}
+
+/// Moves each step that is due at or after `quiesce`, and so would never fire, to just before it.
+fn start_before_quiesce(steps: &mut [Table]) {
+    let is_quiesce = |step: &Table| step.get_text("do") == Some("quiesce");
+    let at = |step: &Table| millis(step.get("at")?);
+    let Some(end) = steps.iter().find(|step| is_quiesce(step)).and_then(at) else { return };
+    for step in steps.iter_mut().filter(|step| !is_quiesce(step) && at(step).is_some_and(|at| end <= at)) {
+        step.set("at", ms(end - 1.0));
     }
 }
 

@@ -40,7 +40,10 @@ impl RunProbes {
         let leader = self.cluster.leader();
         let followers = || all.iter().copied().filter(|n| Some(*n) != leader).collect::<Vec<u64>>();
         match selector {
-            Selector::Node(number) => vec![*number],
+            // A member that is added only in other matrix cells has no machine.
+            Selector::Node(number) => {
+                Vec::from_iter((*number <= self.cluster.machines().len() as u64).then_some(*number))
+            }
             Selector::Leader => leader.into_iter().collect(),
             Selector::Follower | Selector::RandomFollower => followers().into_iter().take(1).collect(),
             Selector::Followers | Selector::Others => followers(),

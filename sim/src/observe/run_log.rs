@@ -426,6 +426,7 @@ impl Inner {
 
     fn observe(&mut self, now: Duration, observation: Observation) {
         let moment = self.moment(now);
+        self.stats.observe(now, &observation);
         self.oracles.observe(moment, observation);
     }
 

@@ -1,11 +1,16 @@
 //! Statistics of the client groups: responses, gaps, latencies and errors. Probes such as `progress(c)` and `stall(c)`
 //! read them.
 
+mod watch_stall;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use bytes::Bytes;
 use evenkeel_check::history::{Body, Outcome, QuorumRequest, Rejection, Request, TxnOpReply, TxnReply, UnknownReason};
-use evenkeel_check::{OpId, WatchKey};
+use evenkeel_check::{Observation, OpId, Revision, WatchKey};
+
+use self::watch_stall::{Changes, Watches};
 
 /// The number of recent responses kept individually per group: about two minutes at 1,000 responses per second.
 const ACKS_KEPT: usize = 1 << 17;
@@ -96,20 +101,18 @@ pub struct Group {
     last_request: Option<Duration>,
     /// The number of requests in flight.
     open: usize,
-    /// For each watch stream, identified by its first watch, the time at which it last received events or was opened.
-    watches: BTreeMap<WatchKey, Duration>,
-    /// The longest completed gap between watch events.
-    watch_gap: Duration,
+    watches: Watches,
 }
 
 impl Group {
-    /// Returns the longest time that a watch stream received no events while the load was running.
+    /// Returns the longest time that a watch waited for an event that was due to it, while the load was running.
     pub fn watch_stall(&self, now: Duration) -> Duration {
-        self.watches.values().map(|heard| self.since(*heard, now)).fold(self.watch_gap, Duration::max)
+        self.watches.stall(self.load_time(now))
     }
 
-    fn since(&self, then: Duration, now: Duration) -> Duration {
-        self.stopped.unwrap_or(now).saturating_sub(then)
+    /// Returns `now`, or the end of the load if that is earlier.
+    fn load_time(&self, now: Duration) -> Duration {
+        self.stopped.unwrap_or(now)
     }
 
     /// Returns a kind of request that the group is certain to send but that got no response between `from` and `to`.
@@ -194,12 +197,17 @@ pub struct Stats {
     groups: Vec<Group>,
     /// For each request in flight, its group and a provisional `Ack` whose time is the time of sending.
     open: BTreeMap<OpId, (usize, Ack)>,
+    /// The key of each put in flight.
+    puts: BTreeMap<OpId, Bytes>,
+    changes: Changes,
+    /// The openings of the watches on the newest stream, which its group has yet to claim with `watched`.
+    opened: Vec<Observation>,
 }
 
 impl Stats {
     /// Creates empty statistics for `groups` client groups.
     pub fn new(groups: usize) -> Stats {
-        Stats { groups: vec![Group::default(); groups], open: BTreeMap::new() }
+        Stats { groups: vec![Group::default(); groups], ..Stats::default() }
     }
 
     /// Declares the kinds of request that a group is certain to send.
@@ -237,12 +245,52 @@ impl Stats {
         writes
     }
 
-    /// Records activity on a watch stream. `goes_on` is true when the stream starts or receives events, and false when
-    /// it ends.
+    /// Assigns a watch stream to a group. `goes_on` is true right after the stream's watches were opened, and false when
+    /// it ends for good. Streams that no group claims are not measured.
     pub(crate) fn watched(&mut self, group: usize, first: WatchKey, now: Duration, goes_on: bool) {
         let group = &mut self.groups[group];
-        let heard = if goes_on { group.watches.insert(first, now) } else { group.watches.remove(&first) };
-        group.watch_gap = group.watch_gap.max(group.since(heard.unwrap_or(now), now));
+        let now = group.load_time(now);
+        if !goes_on {
+            group.watches.end(first, now);
+        } else if group.watches.begin(first) {
+            self.opened.drain(..).for_each(|opened| group.watches.observe(&opened, &self.changes, now));
+        }
+    }
+
+    /// Records the committed changes and the watch responses from which `watch_stall` is measured.
+    pub(crate) fn observe(&mut self, now: Duration, observation: &Observation) {
+        match observation {
+            Observation::Call { op, request: Request::Put(put), .. } => _ = self.puts.insert(*op, put.key.clone()),
+            Observation::Return { op, outcome } => {
+                if let (Some(key), Outcome::Ok(header, _)) = (self.puts.remove(op), outcome) {
+                    self.changed(header.revision, &key, false, now);
+                }
+            }
+            Observation::Applied { applied, .. } => {
+                for write in applied.writes.iter().flatten() {
+                    self.changed(applied.revision, &write.key, write.live.is_none(), now);
+                }
+            }
+            Observation::WatchEvents { events, .. } => {
+                events.iter().for_each(|event| self.changed(event.kv.modified, &event.kv.key, event.deleted, now));
+            }
+            Observation::WatchOpen { stream, .. } => {
+                self.opened
+                    .retain(|other| matches!(other, Observation::WatchOpen { stream: its, .. } if its == stream));
+                self.opened.push(observation.clone());
+            }
+            Observation::WatchCreated { .. } | Observation::WatchCancel { .. } | Observation::WatchCanceled { .. } => {}
+            _ => return,
+        }
+        for group in &mut self.groups {
+            group.watches.observe(observation, &self.changes, group.load_time(now));
+        }
+    }
+
+    fn changed(&mut self, revision: Revision, key: &Bytes, deleted: bool, now: Duration) {
+        if let Some(change) = self.changes.add(revision, key, deleted) {
+            self.groups.iter_mut().for_each(|group| group.watches.changed(&change, group.load_time(now)));
+        }
     }
 
     pub(crate) fn called(&mut self, group: usize, op: OpId, now: Duration, request: &Request) {

@@ -113,7 +113,7 @@ pub async fn run(
     let broken = run.play().await;
     let broken = match broken {
         Some(broken) => Some(broken),
-        None => run.close().await,
+        None => run.close().await.filter(|broken| run.is_checked(&broken.what)),
     };
     let cluster = Arc::clone(&run.cluster);
     let ended = run.end(broken, metrics);
@@ -354,10 +354,12 @@ impl Run {
     fn judged(&self) -> Option<RunFailure> {
         // A black-box run ignores the members' internal state, because no client can see it.
         let sees_inside = ActiveCluster::IS_REAL || !self.resolved.is_black_box();
-        if let Some((oracle, message)) = self.cluster.broken().filter(|_| sees_inside) {
+        if let Some((oracle, message)) =
+            self.cluster.broken().filter(|(check, _)| sees_inside && self.is_checked(check))
+        {
             return Some(RunFailure { what: oracle.to_owned(), at: self.run_log.now(), message });
         }
-        if let Some((stray, cluster)) = self.shared.names.stray() {
+        if let Some((stray, cluster)) = self.shared.names.stray().filter(|_| self.is_checked("cluster id")) {
             let message = format!("a response has cluster ID {stray:x}, but the first response had {cluster:x}");
             return Some(RunFailure { what: "cluster id".into(), at: self.run_log.now(), message });
         }
@@ -370,7 +372,7 @@ impl Run {
             Action::Corrupt(corrupt) => corrupt.what == Corruption::Value,
             _ => false,
         };
-        let told = self.shared.connections.iter().find_map(Connection::odd);
+        let told = self.shared.connections.iter().find_map(Connection::odd).filter(|_| self.is_checked("answers"));
         if let Some((code, message)) = told
             && !(code == tonic::Code::DataLoss && self.resolved.steps.iter().any(rots))
         {
@@ -379,12 +381,17 @@ impl Run {
         None
     }
 
+    /// Returns whether the check with this name is enabled.
+    fn is_checked(&self, name: &str) -> bool {
+        !self.resolved.opt_out.iter().any(|out| out == name)
+    }
+
     fn poll(&mut self) -> Option<RunFailure> {
         self.cluster.sample_syncs();
         if let Some(broken) = self.judged() {
             return Some(broken);
         }
-        if let Some(message) = self.nemesis.removed_member_still_running() {
+        if let Some(message) = self.nemesis.removed_member_still_running().filter(|_| self.is_checked(OVERSTAYS)) {
             return Some(RunFailure { what: OVERSTAYS.to_owned(), at: self.run_log.now(), message });
         }
         for monitor in &mut self.monitors {
@@ -547,7 +554,7 @@ fn not_simulated(resolved: &Resolved) -> Option<String> {
     })
 }
 
-/// Returns the checker that implements a default expectation.
+/// Returns the checker that a name in `opt_out` disables.
 fn oracle_of(expect: &str) -> Option<&'static str> {
     use evenkeel_check::{availability, durability, lease, linearizable, raft, state_hash, watch};
     Some(match expect {
@@ -558,7 +565,7 @@ fn oracle_of(expect: &str) -> Option<&'static str> {
         "ledger" => durability::NAME,
         "heals" => availability::NAME,
         "leaders_per_term" | "log_match" | "committed_never_lost" => raft::NAME,
-        _ => return None,
+        checker => return evenkeel_check::suite::NAMES.into_iter().find(|name| *name == checker),
     })
 }
 

@@ -149,7 +149,7 @@ fn possible_role(names: &Names, of: &Expr, value: &Expr) -> Result<(), Fail> {
 fn known_word(names: &Names, call: &ProbeCall, literal: &Value) -> Result<(), String> {
     let (Some(probe), Value::Text(text)) = (find_probe(call.name), literal) else { return Ok(()) };
     if let "leader" | "who" = call.name {
-        let most = names.nodes;
+        let most = names.nodes_max;
         return match node_number(text).filter(|number| *text == format!("n{number}")) {
             Some(number) if (1..=most).contains(&number) => Ok(()),
             Some(_) => Err(format!("there is no member {text}: the cluster has at most {most} members")),

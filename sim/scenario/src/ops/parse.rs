@@ -96,7 +96,9 @@ fn simple(verb: &str, words: &mut Words<'_>) -> Result<ScriptedRequest, String> 
         "put" => ScriptedRequest::Put {
             key: one(verb, noun)?,
             lease: options.text("lease"),
-            size: options.number("size")?.map_or(SIZE_DEFAULT, i64::unsigned_abs),
+            size: options
+                .text("size")
+                .map_or(Ok(SIZE_DEFAULT), |text| crate::Bytes::parse(&text).map(|size| size.0))?,
             prev_kv: options.flag("prev_kv"),
         },
         "get" | "range" => {

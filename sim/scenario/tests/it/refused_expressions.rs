@@ -58,6 +58,14 @@ fn what_can_exist_depends_on_the_steps_and_the_matrix() {
         (&learner, "leader != 'n5'", Some("there is no member n5: the cluster has at most 4 members")),
         (&learner, "!s.swapped(1)", Some("the step s is not a `roll`, so this event can never occur")),
         (&step("do = 'roll'\nto = '3.7'"), "!s.swapped(1)", None),
+        (&format!("{learner}\nrepeat = {{ every = '1s', times = 2 }}"), "leader != 'n5' && term(n5) < 9", None),
+        (&step("do = 'member'\nchange = ['add', 'add-learner']"), "leader != 'n4'", None),
+        ("[matrix]\nnodes = [3, 5]", "leader != 'n5'", None),
+        (
+            "[cluster]\nnodes = '3..5'",
+            "leader != 'n6'",
+            Some("there is no member n6: the cluster has at most 5 members"),
+        ),
         ("[matrix]\ntarget = ['n1', 'n2']", "leader != target", None),
         (
             "[matrix]\ntarget = ['n9']",

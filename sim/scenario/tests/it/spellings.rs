@@ -84,3 +84,8 @@ fn expressions() {
     ];
     assert_same("[[client]]\nid = 'w'\n[[expect]]\nid = 'e'\nalways = '@'", &pairs);
 }
+
+#[test]
+fn scripted_operations() {
+    assert_same("[[client]]\nid = 'w'\nops = ['@']", &[("1min put k size=1kB", "60s put k size=1000")]);
+}

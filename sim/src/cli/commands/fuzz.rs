@@ -14,12 +14,13 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use evenkeel_scenario::Scenario;
+
 use crate::cli::args::{self, Mutants, Parallel};
 use crate::cli::output::campaign;
 use crate::cli::output::progress::Progress;
 use crate::error::Error;
-use crate::generate::scenario::parse;
-use crate::generate::{Draft, Guide, Guided, Profile, draft, generate};
+use crate::generate::{Draft, Guide, Guided, Profile, draft};
 use crate::os::interrupt;
 use crate::os::output::note;
 use crate::record::{RunReport, World};
@@ -148,9 +149,9 @@ pub fn fuzz(args: &FuzzArgs, world: &World, out: &mut dyn Write) -> Result<bool,
     interrupt::install_handler()?;
 
     let search = RefCell::new(Search::new(args, guide, keep));
-    let make = |job: &Job| match &job.guided {
-        Some(Guided { draft, .. }) => Generated { scenario: parse(draft), seed: draft.seed },
-        None => Generated { scenario: generate(profile, job.seed, &planted), seed: job.seed },
+    let make = |job: &Job| {
+        let draft = job.guided.as_ref().map_or_else(|| draft(profile, job.seed, &planted), |run| run.draft.clone());
+        Generated { scenario: validated(&draft, world).unwrap_or_else(|message| panic!("{message}")), seed: draft.seed }
     };
     let name = |job: &Job| (format!("{}-{}", profile.name, job.seed), job.seed);
     let fresh = |seed: u64| draft(profile, seed, &planted);
@@ -174,6 +175,13 @@ pub fn fuzz(args: &FuzzArgs, world: &World, out: &mut dyn Write) -> Result<bool,
     search.keep.tell(out)?;
     search.unfinished.give_up(&format!("profile {}", profile.name))?;
     Ok(search.summary.sums().failed == 0 && !is_cut)
+}
+
+/// Validates a generated scenario as `run` and `lint` validate a file.
+fn validated(draft: &Draft, world: &World) -> Result<Scenario, String> {
+    plan::lint(&draft.text(), &draft.name, world).map_err(|problems| {
+        format!("the generator produced an invalid scenario, which is a bug:\n{}", plan::render_problems(&problems))
+    })
 }
 
 /// A run to execute.
@@ -349,7 +357,9 @@ pub struct GenerateArgs {
 /// Prints the scenario of a seed.
 pub fn print(args: &GenerateArgs, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     let planted = plan::mutants(&args.source.mutants.names, world)?;
-    out.write_all(draft(args.source.profile, args.seed, &planted).text().as_bytes())?;
+    let draft = draft(args.source.profile, args.seed, &planted);
+    validated(&draft, world).map_err(Error::Usage)?;
+    out.write_all(draft.text().as_bytes())?;
     Ok(true)
 }
 
