@@ -100,6 +100,11 @@ impl Monitor {
         &self.id
     }
 
+    /// What the expectation's condition remembers from earlier evaluations.
+    pub fn memory(&self) -> &Memory {
+        &self.memory
+    }
+
     /// Checks the expectation at the current moment. Returns the violation when it is first detected, and `None`
     /// afterwards.
     pub fn observe(&mut self, probes: &dyn Probes) -> Result<Option<Violation>, EvalError> {

@@ -49,6 +49,7 @@ pub const STEP_CLAIM: &str = "step ";
 /// The failure name for a removed member whose process does not exit.
 const OVERSTAYS: &str = "overstays";
 
+mod evidence;
 mod final_checks;
 
 /// A failed check or expectation.
@@ -466,6 +467,7 @@ impl Run {
         let simulated = self.run_log.now();
         let counters = self.counters();
         let coverage = self.run_log.coverage().places();
+        self.record_ending(broken.as_ref(), &outcomes);
         Ended { broken, simulated, outcomes, metrics, counters, coverage }
     }
 

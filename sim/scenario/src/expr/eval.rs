@@ -139,6 +139,11 @@ pub fn values_during(
     Ok(values)
 }
 
+/// Returns the periods in which `what` was true or in progress. The last period can be open-ended.
+pub fn periods(what: &Expr, probes: &dyn Probes, memory: &mut Memory) -> Result<Vec<Window>, EvalError> {
+    Eval { probes, memory, window: None, quantity: Quantifier::Each }.spans(what)
+}
+
 /// Evaluates `expr` at the current moment.
 pub fn value(expr: &Expr, probes: &dyn Probes, memory: &mut Memory) -> Result<Value, EvalError> {
     Eval { probes, memory, window: None, quantity: Quantifier::Each }.value(expr)

@@ -1,0 +1,155 @@
+//! Tests that `sim explain` names the client group, the member and the cause of a failed expectation.
+
+#![allow(clippy::disallowed_methods, reason = "real files and real processes, outside every run")]
+#![cfg(madsim)]
+
+use std::process::Command;
+
+use evenkeel_scenario::registry::{ArgKind, PROBES};
+
+/// n1 is the leader from 2 s on. The step `cable` cuts n3 off at 3 s, until all faults end at 8 s.
+const CLUSTER: &str = r#"
+scn = 1
+name = "explained"
+about = "A failure to explain."
+client = [
+    { id = "near", on = "n1", rate = 10, timeout = "1s" },
+    { id = "far", on = "n3", rate = 10, timeout = "1s" },
+    { id = "watcher", on = "n3", mix = { watch = 1 }, rate = 2 },
+]
+cluster = { nodes = 3 }
+step = [
+    { at = "2s", do = "transfer", to = "n1" },
+    { id = "cable", at = "3s", do = "cut", link = "n3 -/- others", for = "20s" },
+    { at = "8s", do = "quiesce" },
+]
+"#;
+const CABLE: &str = "Likely cause: step `cable` at 3.000 s";
+
+fn sim(command: &str, scenario: &str, more: &[&str]) -> String {
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let path = folder.path().join("scenario.toml");
+    std::fs::write(&path, scenario).expect("a file");
+    let mut sim = Command::new(env!("CARGO_BIN_EXE_sim"));
+    let output = sim.current_dir(&folder).args([command, "scenario.toml", "--seed", "0"]).args(more).output();
+    let output = output.expect("the simulator runs");
+    String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr)
+}
+
+/// Asserts that the explanation of `scenario` contains each of `wanted`, and none of `unwanted` after the failure.
+#[track_caller]
+fn assert_explains(scenario: &str, wanted: &[&str], unwanted: &[&str]) {
+    let text = sim("explain", scenario, &[]);
+    let (_, diagnosis) = text.split_once("\nObserved: ").unwrap_or_else(|| panic!("no failure in:\n{text}"));
+    wanted.iter().for_each(|part| assert!(text.contains(part), "no {part:?} in:\n{text}"));
+    unwanted.iter().for_each(|part| assert!(!diagnosis.contains(part), "{part:?} in:\n{text}"));
+}
+
+fn expecting(keys: &str) -> String {
+    format!("{CLUSTER}\n[[expect]]\nid = \"it\"\n{keys}\n")
+}
+
+#[test]
+fn only_the_group_that_is_not_served_is_blamed() {
+    let wanted = [
+        "`served(branch_office_on_the_island)` is false",
+        "the clients of `branch_office_on_the_island` make ",
+        " to n3: none succeeded",
+        "n3 has no leader",
+        "n1 is the leader",
+        "rejected by n2 (still following n1)",
+        "until the failure (6.0 s of the planned 20s)",
+        CABLE,
+    ];
+    assert_explains(include_str!("explain/two-sites.toml"), &wanted, &["`office`", "(office)", "longer"]);
+}
+
+#[test]
+fn each_client_probe_leads_to_the_group_its_member_and_the_fault() {
+    for condition in [
+        "progress(far) in 4s..7s",
+        "served(far) in 4s..7s",
+        "stall(far) < 2s during cable",
+        "stall(far) < 2s",
+        "max_unavail(far) < 2s && max_unavail(near) < 2s",
+        "reads(far) in 4s..7s > 0",
+        "writes(far) in 4s..7s > 0",
+        "acks(far) > 1000 while role(n3) == 'pre_candidate'",
+        "errors(far) in 3s..8s subset ['no_space']",
+    ] {
+        let wanted = ["the clients of `far` make ", " to n3: ", CABLE, "instead of 20s, because all faults end"];
+        assert_explains(&expecting(&format!("at_end = \"{condition}\"")), &wanted, &["`near`"]);
+    }
+    let wanted = ["of `watcher` (`watch ", "on n3) receives no event", CABLE];
+    assert_explains(&expecting("at_end = \"watch_stall(watcher) < 3s\""), &wanted, &["`far`"]);
+}
+
+#[test]
+fn a_high_latency_is_traced_to_a_slow_link() {
+    let scenario = expecting("at_end = \"latency(far, max) < 100ms\"");
+    let scenario = scenario.replace("do = \"cut\"", "do = \"slow\", add = \"80ms\"");
+    assert_explains(&scenario, &["a client of `far` sends", "which is the max latency", CABLE], &["`near`"]);
+}
+
+#[test]
+fn the_member_that_lags_is_named() {
+    for keys in ["always = \"converged in 6s..7s\"", "always = \"max(applied) - min(applied) < 15\""] {
+        assert_explains(&expecting(keys), &["n3 lags: its applied index is ", CABLE], &["n2 lags", "n1 lags"]);
+    }
+}
+
+#[test]
+fn an_event_is_located_and_a_missing_one_is_reported() {
+    let scenario = expecting("never = \"step_down(any) in 3s..8s\"").replace("n3 -/- others", "n1 -/- others");
+    assert_explains(&scenario, &["occurs on n1 at ", CABLE], &[]);
+    let scenario = expecting("within = \"2s\"\nafter = \"cable\"\nthat = \"elected\"");
+    assert_explains(&scenario, &["`elected` does not occur between 3.000 s and 5.000 s", "n1 is the leader"], &[]);
+}
+
+/// Iterates over the registry, so that it also covers probes that are added later.
+#[test]
+fn every_probe_gets_a_diagnosis() {
+    // Two readings of `converged` can differ at the same moment, so it has a test of its own.
+    for probe in PROBES.iter().filter(|probe| probe.name != "converged") {
+        // Each condition is false whatever the probe returns.
+        let value = probe.name;
+        let condition = match probe.args.first() {
+            _ if value == "latency" => "latency(near, p99) < 0s".to_owned(),
+            _ if value == "errors" => "(errors subset errors) == false".to_owned(),
+            Some(ArgKind::Nodes | ArgKind::Clients) => format!("any({value} != {value})"),
+            _ => format!("{value} != {value}"),
+        };
+        let scenario = expecting(&format!("within = \"1s\"\nafter = \"cable\"\nthat = \"{condition}\""));
+        let text = sim("explain", &scenario, &[]);
+        assert!(text.contains("\nDecided by: `") && text.contains("n1 is the leader"), "{value}:\n{text}");
+        assert!(text.contains(CABLE), "{value}:\n{text}");
+    }
+}
+
+#[test]
+fn a_fault_that_outlasts_the_scenario_is_reported_with_its_real_duration() {
+    let scenario = expecting("at_end = \"stall(far) < 1s\"").replace("    { at = \"8s\", do = \"quiesce\" },\n", "");
+    let scenario = scenario.replace("scn = 1\n", "scn = 1\nrun = { for = \"6s\" }\n");
+    assert_explains(&scenario, &["for 3.0 s instead of 20s, because the scenario ends"], &[]);
+}
+
+#[test]
+fn the_mutant_is_named_as_the_cause() {
+    let scenario = CLUSTER.replace("nodes = 3", "nodes = 3, mutants = [\"ack-before-fsync\"]");
+    let text = sim("explain", &scenario, &[]);
+    assert!(text.contains("The mutant `ack-before-fsync` is enabled: entries are acknowledged"), "{text}");
+    assert!(text.contains("\nLikely cause: the mutant `ack-before-fsync`"), "{text}");
+    assert!(!text.contains("Decided by"), "a checker's failure is not treated as an expectation:\n{text}");
+}
+
+#[test]
+fn recording_the_evidence_does_not_change_the_run() {
+    let scenario = expecting("at_end = \"all(fsyncs < 1) || !converged\"");
+    let hash = |more: &[&str]| {
+        let text = sim("run", &scenario, &[&["--format", "json"], more].concat());
+        let run: serde_json::Value = serde_json::from_str(text.lines().next().expect("a line")).expect("JSON");
+        assert!(run["hash"].is_string() && run["verdict"]["what"] == "it", "{text}");
+        run["hash"].clone()
+    };
+    assert_eq!(hash(&[]), hash(&["--trace", "trace.jsonl"]));
+}
