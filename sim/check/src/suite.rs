@@ -29,8 +29,13 @@ use crate::watch::{self, WatchConfig, Watches};
 
 pub use rollback::Rollback;
 
+/// The name of the check that corruption is detected and repaired by the member that has it. See [`Checkers::report`].
+pub const DETECTION: &str = "detection";
+/// The name of the check of the responses to operators' read-only RPCs. See [`Checkers::report`].
+pub const INSPECTION: &str = "inspection";
+
 /// The names of all checkers.
-pub const NAMES: [&str; 13] = [
+pub const NAMES: [&str; 15] = [
     linearizable::NAME,
     watch::NAME,
     lease::NAME,
@@ -44,6 +49,8 @@ pub const NAMES: [&str; 13] = [
     backup::NAME,
     rejections::NAME,
     locks::NAME,
+    DETECTION,
+    INSPECTION,
 ];
 
 /// Parameters of the cluster and the run that the checkers depend on.

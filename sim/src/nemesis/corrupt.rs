@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use evenkeel::env::{InjectedFault, MessageKind};
 use evenkeel_check::rejections::Condition;
+use evenkeel_check::suite::DETECTION;
 use evenkeel_check::{MemberId, Observation};
 use evenkeel_disk_model::Crash;
 use evenkeel_mvcc::{Store, ValueRef, VersionKind};
 use evenkeel_scenario::verb::{Corrupt, Corruption};
 
 use super::steps::Nemesis;
-use crate::cluster::simulated::observer::{DETECTION, segment_file};
+use crate::cluster::simulated::observer::segment_file;
 use crate::cluster::{Cluster, Host};
 use crate::env::net::{Effect, Kinds, Rule};
 

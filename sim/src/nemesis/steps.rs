@@ -69,8 +69,8 @@ pub struct Nemesis {
     troubles: Mutex<ActiveFaults>,
     /// The member that triggered each step, by step ID.
     subjects: Mutex<BTreeMap<String, u64>>,
-    /// The indexes of the events of each active step, by step ID.
-    acting: Mutex<BTreeMap<String, Vec<usize>>>,
+    /// The indexes of the events of each active step, and whether `quiesce` ends the step early, by step ID.
+    acting: Mutex<BTreeMap<String, (Vec<usize>, bool)>>,
     /// The members that were added but must not start until all faults have ended.
     pub(super) announced: Mutex<BTreeSet<u64>>,
     /// Held during a membership change or a rolling upgrade.
@@ -222,7 +222,7 @@ impl Nemesis {
     /// Records whether a step has found a target. A step without a target does nothing, and does not count as an event.
     pub(super) fn hits(&self, label: &str, somebody: bool) {
         let acting = self.acting.lock().expect("one thread");
-        for place in acting.get(label).into_iter().flatten() {
+        for place in acting.get(label).into_iter().flat_map(|(places, _)| places) {
             self.run_log.misses(*place, !somebody);
         }
     }
@@ -252,6 +252,10 @@ impl Nemesis {
         };
         self.heal_all(rules);
         self.run_log.healed();
+        let acting = self.acting.lock().expect("one thread").clone();
+        for (places, _) in acting.into_values().filter(|(_, is_fault)| *is_fault) {
+            places.into_iter().for_each(|place| self.run_log.ended(place));
+        }
         self.announced.lock().expect("one thread").clear();
         for machine in self.cluster.machines() {
             self.cluster.resume(machine.number);
@@ -524,11 +528,12 @@ impl Nemesis {
                 let for_good = evenkeel_scenario::Value::Bool(matches!(step.action, Action::Quiesce(_)));
                 places().for_each(|place| self.run_log.mark(place, GOES_ON, for_good.clone()));
             }
-            self.acting.lock().expect("one thread").insert(step.id.clone(), places().collect());
+            let is_fault = step.action.hold().is_some() && !matches!(step.action, Action::Mark(_));
+            self.acting.lock().expect("one thread").insert(step.id.clone(), (places().collect(), is_fault));
             self.act(&step.action, &step.id).await;
             self.acting.lock().expect("one thread").remove(&step.id);
             self.run_log.coverage().ends(verb);
-            places().for_each(|place| self.run_log.ended(place));
+            places().filter(|_| !(is_fault && self.is_quiesced())).for_each(|place| self.run_log.ended(place));
             if let Some(repeat) = &step.repeat
                 && round + 1 < times
             {

@@ -92,9 +92,6 @@ pub struct Group {
     older_errors_until: Option<Duration>,
     /// The kinds of request that the group is certain to send.
     asks: Vec<QuorumRequest>,
-    /// The last write and the last linearizable read that were denied permission. A denial counts as being served,
-    /// because a user without permissions can get no other response.
-    denied: [Option<Ack>; 2],
     /// The time at which the group stopped sending requests.
     stopped: Option<Duration>,
     /// The time of the group's last request, if it is known in advance.
@@ -117,18 +114,14 @@ impl Group {
 
     /// Returns a kind of request that the group is certain to send but that got no response between `from` and `to`.
     pub fn unserved(&self, from: Duration, to: Duration) -> Option<QuorumRequest> {
-        self.asks.iter().copied().find(|asked| !self.answers(from, to).any(|ack| ack.is(*asked)))
-    }
-
-    fn answers(&self, from: Duration, to: Duration) -> impl Iterator<Item = &Ack> {
-        self.acks(from, to).iter().chain(self.denied.iter().flatten().filter(move |ack| (from..=to).contains(&ack.at)))
+        self.asks.iter().copied().find(|asked| !self.acks(from, to).iter().any(|ack| ack.is(*asked)))
     }
 
     /// Returns whether the group got at least one response in the window, including one for each kind of request that
     /// it is certain to send. Also true if the group had finished before the window.
     pub fn is_served(&self, from: Duration, to: Duration) -> bool {
         let ended = self.open == 0 && self.last_request.is_some_and(|last| last < from);
-        ended || self.answers(from, to).next().is_some() && self.unserved(from, to).is_none()
+        ended || !self.acks(from, to).is_empty() && self.unserved(from, to).is_none()
     }
 
     fn forget(&mut self, count: usize) {
@@ -320,11 +313,6 @@ impl Stats {
                 }
             }
             Outcome::Unknown(cause) => figures.failed(now, unknown_error_kind(*cause)),
-            Outcome::DefinitelyNot(Rejection::Denied)
-                if called.is(QuorumRequest::Put) || called.is(QuorumRequest::Read) =>
-            {
-                figures.denied[usize::from(called.read)] = Some(Ack { at: now, ..called });
-            }
             Outcome::DefinitelyNot(refusal) => {
                 if let Some(kind) = rejection_error_kind(refusal) {
                     figures.failed(now, kind);

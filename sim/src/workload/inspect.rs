@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use evenkeel_check::access::Fact;
 use evenkeel_check::hash_kv::HashKv;
 use evenkeel_check::history::{KeyRange, Put, Request};
+use evenkeel_check::suite::INSPECTION;
 use evenkeel_check::{MemberId, Observation, Revision, Term};
 use evenkeel_proto::{etcdserverpb as pb, health};
 use evenkeel_raft::NodeId;
@@ -15,9 +16,6 @@ use super::client::Client;
 use super::users::ROLES;
 use crate::cluster::connection::{Connection, ROOT};
 use crate::cluster::convert::rights_of;
-
-/// The name of the check of these responses.
-pub const NAME: &str = "inspection";
 
 /// How far back a `HashKV` request may go.
 const BACK_MAX: u64 = 20;
@@ -46,7 +44,7 @@ impl Client {
         };
         let outcome = connection.bounded(Box::pin(inspection), self.group.knobs.timeout.to_std()).await;
         if let Some(Ok(Some(wrong))) = outcome.filter(|_| self.shared.run_log.is_checked(sent)) {
-            self.shared.run_log.report(NAME, format!("{member} {wrong}"));
+            self.shared.run_log.report(INSPECTION, format!("{member} {wrong}"));
         }
     }
 

@@ -26,9 +26,6 @@ mod corruption;
 mod events;
 mod state;
 
-/// The name of the check that corruption is detected and repaired, by the member that has it.
-pub const DETECTION: &str = "detection";
-
 /// Receives all events of one member for the whole run, across restarts.
 pub struct MemberObserver {
     reporter: StatusReporter,

@@ -7,13 +7,14 @@ use evenkeel_check::access;
 use evenkeel_check::model::{Live, Write};
 use evenkeel_check::observation::{Applied, Booted, Cause, Observation, Stored};
 use evenkeel_check::rejections::Condition;
+use evenkeel_check::suite::DETECTION;
 use evenkeel_check::{Index, LeaseId, Revision, Term};
 use evenkeel_mvcc::{EventKind, ValueRef};
 use evenkeel_raft::{Payload, SoftState};
 use evenkeel_scenario::Value as ExprValue;
 use serde_json::json;
 
-use super::{DETECTION, MemberObserver, auth, folded};
+use super::{MemberObserver, auth, folded};
 use crate::observe::failpoints::Pause;
 use crate::observe::trace_text;
 use crate::record::trace::Value;
