@@ -170,6 +170,14 @@ const CASES: &[MutationCase] = &[
     case("everything-at-once", Mutant("vote-not-durable"), "ledger"),
     case("everything-at-once", Mutant("ack-before-fsync"), "ledger"),
     case("everything-at-once", Mutant("read-without-confirm"), "linearizable"),
+    case("large-values-on-thin-links", Mutant("heartbeats-behind-entries"), "the leader stays"),
+    case("snapshot-over-thin-link", Replace(&[("\"256KiB\"", "\"100KiB\"")]), "the snapshot arrives"),
+    case("large-values-on-thin-links", Mutant("probe-repeats-entries"), "the value is sent once"),
+    case(
+        "clients-behind-a-partition",
+        Replace(&[("location = \"n1\"\nbalanced", "balanced")]),
+        "the minority site cannot write",
+    ),
     case("lease-storm", Mutant("leases-all-at-once"), "it is spread over seconds"),
     case("killed-leader-is-suspected", Mutant("no-fast-failover"), "five times without an election timeout"),
     case(

@@ -267,3 +267,43 @@ fn a_killed_process_closes_and_a_machine_without_power_is_silent_until_it_is_bac
         }
     });
 }
+
+#[test]
+fn a_throttled_connection_takes_time_by_size_until_the_fault_ends() {
+    simulate(1, || async {
+        let (net, mut client, mut member) = connected().await;
+        let (time, mut read) = (SimTime::current(), vec![0; 50_000]);
+        net.streams().start_fault(MEMBER, ClientFault::Throttle(Side::Client, 10_000));
+        let start = time.now();
+        client.write_all(&[7; 100_000]).await.unwrap();
+        member.read_exact(&mut read).await.unwrap();
+        let throttled = time.now() - start;
+        assert!((MS * 5_000..MS * 7_000).contains(&throttled), "{throttled:?}");
+        net.streams().end_faults(MEMBER, |_| true);
+        member.read_exact(&mut read).await.unwrap();
+        assert!(time.now() - start < throttled + MS * 10);
+    });
+}
+
+#[test]
+fn a_cut_link_holds_back_only_the_clients_that_are_located_behind_it() {
+    use evenkeel_sim::env::net::{Effect, Kinds, Rule};
+    simulate(1, || async {
+        let (net, beside) = (SimNet::start(&draws(), Quality::default(), Box::new(|_| {})), NodeId(2));
+        net.add(MEMBER, "n1");
+        net.add(beside, "n2");
+        let mut port = net.plug(MEMBER).listen(URL).unwrap();
+        for (location, expected) in [(beside, ["silence", "q"]), (MEMBER, ["q", "silence"])] {
+            let connector = net.streams().connector_at(location, None);
+            let mut client = connector.connect(URL).await.unwrap();
+            let mut member = port.recv().await.unwrap().io;
+            client.write_all(b"q").await.unwrap();
+            let cut = net.add_rule(Rule { from: beside, to: MEMBER, kinds: Kinds::ALL, effect: Effect::Cut });
+            assert_eq!(heard(&mut member).await, expected[0]);
+            let dialled = tokio::time::timeout(MS * 1000, connector.connect(URL)).await;
+            assert_eq!(dialled.is_ok(), location == MEMBER);
+            net.remove_rule(cut);
+            assert_eq!(heard(&mut member).await, expected[1]);
+        }
+    });
+}

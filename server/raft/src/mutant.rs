@@ -159,6 +159,9 @@ mutant_table! {
     Canary, "canary", "every put response reports the revision before its own";
     RenewalKeepsRemaining, "renewal-keeps-remaining",
         "a keep-alive does not clear the checkpointed remaining TTL, so the next leader expires the lease too early";
+    ProbeRepeatsEntries, "probe-repeats-entries",
+        "a leader sends the entries of an unanswered probe again in every heartbeat interval, however large they are";
+    HeartbeatsBehindEntries, "heartbeats-behind-entries", "heartbeats use the same stream as entries";
     WindowKeepsBytes, "window-keeps-bytes",
         "the count of bytes in flight to a follower is not reset when its window is cleared";
     CheckpointHalfJoint, "checkpoint-half-joint",

@@ -22,6 +22,10 @@ use crate::types::Index;
 /// The number of heartbeat intervals in which a follower must reject acknowledged entries before they count as lost.
 const LOSS_INTERVALS: u8 = 3;
 
+/// A probe with more payload than this is retried without its entries. It may still be in transit on a slow link, and
+/// one copy per heartbeat interval would then fill the link faster than it drains.
+pub(crate) const REPEATED_PROBE_BYTES_MAX: usize = 16 << 10;
+
 /// How a leader replicates to a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ReplicationState {
@@ -58,6 +62,8 @@ pub(crate) struct Progress {
     pub(crate) told_commit: Index,
     /// In the probe state: do not send another probe until the follower responds.
     pub(crate) paused: bool,
+    /// In the probe state: a probe above [`REPEATED_PROBE_BYTES_MAX`] was sent, so further probes carry no entries.
+    pub(crate) sent_large_probe: bool,
     /// A heartbeat interval has passed since the last heartbeat response. This limits retries, because the heartbeat
     /// rounds for reads can be much more frequent than the follower's disk confirms appends.
     pub(crate) due: bool,
@@ -82,6 +88,7 @@ impl Progress {
             round: Round(0),
             told_commit: Index(0),
             paused: false,
+            sent_large_probe: false,
             due: false,
             ping: false,
             window: Window { mutants, ..Window::default() },
@@ -109,7 +116,7 @@ impl Progress {
 
     fn change(&mut self, state: ReplicationState) {
         self.state = state;
-        (self.paused, self.ping) = (false, false);
+        (self.paused, self.sent_large_probe, self.ping) = (false, false, false);
         self.window.clear();
     }
 

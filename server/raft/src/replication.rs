@@ -14,7 +14,7 @@ use crate::message::{Body, Message, Round};
 use crate::mutant;
 #[cfg(feature = "mutants")]
 use crate::mutants;
-use crate::progress::{Progress, ReplicationState};
+use crate::progress::{Progress, REPEATED_PROBE_BYTES_MAX, ReplicationState};
 use crate::read::WaitingRead;
 use crate::ready::{Data, ProposeError};
 use crate::role::RoleState;
@@ -142,7 +142,7 @@ impl Raft {
             loop {
                 let streams = progress.state == ReplicationState::Replicate;
                 let is_full = progress.window.is_full(config.max_inflight_messages, config.max_inflight_bytes);
-                let more = progress.next <= log.last() && !(streams && is_full);
+                let more = progress.next <= log.last() && !(streams && is_full) && !progress.sent_large_probe;
                 let prev_index = progress.next.prev();
                 let sends = match progress.state {
                     ReplicationState::Probe => !progress.paused,
@@ -169,6 +169,9 @@ impl Raft {
                 progress.told_commit = progress.told_commit.max(committed.min(last));
                 if !streams {
                     progress.paused = true;
+                    progress.sent_large_probe |= REPEATED_PROBE_BYTES_MAX < bytes;
+                    mutant!(config.mutants, ProbeRepeatsEntries, when progress.sent_large_probe =>
+                        progress.sent_large_probe = false);
                 } else if prev_index < last {
                     progress.next = last.next();
                     progress.window.add(last, bytes);

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use evenkeel_proto::peer as pb;
 use evenkeel_raft::message::{Body, Message, ReadContext, Round};
 use evenkeel_raft::types::SnapshotMeta;
-use evenkeel_raft::{ConfigEntry, Configuration, Entry, Index, NodeId, Payload, Term};
+use evenkeel_raft::{ConfigEntry, Configuration, Entry, Index, NodeId, Payload, Term, mutant};
 use prost::Message as _;
 
 use crate::env::MessageKind;
@@ -275,6 +275,8 @@ pub fn send_all(context: &Context, published: &Published, messages: Vec<(NodeId,
     let urls = published.peer_urls();
     for (to, message) in messages {
         let (kind, bytes) = encode_raft(context.ids, &urls, to, message);
+        mutant!(context.config.mutants, HeartbeatsBehindEntries, when kind == MessageKind::Heartbeat =>
+            let kind = MessageKind::Append);
         context.env.network.send(to, kind, bytes);
     }
 }

@@ -156,6 +156,10 @@ section! {
         /// the leadership changes. With `random(2)` or `minority`, each client makes its own random choice. With a name
         /// from a `bind` step, clients wait until the name is bound.
         on: Selector = Some(Selector::Any),
+        /// The member whose network links the clients share, so that the latency, bandwidth, cuts and resets of those
+        /// links apply to their connections. If it selects several members, each client chooses one. By default,
+        /// clients use none of the links between members.
+        location: Option<Selector> = unset(),
         /// Whether each client passes all members in `on` to the client library, which then chooses among them, retries
         /// when that is safe, and resumes watches.
         balanced: bool = Some(false),
@@ -260,7 +264,24 @@ pub(crate) fn read(cx: &mut Cx<'_>, node: &Node) -> Option<ClientSpec> {
             let message = format!("\"{}\" selects no member here, because a client has no trigger or link", knobs.on);
             cx.problem(entry.value.span.clone(), message);
         }
+        if let Some(entry) = reader.entry("location")
+            && !knobs.location.iter().all(is_place)
+        {
+            let message =
+                "a client does not move: name members such as \"n2\", or give a role a name with a `bind` step";
+            cx.problem(entry.value.span.clone(), message);
+        }
     }
     reader.finish(cx);
     Some(ClientSpec { id: id?, knobs: knobs? })
+}
+
+/// Returns whether a selector can be a client's location, which must not depend on a role, a trigger or a link.
+fn is_place(selector: &Selector) -> bool {
+    use Selector::*;
+    match selector {
+        Several(parts) => parts.iter().all(is_place),
+        Node(_) | Bound(_) | All | Any | Random(_) | Minority => true,
+        Leader | Follower | Followers | RandomFollower | Others | SelfNode => false,
+    }
 }

@@ -1,10 +1,10 @@
 //! The `[cluster]` section: the members' configuration and their simulated network, disks and clocks.
 
-use crate::field::{Bytes, Plain, Share, Spread, plain_fields, quote, words};
+use crate::field::{Bytes, Plain, Setting, Share, Spread, plain_fields, quote, words};
 use crate::limits::Limits;
 use crate::problem::{Problem, Source, unknown};
 use crate::read::{Cx, Reader};
-use crate::section::section;
+use crate::section::{section, unset};
 use crate::select::Selector;
 use crate::time::Nanos;
 use crate::tree::{Node, Tree};
@@ -51,6 +51,10 @@ section! {
         duplicate: Share = Some(Share(0.0)),
         /// Fraction of messages that are delayed so that later messages overtake them.
         reorder: Share = Some(Share(0.0)),
+        /// Bytes per second that each link between two members carries in each direction. By default, it is unlimited.
+        bandwidth: Option<Bytes> = unset(),
+        /// Bytes per second that all clients of a member share in each direction. By default, it is unlimited.
+        client_bandwidth: Option<Bytes> = unset(),
     }
 }
 
@@ -71,6 +75,9 @@ section! {
         error_rate: Share = Some(Share(0.0)),
         /// Maximum number of files that a member can have open at once.
         files: u64 = Some(1_024),
+        /// Bytes per second that the disk writes. An fsync waits for the bytes that were written before it. By default,
+        /// it is unlimited.
+        bandwidth: Option<Bytes> = unset(),
     }
 }
 
@@ -296,11 +303,47 @@ pub(crate) fn check_limits(cx: &mut Cx<'_>, reader: &mut Reader<'_>, spec: &Clus
             "auto_compaction and auto_compaction_revisions cannot both be set: remove one of them",
         );
     }
+    check_bandwidth(cx, reader, "net", spec.net.bandwidth.as_ref());
+    check_bandwidth(cx, reader, "net", spec.net.client_bandwidth.as_ref());
+    check_bandwidth(cx, reader, "disk", spec.disk.bandwidth.as_ref());
     let slowest_heartbeat = spec.heartbeat_ticks.extremes().into_iter().max();
     let fastest_election = spec.election_ticks.extremes().into_iter().min();
     if slowest_heartbeat >= fastest_election {
         let at = reader.entry("heartbeat_ticks").or(reader.entry("election_ticks"));
         let span = at.map_or(reader.span(), |entry| entry.value.span.clone());
         cx.problem(span, "heartbeat_ticks must be less than election_ticks for every possible value of both");
+    }
+}
+
+/// Reports a bandwidth that can be zero as a problem of `key`.
+pub(crate) fn check_bandwidth(cx: &mut Cx<'_>, reader: &mut Reader<'_>, key: &str, bandwidth: Option<&Setting<Bytes>>) {
+    if bandwidth.is_some_and(|bandwidth| bandwidth.extremes().contains(&&Bytes(0)))
+        && let Some(entry) = reader.entry(key)
+    {
+        cx.problem(entry.value.span.clone(), "a bandwidth must be at least 1 byte per second: omit it for no limit");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::Scenario;
+
+    #[test]
+    fn bandwidths_and_locations_that_cannot_work_are_rejected() {
+        let step = "[[step]]\nat = '1s'\ndo =";
+        for (text, expected) in [
+            ("[cluster]\nnet = { bandwidth = 0 }".to_owned(), "at least 1 byte"),
+            ("[cluster]\nnet = { client_bandwidth = '0..5' }".to_owned(), "at least 1 byte"),
+            ("[cluster]\ndisk = { bandwidth = [0, 5] }".to_owned(), "at least 1 byte"),
+            (format!("{step} 'disk'\nnode = 'n1'\nbandwidth = 0"), "at least 1 byte"),
+            (format!("{step} 'slow_clients'\nnode = 'n1'\nbandwidth = 0"), "at least 1 byte"),
+            (format!("{step} 'slow_clients'\nnode = 'n1'"), "needs the key `add` or `bandwidth`"),
+            (format!("{step} 'slow'\nlink = 'n1 -> n2'"), "needs the key `add` or `bandwidth`"),
+            (format!("{step} 'slow'\nlink = 'n1 -> n2'\nbandwidth = 5\nmatch = 'raft.vote'"), "the whole link"),
+            ("[[client]]\nid = 'w'\nlocation = 'n1, leader'".to_owned(), "a client does not move"),
+        ] {
+            let problems = Scenario::parse(&format!("scn = 1\nname = 'f'\nabout = 'a'\n{text}"), "f").unwrap_err();
+            assert!(problems[0].message.contains(expected), "{text}: {}", problems[0].message);
+        }
     }
 }

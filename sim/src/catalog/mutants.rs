@@ -147,6 +147,8 @@ pub const CATALOG: &[MutantInfo] = &[
     own(Mutant::LeasesAllAtOnce),
     own(Mutant::NoHandover),
     own(Mutant::NoSuspicion),
+    own(Mutant::ProbeRepeatsEntries),
+    own(Mutant::HeartbeatsBehindEntries),
     own(Mutant::RetryInDoubt),
     own(Mutant::ParkedForgetsTerm),
     own(Mutant::StaleAuthServes),

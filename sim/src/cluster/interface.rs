@@ -57,6 +57,11 @@ pub trait Cluster {
     /// Returns the connection options for a client with a certificate for `name`, or without a certificate.
     fn client_options(&self, name: Option<&str>) -> ConnectOptions;
 
+    /// Returns the options for a client that is located at a machine. All real processes have the same location.
+    fn client_options_at(&self, _number: u64, name: Option<&str>) -> ConnectOptions {
+        self.client_options(name)
+    }
+
     /// Spawns a task where the clients run.
     fn spawn<F>(&self, task: F) -> JoinHandle<F::Output>
     where

@@ -14,9 +14,10 @@
 //! - [`corpus`] keeps the scenarios that reached new coverage, and mutates them.
 //! - [`guide`] runs a coverage-guided search whose results do not depend on the degree of parallelism.
 //! - `swarm` adds random faults to a written scenario, as its `[swarm]` section requests.
-//! - `knobs`, `load`, `faults`, `corruption`, `operations`, `users`, `locks`, `quota` and `recovery` generate the
+//! - `knobs`, `load`, `bandwidth`, `faults`, `corruption`, `operations`, `users`, `locks`, `quota` and `recovery` generate the
 //!   parts of a scenario.
 
+mod bandwidth;
 pub mod choice;
 pub mod corpus;
 mod corruption;

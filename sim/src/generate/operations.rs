@@ -49,7 +49,7 @@ pub(super) fn steps(frame: &Frame, choices: &mut Choices) -> Vec<Table> {
     if frame.has(Family::Crash) && choices.chance("stop", STOPS) {
         let at = frame.moment("stop/at", choices);
         steps.push(Table::new().text("id", "chosen").with("at", ms(at)).text("do", "bind").text("victim", "random(1)"));
-        steps.push(Table::new().text("id", "doomed").text("after", "chosen").text("do", "mark"));
+        steps.push(Table::new().text("id", "doomed").text("after", "chosen").text("do", "mark").text("name", "doomed"));
         steps.push(Table::new().text("after", "doomed").text("do", "stop").text("node", "victim"));
     }
     if frame.has(Family::Releases) {

@@ -104,6 +104,7 @@ pub fn draft(profile: &Profile, seed: u64, planted: &MutantList) -> Draft {
     recovery::add(&mut draft, &frame, diverges, choices);
     quota::add(&mut draft, &frame, choices);
     reconcile(&mut draft);
+    super::bandwidth::add(&mut draft, &frame, choices);
     draft
 }
 
@@ -115,6 +116,7 @@ pub(super) fn until_ms(steps: &[Table]) -> Option<f64> {
 
 /// Enforces the constraints between the parts of a scenario, whether they were generated or mutated.
 pub(super) fn reconcile(draft: &mut Draft) {
+    super::bandwidth::keep_recoverable(draft);
     let Draft { cluster, clients, steps, expects, .. } = draft;
     corruption::limit_to_one_disk(steps);
     recovery::keep_repairable(cluster, steps);

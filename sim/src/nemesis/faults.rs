@@ -1,11 +1,12 @@
 //! Steps that require a simulated cluster, mainly network, disk and clock faults.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_disk_model::Crash;
 use evenkeel_scenario::verb::{Action, DiskError, Stall, Swizzle, TailFault, Way};
-use evenkeel_scenario::{Link, Messages, Selector, Word};
+use evenkeel_scenario::{Bytes, Link, Messages, Nanos, Selector, Spread, Word};
 use serde_json::json;
 
 use super::steps::{DRIFT_TOLERATED, Nemesis};
@@ -18,27 +19,34 @@ fn sides(way: Way) -> impl Iterator<Item = Side> {
     all.into_iter().filter(move |(own, _)| way == Way::Both || way == *own).map(|(_, side)| side)
 }
 
+/// Returns the latency that a step adds, or `None` if the step only limits the bandwidth.
+fn delay(add: &Spread<Nanos>, bandwidth: Option<Bytes>) -> Option<Range<Duration>> {
+    (bandwidth.is_none() || Nanos::ZERO < add.high).then(|| add.low.to_std()..add.high.to_std())
+}
+
 impl Nemesis {
     /// Executes a step that requires a simulated cluster.
     pub(crate) async fn fault(self: &Arc<Self>, action: &Action, id: &str) {
         let hold = action.hold().map(|hold| hold.to_std());
         match action {
-            Action::Cut(cut) => self.network(&cut.link, cut.matching.as_ref(), Effect::Cut, hold, id).await,
+            Action::Cut(cut) => self.network(&cut.link, cut.matching.as_ref(), &[Effect::Cut], hold, id).await,
             Action::Slow(slow) => {
-                let effect = Effect::Slow(slow.add.low.to_std()..slow.add.high.to_std());
-                self.network(&slow.link, slow.matching.as_ref(), effect, hold, id).await;
+                let delay = delay(&slow.add, slow.bandwidth).map(Effect::Slow);
+                let throttle = slow.bandwidth.map(|bytes| Effect::Throttle(bytes.0));
+                let effects: Vec<Effect> = delay.into_iter().chain(throttle).collect();
+                self.network(&slow.link, slow.matching.as_ref(), &effects, hold, id).await;
             }
             Action::Drop(drop) => {
                 let effect = Effect::Drop(drop.share.0);
-                self.network(&drop.link, drop.matching.as_ref(), effect, hold, id).await;
+                self.network(&drop.link, drop.matching.as_ref(), &[effect], hold, id).await;
             }
             Action::Dup(dup) => {
                 let effect = Effect::Duplicate(dup.share.0);
-                self.network(&dup.link, dup.matching.as_ref(), effect, hold, id).await;
+                self.network(&dup.link, dup.matching.as_ref(), &[effect], hold, id).await;
             }
             Action::Reorder(reorder) => {
                 let effect = Effect::Reorder(reorder.share.0, reorder.by.low.to_std()..reorder.by.high.to_std());
-                self.network(&reorder.link, reorder.matching.as_ref(), effect, hold, id).await;
+                self.network(&reorder.link, reorder.matching.as_ref(), &[effect], hold, id).await;
             }
             Action::Reset(reset) => {
                 let links = self.links(&reset.link, id);
@@ -53,8 +61,11 @@ impl Nemesis {
             }
             Action::CutClients(cut) => self.clients(action, sides(cut.way).map(ClientFault::Cut).collect(), id).await,
             Action::SlowClients(slow) => {
-                let slowed = |side| ClientFault::Slow(side, slow.add.low.to_std()..slow.add.high.to_std());
-                self.clients(action, sides(slow.way).map(slowed).collect(), id).await;
+                let slowed = |side| {
+                    let delay = delay(&slow.add, slow.bandwidth).map(|add| ClientFault::Slow(side, add));
+                    delay.into_iter().chain(slow.bandwidth.map(|bytes| ClientFault::Throttle(side, bytes.0)))
+                };
+                self.clients(action, sides(slow.way).flat_map(slowed).collect(), id).await;
             }
             Action::ResetClients(_) => self.clients(action, vec![ClientFault::Lost], id).await,
             Action::DiskStep(disk) => {
@@ -207,7 +218,7 @@ impl Nemesis {
         &self,
         link: &Link,
         matching: Option<&Messages>,
-        effect: Effect,
+        effects: &[Effect],
         hold: Option<Duration>,
         label: &str,
     ) {
@@ -221,10 +232,11 @@ impl Nemesis {
         let rules: Vec<RuleId> = self
             .links(link, label)
             .into_iter()
-            .map(|(from, to)| {
+            .flat_map(|(from, to)| {
                 let (from, to) = (self.cluster.station(from), self.cluster.station(to));
-                self.cluster.net.add_rule(Rule { from, to, kinds, effect: effect.clone() })
+                effects.iter().map(move |effect| Rule { from, to, kinds, effect: effect.clone() })
             })
+            .map(|rule| self.cluster.net.add_rule(rule))
             .collect();
         self.hits(label, !rules.is_empty());
         self.fault_started();
@@ -263,6 +275,7 @@ impl Nemesis {
                 for (time, slow) in slow {
                     *slow = time.as_ref().map(|time| time.low.to_std()..time.high.to_std()).or(slow.take());
                 }
+                faults.bandwidth = step.bandwidth.map(|bytes| bytes.0).or(faults.bandwidth);
                 if let Some(share) = step.rot {
                     faults.rot = share.0;
                 }

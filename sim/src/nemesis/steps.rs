@@ -108,7 +108,7 @@ impl Nemesis {
             cluster,
             run_log: workload.run_log.clone(),
             draws: workload.draws.clone(),
-            connections: workload.connections.clone(),
+            connections: workload.processes.connections().to_vec(),
             bound: Arc::clone(&workload.bound),
             view,
             power: Mutex::new(power),

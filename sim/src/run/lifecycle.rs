@@ -17,8 +17,7 @@ use evenkeel_scenario::{Action, Decisions, Monitor, Nanos, Resolved, RunLength, 
 use serde_json::json;
 
 use super::summary;
-use crate::catalog::mutant_config;
-use crate::cluster::connection::{Connection, ROOT};
+use crate::cluster::connection::Connection;
 use crate::cluster::{ActiveCluster, ActiveMachine, Cluster, ClusterEnv, Host};
 use crate::env::rng::Draws;
 use crate::env::timer::Time;
@@ -29,6 +28,7 @@ use crate::observe::coverage::MemberState;
 use crate::observe::run_log::{MISSED, RunLog, TXN};
 use crate::record::{INCONCLUSIVE, SharedRecorder};
 use crate::workload::client::{self, Client, Shared};
+use crate::workload::location::Processes;
 use crate::workload::users::Users;
 use crate::workload::{scripted, watcher};
 
@@ -143,7 +143,7 @@ impl Run {
     fn begin(resolved: Resolved, draws: Draws, recorder: SharedRecorder, cluster_env: &ClusterEnv) -> Run {
         let time = Time::current();
         let oracles = Checkers::new(&oracle_config(&resolved)).expect("the checker configuration is valid");
-        let run_log = RunLog::new(recorder, oracles, resolved.clients.len().max(1), time.clone());
+        let run_log = RunLog::new(recorder, oracles, resolved.clients.len().max(1), time);
         run_log.points().learn(&resolved);
         for (index, group) in resolved.clients.iter().enumerate() {
             let mut run_log = run_log.lock();
@@ -154,20 +154,7 @@ impl Run {
         }
         let joiners = admin::joiners(&resolved.steps);
         let cluster = Arc::new(ActiveCluster::new(&resolved.cluster, joiners, &run_log, &draws, cluster_env));
-        // Use client certificates only if the scenario has users, because calls with a certificate are not forwarded to
-        // the leader.
-        let has_users = resolved.steps.iter().any(|step| matches!(step.action, Action::Users(_)));
-        let options = |name: Option<&str>| cluster.client_options(name.filter(|_| has_users));
         let urls: Vec<String> = cluster.machines().iter().map(|machine| cluster.client_url(machine.number)).collect();
-        let pinned = |url: &String| Connection::pinned(url, options, time.clone());
-        let connections: Vec<Connection> =
-            urls.iter().zip(1..).map(|(url, number)| pinned(url).observed_by(&run_log, MemberId(number))).collect();
-        let is_paused = |id: &String| {
-            resolved.steps.iter().any(|it| matches!(&it.action, Action::PauseClients(it) if it.client.0 == *id))
-        };
-        let paused = resolved.clients.iter().enumerate().filter(|(_, group)| is_paused(&group.id));
-        let own = || connections.iter().zip(&urls).map(|(shared, url)| shared.over(pinned(url))).collect();
-        let own_connections = paused.map(|(index, _)| (index, own())).collect();
         let rolls_back = |action: &Action| {
             matches!(action, Action::Restore(_)) || matches!(action, Action::DiskStep(it) if it.put_back.is_some())
         };
@@ -191,15 +178,12 @@ impl Run {
             run_log: run_log.clone(),
             names: cluster.names().clone(),
             draws: draws.clone(),
-            connections,
-            own_connections,
+            processes: Processes::new(&resolved, &cluster, &run_log),
             urls,
-            library_of_users: mutant_config::in_clients(&resolved.cluster, options(None)),
             is_white_box: !ActiveCluster::IS_REAL && !resolved.is_black_box(),
             has_range_stream: resolved.cluster.release == Release::V3_7
                 && !resolved.steps.iter().any(|step| matches!(step.action, Action::Roll(_))),
             rollbacks: Default::default(),
-            library: mutant_config::in_clients(&resolved.cluster, options(Some(ROOT))),
             observers: cluster.machines().iter().map(|machine| machine.observer.clone()).collect(),
             stop: stopped,
             finish: finished,
@@ -227,7 +211,7 @@ impl Run {
         let mut script: Vec<_> = self.resolved.steps.iter().map(play).collect();
         for number in self.cluster.numbers() {
             self.cluster.start(number);
-            self.cluster.spawn(self.shared.connections[number as usize - 1].clone().open());
+            self.cluster.spawn(self.shared.processes.connections()[number as usize - 1].clone().open());
         }
         self.run_log.observe(Observation::Calm);
         let mut next_client = 1;
@@ -296,7 +280,7 @@ impl Run {
 
     /// Spawns a task of the client group with this index.
     fn spawn(&self, group: usize, task: impl Future<Output = ()> + Send + 'static) -> tokio::task::JoinHandle<()> {
-        match self.shared.own_connections.contains_key(&group) {
+        match self.shared.processes.is_paused(group) {
             true => self.cluster.spawn_in(group, task),
             false => self.cluster.spawn(task),
         }
@@ -373,7 +357,8 @@ impl Run {
             Action::Corrupt(corrupt) => corrupt.what == Corruption::Value,
             _ => false,
         };
-        let told = self.shared.connections.iter().find_map(Connection::odd).filter(|_| self.is_checked("answers"));
+        let told =
+            self.shared.processes.connections().iter().find_map(Connection::odd).filter(|_| self.is_checked("answers"));
         if let Some((code, message)) = told
             && !(code == tonic::Code::DataLoss && self.resolved.steps.iter().any(rots))
         {

@@ -39,6 +39,13 @@ pub(super) fn as_executed(verb: &str, arguments: &str, chosen: &[(&str, &str)], 
     let s = if are { "" } else { "s" };
     match verb {
         "cut" => format!("messages are dropped {}{kinds}{hold}", link()),
+        "slow" | "slow_clients" if given.of("bandwidth").is_some() => {
+            let (bytes, place) =
+                (given.of("bandwidth").unwrap_or_default(), if verb == "slow" { link() } else { given.way() });
+            let more =
+                given.of("add").filter(|add| *add != "0s").map(|add| format!(" and takes {} longer", lasting(add)));
+            format!("traffic is limited to {bytes} bytes per second{} {place}{hold}", more.unwrap_or_default())
+        }
         "slow" => {
             let more = given.of("add").map_or_else(|| "much".to_owned(), lasting);
             format!("messages take {more} longer {}{kinds}{hold}", link())
@@ -172,6 +179,7 @@ impl<'a> Arguments<'a> {
             self.of("fsync").map(|time| format!("takes {} per fsync", lasting(time))),
             self.of("read").map(|time| format!("takes {} per read", lasting(time))),
             self.of("names").map(|time| format!("takes {} to open, rename or remove a file", lasting(time))),
+            self.of("bandwidth").map(|bytes| format!("writes {bytes} bytes per second")),
             self.of("error").map(|error| format!("fails ({error}){share}")),
             self.number("rot").map(|share| format!("has a flipped bit in {} % of its long reads", percent(share))),
             self.of("damaged").map(|count| format!("has {count} permanently flipped bits")),

@@ -10,16 +10,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use evenkeel_check::history::*;
 use evenkeel_check::{ClientId, MemberId, OpId, Revision, WatchKey};
-use evenkeel_client::ConnectOptions;
 use evenkeel_scenario::client::{Client as Group, KeyForm, KeyShape, Operation, ValueForm};
 use evenkeel_scenario::decision::unit;
 use evenkeel_scenario::{Label, Scalar, Spread};
 
 use super::balanced::Balancer;
+use super::location::Processes;
 use super::users::{Session, Users};
 use super::{keys, leases, locks, watcher};
 use crate::cluster::MemberObserver;
-use crate::cluster::connection::Connection;
 use crate::cluster::convert;
 use crate::env::rng::Draws;
 use crate::observe::names::Names;
@@ -49,16 +48,10 @@ pub struct Shared {
     pub names: Names,
     /// The source of the run's random choices.
     pub draws: Draws,
-    /// One connection per member, starting with n1.
-    pub connections: Vec<Connection>,
-    /// The connections of the groups that do not use those, by the index of the group.
-    pub own_connections: BTreeMap<usize, Vec<Connection>>,
+    /// The clients' connections.
+    pub processes: Processes,
     /// One client URL per member, starting with n1.
     pub urls: Vec<String>,
-    /// The connection options of balanced clients.
-    pub library: ConnectOptions,
-    /// The same for balanced clients that log in as users, which have no certificate.
-    pub library_of_users: ConnectOptions,
     /// Whether the checkers are told what the members apply.
     pub is_white_box: bool,
     /// Whether all members have the `RangeStream` RPC throughout the run.
@@ -194,11 +187,6 @@ impl Client {
     pub(super) fn is_rare(&self) -> bool {
         let share = self.group.knobs.rare_options.0;
         0.0 < share && self.chance("rare", share)
-    }
-
-    /// Returns root's connection to `member`.
-    pub(super) fn pinned(&self, member: MemberId) -> &Connection {
-        &self.shared.own_connections.get(&self.group_index).unwrap_or(&self.shared.connections)[member.0 as usize - 1]
     }
 
     /// Whether the run's load has ended.

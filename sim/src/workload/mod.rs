@@ -5,6 +5,7 @@
 //! - `locks` uses the library's sessions, locks and elections.
 //! - `inspect` sends the read-only RPCs of operators, and `invalid` sends requests that must be rejected.
 //! - [`scripted`] sends the operations that a scenario lists explicitly.
+//! - [`location`] provides each client's connections.
 //! - `keys` generates keys and values.
 
 mod balanced;
@@ -13,6 +14,7 @@ mod inspect;
 mod invalid;
 pub(crate) mod keys;
 pub mod leases;
+pub mod location;
 mod locks;
 pub mod scripted;
 mod target;

@@ -42,10 +42,11 @@ impl Client {
         }
     }
 
-    /// Waits until all names in `selector` are bound. Stops waiting once all faults have ended, because no step binds a
-    /// name after that. An unbound name then matches any voter.
+    /// Waits until all names in `selector` and in the group's location are bound. Stops waiting once all faults have
+    /// ended, because no step binds a name after that. An unbound name then matches any voter.
     pub(super) async fn wait_until_bound(&self, selector: &Selector) {
-        while !self.is_bound(selector) && !self.stopped() && self.shared.run_log.lock().healed().is_none() {
+        let is_bound = || self.group.knobs.location.iter().chain([selector]).all(|selector| self.is_bound(selector));
+        while !is_bound() && !self.stopped() && self.shared.run_log.lock().healed().is_none() {
             self.pause(POLL_INTERVAL).await;
         }
     }

@@ -129,9 +129,9 @@ impl Users {
 impl Client {
     /// Returns the options of a new balanced channel, and the password with which it logs in, if any.
     pub(super) fn library_options(&self) -> (ConnectOptions, Option<String>) {
-        let Some(user) = &self.group.knobs.user else { return (self.shared.library.clone(), None) };
+        let Some(user) = &self.group.knobs.user else { return (self.library(), None) };
         let password = password(&user.0, self.shared.users.newest_password(&user.0));
-        (self.shared.library_of_users.clone().with_user(user.0.clone(), password.clone()), Some(password))
+        (self.library().with_user(user.0.clone(), password.clone()), Some(password))
     }
 
     /// Returns this client's connection to `member`, and the login that its requests use.

@@ -5,6 +5,10 @@
 //! chunks are retransmitted. The oldest chunk is retransmitted after a timeout, and others as soon as later ones are
 //! known to have arrived. Acknowledged chunks are discarded, so the transfer ends if the receiver starts over.
 //!
+//! On a slow link, a chunk can take longer than the timeout without being lost. Retransmissions would then fill the
+//! link, so the timeout adapts to the pace of the acknowledgments, and the acknowledgment of a retransmitted chunk does
+//! not prove that a large window was lost.
+//!
 //! This is pure logic: the caller supplies the time and does the sending.
 
 use std::collections::VecDeque;
@@ -17,6 +21,10 @@ const ROUND_TRIP_GUESS: Duration = Duration::from_millis(150);
 /// The bounds of the retransmission timeout, which is three round trips and grows with each retry.
 const RESEND_TIMEOUT_MIN: Duration = Duration::from_millis(200);
 const RESEND_TIMEOUT_MAX: Duration = Duration::from_secs(1);
+/// The timeout adapts to links that carry at least this many bytes per second.
+const SLOWEST_BYTES_PER_SECOND: u32 = 64 << 10;
+/// The most bytes that are retransmitted at once when it is not certain that they were lost.
+const DOUBTFUL_BYTES_MAX: usize = 64 << 10;
 
 /// A chunk of the snapshot stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,6 +81,8 @@ pub struct Window {
     waiting: Option<Duration>,
     /// The number of retransmissions of the oldest chunk since the last progress.
     tries: u32,
+    /// The last two waits for progress. The shorter one estimates the time per chunk, because one may span an outage.
+    waits: [Option<Duration>; 2],
 }
 
 impl Window {
@@ -86,6 +96,7 @@ impl Window {
             round_trip: ROUND_TRIP_GUESS,
             waiting: None,
             tries: 0,
+            waits: [None; 2],
         }
     }
 
@@ -106,7 +117,10 @@ impl Window {
     pub fn next(&mut self, now: Duration) -> Next {
         let timeout = (3 * self.round_trip).max(RESEND_TIMEOUT_MIN) * (1 << self.tries.min(3));
         let Some(oldest) = self.under_way.front_mut() else { return Next::Idle };
-        let overdue_at = oldest.sent_at.max(self.waiting.unwrap_or_default()) + timeout.min(RESEND_TIMEOUT_MAX);
+        let slowest = Duration::from_secs(oldest.piece.data.len() as u64) / SLOWEST_BYTES_PER_SECOND;
+        let per_chunk = self.waits.into_iter().flatten().min().unwrap_or_default();
+        let timeout = timeout.min(RESEND_TIMEOUT_MAX).max(slowest.min(2 * per_chunk));
+        let overdue_at = oldest.sent_at.max(self.waiting.unwrap_or_default()) + timeout;
         if 0 < oldest.sent && !oldest.due && overdue_at <= now {
             oldest.due = true;
             self.tries += 1;
@@ -120,13 +134,15 @@ impl Window {
     /// Processes an acknowledgment: the receiver has all bytes before `received`, and has buffered the chunks at the
     /// offsets in `held`. Acknowledgments of unsent chunks are ignored. Returns whether there was progress.
     pub fn acknowledged(&mut self, received: u64, held: &[u64], now: Duration) -> bool {
-        let (mut news, mut newest) = (false, Duration::ZERO);
+        // The latest sending times of chunks that have certainly arrived, and of retransmissions that may have.
+        let (mut news, mut newest, mut doubtful) = (false, Duration::ZERO, Duration::ZERO);
         while let Some(taken) = self.under_way.pop_front_if(|oldest| oldest.piece.end() <= received && 0 < oldest.sent)
         {
             if taken.sent == 1 && !taken.held {
                 self.round_trip = (self.round_trip * 7 + now.saturating_sub(taken.sent_at)) / 8;
             }
-            newest = newest.max(taken.sent_at);
+            let latest = if taken.sent == 1 { &mut newest } else { &mut doubtful };
+            *latest = taken.sent_at.max(*latest);
             self.bytes -= taken.piece.data.len();
             self.acknowledged = taken.piece.end();
             news = true;
@@ -144,10 +160,18 @@ impl Window {
         // A chunk sent well before one that has arrived is considered lost. A broken connection loses the whole window,
         // and recovery must not take one timeout per chunk.
         let margin = self.round_trip / 4;
-        for open in self.under_way.iter_mut().filter(|open| 0 < open.sent && !open.held) {
+        // If the acknowledgment may be for the first copy of a chunk, a large window may still be in transit. Only its
+        // last chunk is then retransmitted, and the acknowledgment of that one shows which others are missing.
+        let (mut budget, mut is_last) = (DOUBTFUL_BYTES_MAX, true);
+        for open in self.under_way.iter_mut().rev().filter(|open| 0 < open.sent && !open.held) {
             open.due |= open.sent_at + margin < newest;
+            if open.sent_at + margin < doubtful {
+                open.due |= is_last || open.piece.data.len() <= budget;
+                (budget, is_last) = (budget.saturating_sub(open.piece.data.len()), false);
+            }
         }
         if news {
+            self.waits = [self.waits[1], self.waiting.map(|since| now.saturating_sub(since))];
             self.tries = 0;
             self.waiting = self.under_way.iter().any(|open| 0 < open.sent).then_some(now);
         }
@@ -239,6 +263,48 @@ mod tests {
         assert!(!window.acknowledged(10, &[], at(4)));
         assert!(window.acknowledged(30, &[], at(5)));
         assert_eq!(window.next(at(9)), Next::Idle);
+    }
+
+    #[test]
+    fn a_large_lost_window_is_sent_again_once_its_last_piece_shows_the_gap() {
+        let (mut window, size) = (Window::new(16, 4 << 20), 256 << 10);
+        for place in 0..4 {
+            window.push(Chunk { offset: place * size, data: vec![0; size as usize].into(), last: place == 3 });
+        }
+        assert_eq!(due(&mut window, at(0)).len(), 4);
+        assert_eq!(due(&mut window, at(500)), [0]);
+        assert!(window.acknowledged(size, &[], at(510)));
+        assert_eq!(due(&mut window, at(510)), [3 * size]);
+        assert!(window.acknowledged(size, &[3 * size], at(520)));
+        assert_eq!(due(&mut window, at(520)), [size, 2 * size]);
+    }
+
+    #[test]
+    fn a_slow_link_that_loses_nothing_carries_few_retransmissions() {
+        const CHUNKS: u64 = 64;
+        let data = Bytes::from(vec![0; 256 << 10]);
+        let size = data.len() as u64;
+        for millis_per_chunk in [100, 640, 1_300, 2_000] {
+            let (mut window, mut link) = (Window::new(16, 4 << 20), VecDeque::new());
+            let (mut made, mut sent, mut received, mut millis) = (0, 0, 0, 0);
+            while received < CHUNKS * size {
+                while window.has_room() && made < CHUNKS {
+                    window.push(Chunk { offset: made * size, data: data.clone(), last: made + 1 == CHUNKS });
+                    made += 1;
+                }
+                for offset in due(&mut window, at(millis)) {
+                    let free_at = link.back().map_or(millis, |(arrival, _)| *arrival);
+                    link.push_back((free_at + millis_per_chunk, offset));
+                    sent += 1;
+                }
+                assert!(sent <= CHUNKS * 5 / 4, "{sent} chunks at {millis_per_chunk} ms each");
+                millis += 10;
+                if let Some((_, offset)) = link.pop_front_if(|(arrival, _)| *arrival <= millis) {
+                    received = received.max(offset + size);
+                    window.acknowledged(received, &[], at(millis));
+                }
+            }
+        }
     }
 
     /// Runs the sender and the receiver over a seeded network that drops, duplicates and reorders chunks.

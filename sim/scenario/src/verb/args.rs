@@ -1,7 +1,7 @@
 //! The arguments of each step action (the verb in a step's `do` key).
 
 use crate::cluster::Release;
-use crate::field::{Plain, ResolveContext, Share, Spread, plain_fields, quote, words};
+use crate::field::{Bytes, Plain, ResolveContext, Share, Spread, plain_fields, quote, words};
 use crate::read::{Cx, Reader, is_ident};
 use crate::section::{KeyDoc, needed, section, unset};
 use crate::select::{Link, Messages, Selector, is_reserved};
@@ -183,7 +183,9 @@ section! {
         /// The affected message types. By default, all peer messages are affected.
         matching as "match": Option<Messages> = unset(),
         /// Latency added to each message. The delay builds up gradually, by at most 0.5 s per second.
-        add: Spread<Nanos> = needed(),
+        add: Spread<Nanos> = Some(Spread::fixed(Nanos::ZERO)),
+        /// Bytes per second that each affected link carries. It cannot be combined with `match`.
+        bandwidth: Option<Bytes> = unset(),
         /// Duration of the fault. By default, it lasts until `quiesce`.
         hold as "for": Option<Nanos> = unset(),
     }
@@ -260,7 +262,9 @@ section! {
         /// The delayed direction.
         way: Way = Some(Way::Both),
         /// Added latency, sampled for each write to a connection.
-        add: Spread<Nanos> = needed(),
+        add: Spread<Nanos> = Some(Spread::fixed(Nanos::ZERO)),
+        /// Bytes per second that all clients of a member share in each affected direction.
+        bandwidth: Option<Bytes> = unset(),
         /// Duration of the fault. By default, it lasts until `quiesce`.
         hold as "for": Option<Nanos> = unset(),
     }
@@ -328,6 +332,8 @@ section! {
         read: Option<Spread<Nanos>> = unset(),
         /// Latency of listing a directory, or of opening, creating, renaming or removing a file, sampled for each call.
         names: Option<Spread<Nanos>> = unset(),
+        /// Bytes per second that the disk writes.
+        bandwidth: Option<Bytes> = unset(),
         /// The error to inject: `eio` fails writes and fsync calls, and `enospc` makes the disk full.
         error: Option<DiskError> = unset(),
         /// Fraction of writes and fsync calls that fail with `error = "eio"`.
@@ -388,8 +394,8 @@ section! {
     CompactSpec => Compact, "the step `compact`" {
         /// Number of revisions to retain before the current revision.
         keep: u64 = Some(0),
-        /// Corresponds to the `physical` flag of a compaction request, which delays the response until the space is
-        /// freed.
+        /// Whether the request has the `physical` flag, which delays the response, and the end of the step, until the
+        /// leader has removed the compacted revisions.
         physical: bool = Some(false),
     }
 }

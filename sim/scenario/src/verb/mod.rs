@@ -199,10 +199,20 @@ pub(crate) fn read(cx: &mut Cx<'_>, reader: &mut Reader<'_>) -> Option<ActionSpe
 fn check(cx: &mut Cx<'_>, node: &Node, reader: &mut Reader<'_>, action: &ActionSpec) {
     let span = node.span.clone();
     match action {
+        ActionSpec::Slow(SlowSpec { bandwidth, .. }) | ActionSpec::SlowClients(SlowClientsSpec { bandwidth, .. }) => {
+            crate::cluster::check_bandwidth(cx, reader, "bandwidth", bandwidth.as_ref());
+            if bandwidth.is_none() && reader.entry("add").is_none() {
+                cx.problem(span, format!("{} needs the key `add` or `bandwidth`", reader.what()));
+            } else if bandwidth.is_some() && matches!(action, ActionSpec::Slow(slow) if slow.matching.is_some()) {
+                cx.problem(span, "`bandwidth` limits the whole link: remove `match`, or use a separate step");
+            }
+        }
         ActionSpec::DiskStep(disk) => {
+            crate::cluster::check_bandwidth(cx, reader, "bandwidth", disk.bandwidth.as_ref());
             let effects = disk.fsync.is_some()
                 || disk.read.is_some()
                 || disk.names.is_some()
+                || disk.bandwidth.is_some()
                 || disk.error.is_some()
                 || disk.torn.is_some()
                 || disk.lose_unsynced.is_some()
@@ -216,7 +226,7 @@ fn check(cx: &mut Cx<'_>, node: &Node, reader: &mut Reader<'_>, action: &ActionS
                 cx.problem(
                     span,
                     "this step has no effect: set at least one of fsync, read, metadata, error, torn, lose_unsynced, \
-                     wiped, bit_rot, corrupt_bytes, save_copy, restore_copy, corrupt_tail",
+                     wiped, bit_rot, corrupt_bytes, save_copy, restore_copy, corrupt_tail, bandwidth",
                 );
             }
         }

@@ -133,7 +133,7 @@ impl Cluster for SimCluster {
             loss: settings.net.loss.0,
             duplicate: settings.net.duplicate.0,
             reorder: settings.net.reorder.0,
-            bandwidth: None,
+            bandwidth: settings.net.bandwidth.map(|bytes| bytes.0),
         };
         let (record, who) = (run_log.clone(), names.clone());
         let contacts = Contacts::default();
@@ -151,6 +151,7 @@ impl Cluster for SimCluster {
         for number in 1..=settings.nodes + joiners {
             net.add(station(number), &name(number));
             net.listens(station(number), &peer_url(number));
+            net.streams().limit_bandwidth(station(number), settings.net.client_bandwidth.map(|bytes| bytes.0));
         }
         let clients = create_node("clients", CLIENT_MACHINE);
         let (caught_up, restored, wrong_refusal) = Default::default();
@@ -194,6 +195,10 @@ impl Cluster for SimCluster {
 
     fn client_options(&self, name: Option<&str>) -> ConnectOptions {
         ConnectOptions::new().with_connector(self.net.streams().connector(None, name))
+    }
+
+    fn client_options_at(&self, number: u64, name: Option<&str>) -> ConnectOptions {
+        ConnectOptions::new().with_connector(self.net.streams().connector_at(station(number), name))
     }
 
     fn spawn<F>(&self, task: F) -> JoinHandle<F::Output>
@@ -501,6 +506,7 @@ fn new_machine(number: u64, settings: &Settings, run_log: &RunLog, draws: &Draws
     };
     let disk = SimDisk::new(&name(number), draws, usual);
     disk.limit_files(settings.disk.files as usize);
+    disk.limit_bandwidth(settings.disk.bandwidth.map(|bytes| bytes.0));
     let offset = draws.with(|d| settings.clock.offset.draw(d, &format!("clock/n{number}/offset")));
     let drift = draws.with(|d| settings.clock.drift.draw(d, &format!("clock/n{number}/drift")));
     let clock = SimClock::new(offset.0);

@@ -177,7 +177,7 @@ impl Run {
         let give_up = self.run_log.now() + LAST_READS_MAX;
         let mut last = String::new();
         while self.run_log.now() < give_up {
-            let connection = self.shared.connections[number as usize - 1].clone();
+            let connection = self.shared.processes.connections()[number as usize - 1].clone();
             let call = self.cluster.spawn(ask(connection, self.cluster.names().clone()));
             match call.await.map_err(|error| error.to_string())? {
                 Ok(answer) => return Ok(answer),

@@ -72,6 +72,10 @@ const PROMISES: &[(&str, &str)] = &[
     ("hash-kv", "members return the same hash for the same history"),
     ("headers", "each response has the ID of the member that sent it, and a term that does not decrease"),
     ("access", "a request succeeds only if its user has permission, and is denied only if not"),
+    ("rejections", "every error has a cause, and a request that must be rejected is rejected"),
+    ("locks", "a lock has one holder at a time and is passed on, and a session ends before its lease does"),
+    ("detection", "corruption is detected and repaired in time, by the member that has it"),
+    ("inspection", "a member reports its status, the membership and its health correctly"),
     ("backup", "a cluster restored from a backup has the same data as the original"),
     ("heals", "every client makes progress after the faults have ended"),
 ];

@@ -183,6 +183,9 @@ impl Shrinker<'_> {
         }
         if candidates.len() == 2 {
             each! {
+                net.bandwidth = plain.net.bandwidth;
+                net.client_bandwidth = plain.net.client_bandwidth;
+                disk.bandwidth = plain.disk.bandwidth;
                 net.loss = plain.net.loss;
                 net.duplicate = plain.net.duplicate;
                 net.reorder = plain.net.reorder;

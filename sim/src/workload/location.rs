@@ -1,0 +1,102 @@
+//! The processes in which clients run. A client with a location connects to the members over the network links of one
+//! member's machine. A group that is paused has processes of its own, and all other groups share theirs.
+
+use std::collections::BTreeMap;
+
+use evenkeel_check::MemberId;
+use evenkeel_client::ConnectOptions;
+use evenkeel_scenario::{Action, Resolved};
+
+use super::client::Client;
+use crate::catalog::mutant_config;
+use crate::cluster::connection::{Connection, ROOT};
+use crate::cluster::{ActiveCluster, Cluster};
+use crate::observe::run_log::RunLog;
+
+/// The key of a client's location among its other choices of members. It is not a valid selector.
+const CHOICE: &str = "(location)";
+
+/// The connections that the clients of one process share.
+struct Process {
+    /// One connection per member, starting with n1.
+    connections: Vec<Connection>,
+    /// The connection options of balanced clients: those of root, and those of users, who have no certificate.
+    library: [ConnectOptions; 2],
+}
+
+/// All client processes, by the index of the group if it is paused, and by the machine if it is a member's.
+pub struct Processes(BTreeMap<(Option<usize>, Option<u64>), Process>);
+
+impl Processes {
+    /// Creates the processes that the scenario's groups need. They connect on first use.
+    pub fn new(resolved: &Resolved, cluster: &ActiveCluster, run_log: &RunLog) -> Processes {
+        let actions = || resolved.steps.iter().map(|step| &step.action);
+        // Use client certificates only if the scenario has users, because calls with a certificate are not forwarded to
+        // the leader.
+        let has_users = actions().any(|action| matches!(action, Action::Users(_)));
+        let numbers = || cluster.machines().iter().map(|machine| machine.number);
+        let process = |machine: Option<u64>, first: Option<&Process>| {
+            let options = |name: Option<&str>| match machine {
+                Some(number) => cluster.client_options_at(number, name.filter(|_| has_users)),
+                None => cluster.client_options(name.filter(|_| has_users)),
+            };
+            let connection = |number: u64| {
+                let pinned = Connection::pinned(&cluster.client_url(number), options, run_log.time().clone());
+                match first {
+                    Some(first) => first.connections[number as usize - 1].over(pinned),
+                    None => pinned.observed_by(run_log, MemberId(number)),
+                }
+            };
+            let library = [Some(ROOT), None].map(|name| mutant_config::in_clients(&resolved.cluster, options(name)));
+            Process { connections: numbers().map(connection).collect(), library }
+        };
+        let mut all = BTreeMap::from([((None, None), process(None, None))]);
+        for (index, group) in resolved.clients.iter().enumerate() {
+            let is_paused =
+                actions().any(|action| matches!(action, Action::PauseClients(it) if it.client.0 == group.id));
+            for machine in numbers().filter(|_| group.knobs.location.is_some()).map(Some).chain([None]) {
+                let new = process(machine, all.get(&(None, None)));
+                all.entry((is_paused.then_some(index), machine)).or_insert(new);
+            }
+        }
+        Processes(all)
+    }
+
+    /// Returns the connections that the operator and most clients use, starting with n1.
+    pub fn connections(&self) -> &[Connection] {
+        &self.0[&(None, None)].connections
+    }
+
+    /// Returns whether a step pauses the group with this index.
+    pub fn is_paused(&self, group: usize) -> bool {
+        self.0.contains_key(&(Some(group), None))
+    }
+}
+
+impl Client {
+    /// Returns root's connection to `member`.
+    pub(super) fn pinned(&self, member: MemberId) -> &Connection {
+        &self.process().connections[member.0 as usize - 1]
+    }
+
+    /// Returns the options of this client's balanced channel, without a password.
+    pub(super) fn library(&self) -> ConnectOptions {
+        self.process().library[usize::from(self.group.knobs.user.is_some())].clone()
+    }
+
+    fn process(&self) -> &Process {
+        let processes = &self.shared.processes;
+        &processes.0[&(processes.is_paused(self.group_index).then_some(self.group_index), self.location())]
+    }
+
+    /// Returns the client's location, which it chooses on first use and then keeps.
+    fn location(&self) -> Option<u64> {
+        let selector = self.group.knobs.location.as_ref()?;
+        let chosen = self.choices.lock().expect("one thread").get(CHOICE).map(|chosen| chosen[0]);
+        chosen.or_else(|| {
+            let number = self.one_of(selector).0;
+            self.choices.lock().expect("one thread").insert(CHOICE.to_owned(), vec![number]);
+            Some(number)
+        })
+    }
+}
