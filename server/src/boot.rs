@@ -10,7 +10,7 @@ use std::time::Duration;
 use evenkeel_mvcc::Store;
 use evenkeel_raft::types::SnapshotMeta;
 use evenkeel_raft::{HardState, Index, MissingEntries, Raft, Restored, Term};
-use evenkeel_storage::checkpoint::{CHECKPOINT_DIR, remove_temporary_files, stored_identity};
+use evenkeel_storage::checkpoint::{CHECKPOINT_DIR, remove_leftovers, stored_identity};
 use evenkeel_storage::wal::{END_FILE, Identity, LossKind, Options, Repair};
 use evenkeel_storage::{LogStart, Recovered, ValueLocation, Wal, WalError, guard, is_out_of_space, without_advice};
 
@@ -151,8 +151,8 @@ async fn recover(config: &Config, env: &Env, ids: Ids, found: checkpoint::Loaded
     // The checkpoint is visible, but the directory sync that should have made it durable may have failed and ended the
     // previous process. Sync it now, because WAL segments will be deleted in reliance on it.
     disk.sync_dir(CHECKPOINT_DIR).await.map_err(|e| bad_data(config, e))?;
-    // The previous process may have left a partial checkpoint. Remove that first, because the disk may be full.
-    remove_temporary_files(&**disk).await.map_err(|e| bad_data(config, e))?;
+    // The previous process may have left a partial or a superseded checkpoint. Remove those first, because the disk may be full.
+    remove_leftovers(&**disk, found.start.index).await.map_err(|e| bad_data(config, e))?;
     let storage = release::admit(config.release, found.storage, found.state.cluster().version)
         .map_err(|e| bad_data(config, e))?;
     failpoint!(env, "boot.before_wal");
@@ -338,7 +338,7 @@ impl Booted {
             last_term: self.raft.term_at(self.raft.last_index()).unwrap_or_default(),
             applied: self.raft.applied(),
             revision: self.state.store.revision().0,
-            state_hash: self.state.hash(),
+            state_hash: self.state.content_hash(),
             storage: self.storage,
             release: config.release,
             log: &log,

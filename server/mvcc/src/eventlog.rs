@@ -29,6 +29,10 @@ impl EventLog {
         EventLog { ring: VecDeque::new(), head: head.0, events: 0, events_max, key_bytes: 0 }
     }
 
+    pub fn events(&self) -> usize {
+        self.events
+    }
+
     pub fn head(&self) -> i64 {
         self.head
     }

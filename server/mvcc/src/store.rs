@@ -213,6 +213,11 @@ impl Store {
         self.tally.usage.versions
     }
 
+    /// Counts the keys and the versions in the key index, including those that are not swept yet. Visits all of them.
+    pub fn index_entries(&self) -> (usize, usize) {
+        self.keys.iter().fold((0, 0), |(keys, versions), (_, history)| (keys + 1, versions + history.all().count()))
+    }
+
     /// The logical size of the store: keys and values of all stored versions.
     pub fn live_bytes(&self) -> u64 {
         self.tally.usage.key_bytes + self.tally.usage.value_bytes

@@ -171,6 +171,16 @@ impl<O> Watchers<O> {
         true
     }
 
+    /// Counts the entries of the index that finds the watchers of a key.
+    pub fn index_entries(&self) -> usize {
+        self.index.entries()
+    }
+
+    /// Returns the number of events in the ring buffer.
+    pub fn ring_events(&self) -> usize {
+        self.log.events()
+    }
+
     /// Publishes the events of the next revision. Returns the watchers that were synced and now have events to pull.
     pub fn publish(&mut self, events: &Arc<RevisionEvents>) -> Vec<WatcherId> {
         self.log.append(Arc::clone(events), !self.watchers.is_empty());

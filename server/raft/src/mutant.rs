@@ -205,6 +205,9 @@ mutant_table! {
     LockSkipsRecheck, "lock-skips-recheck", "a client takes a lock as soon as the waiter ahead of it has left the queue";
     SessionIgnoresPause, "session-ignores-pause",
         "a client that was paused trusts its session until the keep-alive task has run";
+    AbandonedProposalStays, "abandoned-proposal-stays", "a proposal whose caller has gone stays in the table of waiters";
+    FailedSnapshotKeepsHold, "failed-snapshot-keeps-hold",
+        "a Raft snapshot transfer that fails never releases its hold on the WAL segments";
 }
 
 /// The set of mutants enabled in one member. Without the `mutants` feature, this type has no size.

@@ -76,6 +76,11 @@ impl Hash for PendingWrites {
 }
 
 impl PendingWrites {
+    /// The number of writes in flight.
+    pub(crate) fn count(&self) -> usize {
+        self.in_flight.len()
+    }
+
     /// Creates the tracker for a disk that already holds `hard_state` and the entries up to `last`.
     pub(crate) fn new(last: Index, hard_state: HardState) -> PendingWrites {
         PendingWrites {

@@ -198,8 +198,8 @@ impl Progress {
 /// The in-flight window: the last index and the size of each non-empty append that is not acknowledged yet.
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct Window {
-    messages: VecDeque<(Index, usize)>,
-    bytes: usize,
+    pub(crate) messages: VecDeque<(Index, usize)>,
+    pub(crate) bytes: usize,
     mutants: Mutants,
 }
 

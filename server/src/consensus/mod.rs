@@ -314,6 +314,8 @@ impl Future for Awaited<'_> {
 
 impl Drop for Awaited<'_> {
     fn drop(&mut self) {
+        mutant!(self.consensus.context.config.mutants, AbandonedProposalStays, when !self.is_answered =>
+            self.is_answered = true);
         if !self.is_answered {
             self.consensus.waiters.forget(self.id);
         }

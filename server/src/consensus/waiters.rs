@@ -152,6 +152,11 @@ impl Waiters {
         }
     }
 
+    /// The number of registered waiters.
+    pub(crate) fn count(&self) -> usize {
+        self.open().len()
+    }
+
     /// Whether a caller is still waiting for request `id`.
     pub fn awaits(&self, id: u64) -> bool {
         find(&mut self.open(), id).is_some_and(|waiter| waiter.answer.is_none())

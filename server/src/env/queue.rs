@@ -79,6 +79,11 @@ impl<T: Weigh> Sender<T> {
 }
 
 impl<T> Sender<T> {
+    /// The number of queued items.
+    pub(crate) fn held_items(&self) -> usize {
+        self.queue.max_capacity() - self.queue.capacity()
+    }
+
     /// The total weight of the queued items.
     pub fn held_bytes(&self) -> usize {
         self.held.load(Ordering::Relaxed)

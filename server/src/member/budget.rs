@@ -21,6 +21,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
+use super::resources::Usage;
 use crate::config::capacity::Capacity;
 use crate::metrics::limits::LimitMetrics;
 
@@ -75,6 +76,9 @@ pub struct Budget {
     /// All other bytes that are reserved or charged.
     used: AtomicUsize,
     accounts: AtomicUsize,
+    /// The highest values that `used` and `accounts` have had.
+    peak_used: AtomicUsize,
+    peak_accounts: AtomicUsize,
     pools: [Mutex<Queue>; 4],
     metrics: Option<LimitMetrics>,
 }
@@ -96,6 +100,8 @@ struct Queue {
     waiting: [BTreeMap<Ticket, (usize, oneshot::Sender<()>)>; CLASS_BYTES.len() + 1],
     /// Reservations that have waited and were granted from a spare part, until their owner has noticed that.
     diverted: BTreeSet<Ticket>,
+    /// The largest reservation so far.
+    largest: usize,
 }
 
 #[derive(Default)]
@@ -168,9 +174,20 @@ impl Budget {
         watch_bytes_max: usize,
         metrics: Option<LimitMetrics>,
     ) -> Arc<Budget> {
-        let [watch_bytes, used, accounts] = [0; 3].map(AtomicUsize::new);
+        let [watch_bytes, used, accounts, peak_used, peak_accounts] = [0; 5].map(AtomicUsize::new);
         let pools = Default::default();
-        Arc::new(Budget { limit, request_bytes_min, watch_bytes_max, watch_bytes, used, accounts, pools, metrics })
+        Arc::new(Budget {
+            limit,
+            request_bytes_min,
+            watch_bytes_max,
+            watch_bytes,
+            used,
+            accounts,
+            peak_used,
+            peak_accounts,
+            pools,
+            metrics,
+        })
     }
 
     /// A budget for callers that are not clients.
@@ -180,7 +197,7 @@ impl Budget {
 
     /// Opens the account of a connection.
     pub fn account(self: &Arc<Budget>) -> Arc<Account> {
-        self.accounts.fetch_add(1, Relaxed);
+        self.peak_accounts.fetch_max(self.accounts.fetch_add(1, Relaxed) + 1, Relaxed);
         Arc::new(Account { budget: self.clone(), claimed: Default::default(), charged: AtomicUsize::new(0) })
     }
 
@@ -237,7 +254,11 @@ impl Budget {
     /// Records that something which took `before` bytes now takes `after`.
     pub fn adjust(&self, before: usize, after: usize) {
         if before != after {
-            self.used.fetch_add(after.wrapping_sub(before), Relaxed);
+            let change = after.wrapping_sub(before);
+            let used = self.used.fetch_add(change, Relaxed).wrapping_add(change);
+            if self.peak_used.load(Relaxed) < used {
+                self.peak_used.fetch_max(used, Relaxed);
+            }
             self.metrics.iter().for_each(|metrics| metrics.used.add(after as i64 - before as i64));
         }
     }
@@ -252,7 +273,35 @@ impl Budget {
         queue
     }
 
-    fn adjust_part(&self, part: &mut Part, before: usize, after: usize) {
+    /// Returns the resources of the budget. Its limit is not exact: a reservation that is larger than its pool runs
+    /// alone, and each connection has a minimum share.
+    pub(super) fn usage(&self) -> [Usage; 6] {
+        let (mut reserved, mut waiting, mut oversized) = (0, 0, 0);
+        for pool in &self.pools {
+            let queue = pool.lock().expect("not poisoned");
+            reserved += queue.shared.used + queue.spare.iter().map(|spare| spare.used).sum::<usize>();
+            waiting += queue.diverted.len() + queue.waiting.iter().map(BTreeMap::len).sum::<usize>();
+            oversized += queue.largest.saturating_sub(queue.shared.size);
+        }
+        let limit = self.limit + oversized + self.peak_accounts.load(Relaxed) * SHARE_MIN;
+        [
+            Usage::of("bytes_in_flight", self.used.load(Relaxed)).at_most(limit),
+            Usage::of("peak_bytes_in_flight", self.peak_used.load(Relaxed)).at_most(limit),
+            Usage::of("reserved_bytes", reserved).at_most(limit),
+            Usage::of("waiting_reservations", waiting),
+            Usage::of("watcher_bytes", self.watch_bytes()).at_most(self.watch_bytes_max),
+            Usage::of("client_connections", self.accounts.load(Relaxed)),
+        ]
+    }
+
+    /// The fixed cost of all watchers and watch streams.
+    pub(crate) fn watch_bytes(&self) -> usize {
+        self.watch_bytes.load(Relaxed)
+    }
+
+    fn adjust_part(&self, queue: &mut Queue, spare: Option<usize>, before: usize, after: usize) {
+        queue.largest = queue.largest.max(after);
+        let part = queue.part(spare);
         part.used = part.used - before + after;
         self.adjust(before, after);
     }
@@ -265,7 +314,7 @@ impl Budget {
                 Some(_) => _ = queue.diverted.insert(ticket),
                 None => queue.clock = queue.clock.max(ticket.0),
             }
-            self.adjust_part(queue.part(spare), 0, bytes);
+            self.adjust_part(queue, spare, 0, bytes);
             // A waiter that is being dropped releases the bytes itself.
             let _ = granted.send(());
         }
@@ -323,7 +372,7 @@ impl Account {
         } else {
             return None;
         };
-        self.budget.adjust_part(queue.part(spare), 0, bytes);
+        self.budget.adjust_part(&mut queue, spare, 0, bytes);
         Some(self.reservation(Some(pool), bytes, spare, None))
     }
 
@@ -431,7 +480,7 @@ impl Claim {
                 self.spare = Some(class_of(before));
             }
         }
-        budget.adjust_part(queue.part(self.spare), held, bytes);
+        budget.adjust_part(&mut queue, self.spare, held, bytes);
         budget.serve(&mut queue);
     }
 }

@@ -10,6 +10,7 @@ use crate::env::{Env, Event, Ids};
 use crate::member::budget::Budget;
 use crate::member::corruption::Corruption;
 use crate::member::lifecycle::{Lifecycle, Stopped};
+use crate::member::resources::Resources;
 use crate::member::space::Space;
 use crate::metrics::Metrics;
 
@@ -34,14 +35,20 @@ pub struct Context {
     pub damage: Corruption,
     /// The memory budget, which all client listeners share.
     pub(crate) budget: Arc<Budget>,
+    /// The inventory of what the member holds.
+    pub(crate) resources: Resources,
 }
 
 impl Context {
     /// Creates the context of a starting member.
     pub fn new(ids: Ids, config: Config, env: Env) -> Arc<Context> {
         let metrics = Metrics::of(&config);
+        let budget = Budget::for_clients(&config.capacity, metrics.limits.bytes_in_flight.clone());
+        let resources = Resources::default();
+        resources.track(&budget, Budget::usage);
         Arc::new(Context {
-            budget: Budget::for_clients(&config.capacity, metrics.limits.bytes_in_flight.clone()),
+            budget,
+            resources,
             ids,
             config,
             env,

@@ -8,6 +8,7 @@ mod context;
 pub mod corruption;
 pub mod failpoints;
 pub mod lifecycle;
+pub mod resources;
 pub mod space;
 
 pub use crate::env::{Ids, address};

@@ -6,6 +6,7 @@
 use std::sync::PoisonError;
 
 use prometheus::TextEncoder;
+use prometheus::proto::MetricType;
 
 use super::facts::{Facts, FreeSpace};
 use super::limits::{WATCH_STREAM_BYTES, WATCHER_BYTES};
@@ -18,6 +19,28 @@ impl Metrics {
         let updates = self.before_scrape.lock().unwrap_or_else(PoisonError::into_inner);
         updates.iter().for_each(|update| update());
         self.show_zeros();
+        self.show_facts(facts);
+        let families = super::renamed::with_old_names(self.registry.gather());
+        self.limits.calls_per_connection.used.set(0);
+        self.limits.bytes_per_connection.used.set(0);
+        TextEncoder::new().encode_to_string(&families).unwrap_or_default()
+    }
+
+    /// Returns the name, the label values and the value of every gauge. Unlike a scrape, this resets nothing.
+    pub fn gauges(&self, facts: &Facts) -> Vec<(String, Vec<String>, f64)> {
+        let _scrape = self.before_scrape.lock().unwrap_or_else(PoisonError::into_inner);
+        self.show_facts(facts);
+        let mut gauges = Vec::new();
+        for family in self.registry.gather().iter().filter(|family| family.get_field_type() == MetricType::GAUGE) {
+            gauges.extend(family.get_metric().iter().map(|series| {
+                let labels = series.get_label().iter().map(|label| label.value().to_owned()).collect();
+                (family.name().to_owned(), labels, series.get_gauge().get_value())
+            }));
+        }
+        gauges
+    }
+
+    fn show_facts(&self, facts: &Facts) {
         self.show_cluster(facts);
         self.damaged.set(i64::from(facts.damaged));
         self.limits.watchers.used.set(as_gauge(facts.watchers));
@@ -57,10 +80,6 @@ impl Metrics {
         if let Some(version) = &facts.cluster_version {
             self.cluster_version.with_label_values(&[minor(version)]).set(1);
         }
-        let families = super::renamed::with_old_names(self.registry.gather());
-        self.limits.calls_per_connection.used.set(0);
-        self.limits.bytes_per_connection.used.set(0);
-        TextEncoder::new().encode_to_string(&families).unwrap_or_default()
     }
 
     fn show_zeros(&self) {

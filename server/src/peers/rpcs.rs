@@ -51,6 +51,11 @@ impl PeerRpcs {
         PeerRpcs { next: AtomicU64::new(RandomPurpose::Asks.number(seed)), open: Mutex::default() }
     }
 
+    /// The number of RPCs that have no response yet.
+    pub(crate) fn count(&self) -> usize {
+        self.open.lock().expect("not poisoned").len()
+    }
+
     /// Sends a request and waits for the response. Fails with [`RequestError::LeaderChanged`] if none arrives.
     pub async fn ask(&self, context: &Context, to: NodeId, question: Question) -> Result<Said, RequestError> {
         let id = self.next.fetch_add(1, Ordering::Relaxed);

@@ -249,7 +249,7 @@ impl Applier {
             block_in_place(&*self.context.env.clock, MANY_LEASES < state.store.lease_count(), || {
                 self.leases.deadlines().caught_up(term.0, &state.store, use_remaining, self.leases.now());
             });
-            (state.store.revision().0, state.hash())
+            (state.store.revision().0, state.content_hash())
         });
         let event =
             Event::Applied { index, term, revision, state_hash, request: 0, lease_revoked: None, changes: None };
@@ -309,7 +309,7 @@ impl Applier {
                 }
             };
             mutant!(let _injected = super::mutants::corrupt_roles(&*self.context.env.observer, state));
-            Ok((answer, state.store.revision().0, state.hash()))
+            Ok((answer, state.store.revision().0, state.content_hash()))
         };
         // The task that sends heartbeats may be waiting for this thread.
         let clock = &*self.context.env.clock;

@@ -49,6 +49,7 @@ mod pending_writes;
 mod ready;
 mod replication_stall;
 mod report;
+mod resources;
 
 use apply_queue::ApplyQueue;
 use disk_full::DiskFull;
@@ -299,6 +300,7 @@ impl Driver {
         self.replication_stall.tick(&self.raft);
         self.loss.tick(&mut self.raft, &self.roster, &self.log, now);
         self.position_report.tick(&self.raft);
+        self.publish_resources();
     }
 
     fn input(&mut self, input: Input) {

@@ -59,6 +59,11 @@ impl PayloadLocations {
         known.binary_search_by_key(&index, |(index, _)| *index).ok().map(|at| known[at].1)
     }
 
+    /// The number of known locations.
+    pub fn count(&self) -> usize {
+        self.known().len()
+    }
+
     /// Resolves when new locations may have been recorded.
     pub async fn filled(&self) {
         self.filled.notified().await;

@@ -16,6 +16,7 @@ mod log;
 mod mutants;
 mod parking;
 mod reads;
+mod resources;
 mod retention;
 
 use std::sync::Arc;
@@ -37,6 +38,7 @@ use crate::env::task_probe::TaskProbe;
 use crate::leader::LeaderTasks;
 use crate::leader::lease::Leases;
 use crate::member::Context;
+use crate::member::resources::Usage;
 use crate::peers::rpcs::PeerRpcs;
 use crate::state::shared::{Shared, Writer};
 use crate::watch::hub::Hub;
@@ -109,10 +111,12 @@ impl Pipeline {
         let (has_persisted, persisted) = watch::channel(Default::default());
         let task_probes =
             [TaskProbe::steady("driver"), TaskProbe::of_queue("log", &log), TaskProbe::of_queue("apply", &apply)];
+        resources::track_queues(parts.context, &to_driver, &log, &apply);
         let log = Log::new(log);
         let weak_log = log.downgrade();
         let (places, applied) = (Arc::new(PayloadLocations::default()), parts.shared.applied_index());
         places.restore(found.into_iter().filter(|(index, _)| applied < *index));
+        parts.context.resources.track(&places, |places| [Usage::of("payload_locations", places.count())]);
         env.network.start(NodeId(ids.member), ids.cluster, to_driver);
 
         let log_task = LogTask::new(parts, wal, &places, log_works, has_persisted, apply.clone());

@@ -55,6 +55,11 @@ impl Parking {
         true
     }
 
+    /// The number of parked requests, and their bytes.
+    pub fn size(&self) -> (usize, usize) {
+        (self.parked.len(), self.bytes)
+    }
+
     /// Removes and returns all parked requests, oldest first.
     pub fn take(&mut self) -> Vec<(Data, Parked)> {
         self.bytes = 0;

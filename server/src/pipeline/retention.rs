@@ -57,6 +57,11 @@ impl Retention {
         }
     }
 
+    /// The number of receivers for which entries are retained.
+    pub fn count(&self) -> usize {
+        self.receivers.len()
+    }
+
     /// The highest index that may be dropped, given the `applied` index.
     pub fn forgettable(&mut self, raft: &Raft, applied: Index, limits: Limits, now: Duration) -> Index {
         if limits.retained_bytes < raft.log_bytes() {

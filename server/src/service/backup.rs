@@ -44,7 +44,7 @@ pub(super) struct Pieces {
 
 impl Backups {
     pub(super) fn new(parts: &Dependencies<'_>) -> Backups {
-        let room = Arc::new(Semaphore::new(BACKUPS_MAX));
+        let room = parts.context.resources.semaphore("backups", BACKUPS_MAX);
         Backups {
             context: parts.context.clone(),
             shared: parts.shared.clone(),

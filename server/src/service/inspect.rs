@@ -10,6 +10,7 @@ use super::maintenance::database_bytes;
 use crate::consensus::Consensus;
 use crate::disk::stored::Checkpoints;
 use crate::member::Context;
+use crate::member::resources::Usage;
 use crate::metrics::Metrics;
 use crate::metrics::facts::Facts;
 use crate::state::shared::Shared;
@@ -51,6 +52,21 @@ impl Inspector {
     /// Returns the term, role and leader without blocking.
     pub fn standing(&self) -> SoftState {
         self.consensus.standing()
+    }
+
+    /// Returns the usage of the member's resources. The values of the Raft driver are those of its last tick.
+    pub fn resources(&self) -> Vec<Usage> {
+        self.context.resources.usage()
+    }
+
+    /// Makes [`Inspector::resources`] include the values that are expensive to compute, from the next tick on.
+    pub fn request_recount(&self) {
+        self.context.resources.request_recount();
+    }
+
+    /// The member's state and its values.
+    pub fn shared(&self) -> &Shared {
+        &self.shared
     }
 
     /// Whether a checkpoint is being written. Does not block.

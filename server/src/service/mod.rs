@@ -20,6 +20,7 @@ mod maintenance;
 pub mod middleware;
 mod peers;
 mod range_stream;
+mod resources;
 mod watch;
 
 #[cfg(all(test, not(madsim)))]
@@ -110,6 +111,7 @@ pub struct Services {
 impl Services {
     /// Creates the services of one member.
     pub fn new(parts: &Dependencies<'_>) -> Services {
+        resources::track(parts);
         let (gate, relay) = (Arc::new(Gate::new(parts)), Arc::new(Relay::new(parts)));
         Services {
             kv: KvService::new(parts, &gate, &relay),

@@ -53,7 +53,10 @@ impl WatchService {
             consensus: parts.consensus.clone(),
             hub: parts.hub.clone(),
             gate: gate.clone(),
-            permits: Arc::new(Semaphore::new(parts.context.config.capacity.watch_streams.min(Semaphore::MAX_PERMITS))),
+            permits: parts
+                .context
+                .resources
+                .semaphore("watch_stream_permits", parts.context.config.capacity.watch_streams),
         }
     }
 

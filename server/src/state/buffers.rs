@@ -10,7 +10,7 @@ use bytes::Bytes;
 /// Smaller buffers are not pooled.
 const KEPT_BYTES_MIN: usize = 256 << 10;
 /// The maximum total capacity of the free buffers.
-const FREE_BYTES_MAX: usize = 24 << 20;
+pub(super) const FREE_BYTES_MAX: usize = 24 << 20;
 
 /// A member's buffer pool.
 #[derive(Clone, Default)]

@@ -146,6 +146,18 @@ mod tests {
     }
 
     #[test]
+    fn the_content_hash_does_not_depend_on_the_hash_that_a_compaction_recorded() {
+        let with = |compaction| {
+            let mut state = state("3.7.0");
+            state.change_cluster(|cluster| cluster.compaction = Some(compaction));
+            state
+        };
+        assert_ne!(with((1, 7)).hash(), with((1, 8)).hash());
+        assert_eq!(with((1, 7)).content_hash(), with((1, 8)).content_hash());
+        assert_ne!(with((1, 7)).content_hash(), with((2, 7)).content_hash());
+    }
+
+    #[test]
     fn a_falling_cluster_version_takes_what_it_does_not_store_with_it() {
         let mut state = state("3.7.0");
         compacted(&mut state, Release::V3_7);

@@ -50,6 +50,8 @@ pub struct State {
     pub store: Store,
     cluster: Cluster,
     cluster_hash: u128,
+    /// Like `cluster_hash`, but without the hash that the last compaction recorded.
+    cluster_content_hash: u128,
     /// Present from data format 2 on.
     auth: Option<Arc<Auth>>,
     auth_hash: u128,
@@ -58,8 +60,9 @@ pub struct State {
 impl State {
     /// Creates a state without users and roles.
     pub fn new(store: Store, cluster: Cluster) -> State {
-        let cluster_hash = cluster.hash();
-        State { store, cluster, cluster_hash, auth: None, auth_hash: 0 }
+        let mut state = State { store, cluster, cluster_hash: 0, cluster_content_hash: 0, auth: None, auth_hash: 0 };
+        state.change_cluster(|_| {});
+        state
     }
 
     /// The cluster metadata.
@@ -76,6 +79,8 @@ impl State {
     pub fn change_cluster(&mut self, change: impl FnOnce(&mut Cluster)) {
         change(&mut self.cluster);
         self.cluster_hash = self.cluster.hash();
+        let compaction = self.cluster.compaction.map(|(revision, _)| (revision, 0));
+        self.cluster_content_hash = Cluster { compaction, ..self.cluster.clone() }.hash();
     }
 
     /// The data format that this state requires.
@@ -118,6 +123,12 @@ impl State {
     /// The hash of the whole state, which is the same on all members at the same applied index.
     pub fn hash(&self) -> u128 {
         self.store.state_hash() ^ self.cluster_hash ^ self.auth_hash
+    }
+
+    /// The hash of what the state contains now. Unlike [`State::hash`], it does not depend on the hashes that earlier
+    /// compactions recorded, so it is right again once a corrupt lease or version is gone.
+    pub fn content_hash(&self) -> u128 {
+        self.store.state_hash() ^ self.cluster_content_hash ^ self.auth_hash
     }
 }
 

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use super::State;
 use super::auth::needs::Needs;
 use super::auth::sessions::Sessions;
-use super::buffers::Buffers;
+use super::buffers::{Buffers, FREE_BYTES_MAX};
 use super::hash_kv::CompactionHashCache;
 use super::published::Published;
 use super::recent_hashes::RecentHashes;
@@ -26,6 +26,7 @@ use crate::env::Clock;
 use crate::env::Occasion;
 use crate::error::RequestError;
 use crate::member::Context;
+use crate::member::resources::Usage;
 use crate::release::Version;
 use crate::util::blocking_drop::BlockingDrop;
 use crate::util::lock::acquire;
@@ -235,12 +236,24 @@ impl Shared {
         acquire(self.clock(), || self.state.try_write(), || self.state.write())
     }
 
-    /// Releases the value cache and the buffer pool whenever they have been idle, until the member stops.
+    /// Releases the value cache and the buffer pool whenever they have been idle, and removes expired tokens, until the member stops.
     pub async fn give_back_when_idle(self: Arc<Self>) {
         while self.context.sleep(IDLE).await.is_ok() {
             self.values.log().clear_cache_if_unused();
             self.buffers.clear_if_unused();
+            self.sessions.remove_expired(self.context.now(), self.context.config.auth.token_ttl);
         }
+    }
+
+    pub(crate) fn usage(&self) -> [Usage; 4] {
+        let (config, log) = (&self.context.config, self.values.log());
+        let overdue = config.auth.token_ttl.saturating_add(2 * IDLE);
+        [
+            Usage::of("segment_holds", log.holds().0),
+            Usage::of("value_cache", log.cached_bytes()).at_most(config.value_cache_bytes),
+            Usage::of("free_buffer_bytes", self.buffers.bytes()).at_most(FREE_BYTES_MAX),
+            Usage::of("expired_tokens", self.sessions.count_idle(self.context.now(), overdue)),
+        ]
     }
 
     /// The members, ordered by ID.

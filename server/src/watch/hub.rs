@@ -27,6 +27,7 @@ use super::response::Encodings;
 use crate::config::WatchLimits;
 use crate::config::capacity::Capacity;
 use crate::env::{Clock, block_in_place};
+use crate::member::resources::Usage;
 use crate::util::lock;
 
 pub mod feed;
@@ -247,6 +248,23 @@ impl Hub {
             pending: inner.streams.iter().map(|(_, stream)| stream.ready.len() as u64).sum(),
             largest_stream: inner.streams.iter().map(|(_, stream)| stream.watchers.len() as u64).max().unwrap_or(0),
         }
+    }
+
+    /// Returns the number of watchers and the number of streams.
+    pub(crate) fn counts(&self) -> (usize, usize) {
+        let inner = self.inner();
+        (inner.watchers.len(), inner.streams.len())
+    }
+
+    pub(crate) fn usage(&self) -> [Usage; 5] {
+        let Inner { watchers, streams, feeds } = &*self.inner();
+        [
+            Usage::of("watchers", watchers.len()).at_most(self.capacity.watchers),
+            Usage::of("watcher_index_entries", watchers.index_entries()).at_most(watchers.len()),
+            Usage::of("watch_streams", streams.len()).at_most(self.capacity.watch_streams),
+            Usage::of("watch_feeds", feeds.len()),
+            Usage::of("recent_events", watchers.ring_events()).at_most(self.limits.log_events),
+        ]
     }
 
     /// Removes a stream and its watchers.

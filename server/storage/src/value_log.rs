@@ -163,6 +163,12 @@ impl ValueLog {
         Hold { log: Arc::clone(self), number }
     }
 
+    /// Returns the number of active holds, and the number of holds that were ever taken.
+    pub fn holds(&self) -> (usize, u64) {
+        let holds = lock(&self.holds);
+        (holds.upto.len(), holds.next)
+    }
+
     pub(crate) fn newest_segment(&self) -> Option<u32> {
         lock(&self.segments).keys().next_back().copied()
     }

@@ -14,6 +14,7 @@
 //! | `server stopped` | A member is shutting down |
 //! | `rpc not supported for learner` | The member does not know itself to be a voter |
 //! | Corrupt data | Corruption was injected |
+//! | `connection reset` | The member's process has ended at some time before |
 //! | A timeout, a leader change or a broken connection | The cluster was not steady: see [`Limits::settle_nanos`] |
 //!
 //! The quota is also checked in the other direction, and so is the NOSPACE alarm (`quota.rs`). Other checkers cover the
@@ -21,7 +22,7 @@
 
 mod quota;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::history::*;
 use crate::ids::*;
@@ -109,6 +110,8 @@ pub struct Rejections {
     /// The total cost of all requests so far, and the highest cost of one.
     costs: (u64, u64),
     revisions: BTreeMap<MemberId, Revision>,
+    /// The members whose process has ended at least once.
+    stopped: BTreeSet<MemberId>,
     rolled_back: Option<u64>,
     last_error_was_quota: bool,
 }
@@ -125,6 +128,7 @@ impl Rejections {
             calls: BTreeMap::new(),
             costs: (0, 0),
             revisions: BTreeMap::new(),
+            stopped: BTreeSet::new(),
             rolled_back: None,
             last_error_was_quota: false,
         }
@@ -181,6 +185,7 @@ impl Rejections {
             Observation::Stopping { member } | Observation::Stopped { member } => {
                 self.set(now, Condition::Down, member, true);
                 self.revisions.remove(&member);
+                self.stopped.insert(member);
             }
             Observation::Configured { .. } | Observation::Elected { .. } | Observation::Booted { .. } => {
                 self.note_unsteady(now);
@@ -227,6 +232,10 @@ impl Rejections {
     fn has_held(&self, condition: Condition, member: MemberId, since: u64) -> bool {
         let counts = |holder: MemberId| [member, holder].contains(&MemberId::ANY) || holder == member;
         self.held.iter().any(|((held, holder), last)| *held == condition && counts(*holder) && since <= *last)
+    }
+
+    fn has_stopped(&self, member: MemberId) -> bool {
+        self.stopped.iter().any(|stopped| [*stopped, MemberId::ANY].contains(&member))
     }
 
     fn was_unsteady(&self, sent: u64) -> bool {
@@ -292,7 +301,7 @@ impl Rejections {
         } else if says("too many leases") {
             (states().any(|state| self.limits.leases <= state.leases), "there are fewer leases than the limit")
         } else if says("too many watch streams") {
-            let streams: std::collections::BTreeSet<_> = self.watches_on(member, now).collect();
+            let streams: BTreeSet<_> = self.watches_on(member, now).collect();
             (self.limits.watch_streams < streams.len() as u64, "there are no more streams than the limit allows")
         } else if says("bytes in flight") || says("memory") {
             (self.limits.memory_bytes <= MEMORY_FACTOR * self.costs.0, "the clients have sent too little data for that")
@@ -305,9 +314,10 @@ impl Rejections {
         } else if says("corrupt cluster") || says("are damaged") {
             (self.has_held(Condition::Corrupt, MemberId::ANY, 0), "no data was corrupted")
         } else if let Some(request) = request.as_ref().filter(|_| says("lease not found")) {
-            let mut names_lease = matches!(request, Request::LeaseRevoke { .. });
-            request.visit_puts(&mut |put| names_lease |= put.named_lease().is_some());
-            (names_lease, "the request names no lease")
+            (names_lease(request), "the request names no lease")
+        } else if says("connection reset") && self.has_stopped(error.member) {
+            // A client learns that a process has died only when it next uses the connection.
+            return None;
         } else if ["timed out", "leader changed", "connect", "unhealthy cluster"].into_iter().any(says) {
             let is_transient = self.was_unsteady(sent) || held(Condition::Leaderless, MemberId::ANY);
             (is_transient || held(Condition::Down, error.member), "the cluster was steady")
@@ -337,5 +347,17 @@ impl Rejections {
         let used = self.admissions.least_bytes(member, sent, revision, truth);
         (quota <= used + cost)
             .then(|| format!("it costs {cost} bytes, and {member} had used {used} of its quota of {quota}"))
+    }
+}
+
+fn names_lease(request: &Request) -> bool {
+    match request {
+        Request::Put(put) => put.named_lease().is_some(),
+        Request::Txn(txn) => {
+            let mut found = false;
+            txn.visit(&mut |op| found |= matches!(op, TxnOp::Put(put) if put.named_lease().is_some()));
+            found
+        }
+        _ => matches!(request, Request::LeaseRevoke { .. }),
     }
 }

@@ -237,6 +237,11 @@ impl Checkers {
         &self.violations
     }
 
+    /// Returns the reference model, unless a violation of linearizability has made it unreliable.
+    pub fn model(&self) -> Option<&crate::model::Model> {
+        (!self.failed.contains(linearizable::NAME)).then(|| self.linearizable.model())
+    }
+
     /// Passes an observation to the checkers. `at` must not decrease from one call to the next.
     pub fn observe(&mut self, at: Moment, observation: Observation) {
         if self.black_box_only && !observation.is_black_box() {

@@ -25,9 +25,12 @@ pub struct DefaultExpect {
 /// The `opt_out` name that disables all white-box checks, so that only behavior visible to clients is checked.
 pub const WHITE_BOX: &str = "white_box";
 
-/// Returns the names of the default expectations, and [`WHITE_BOX`].
+/// The name of the white-box check that members keep their memory limits and release all resources.
+pub const RESOURCES: &str = "resources";
+
+/// Returns the names of the default expectations, [`RESOURCES`] and [`WHITE_BOX`].
 pub fn opt_outs() -> impl Iterator<Item = &'static str> {
-    DEFAULTS.iter().map(|default| default.name).chain([WHITE_BOX])
+    DEFAULTS.iter().map(|default| default.name).chain([RESOURCES, WHITE_BOX])
 }
 
 /// The names that failures print for the built-in checks, with the default expectations that report each check.

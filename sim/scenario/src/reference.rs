@@ -2,7 +2,7 @@
 
 use crate::client::ClientKnobs;
 use crate::cluster::{Clock, Cluster, Disk, Net};
-use crate::defaults::{DEFAULTS, WHITE_BOX};
+use crate::defaults::{DEFAULTS, RESOURCES, WHITE_BOX};
 use crate::registry::{ArgKind, EVENTS, FUNCTIONS, PROBES};
 use crate::renamed;
 use crate::section::KeyDoc;
@@ -163,10 +163,17 @@ pub fn markdown() -> String {
         let [name, text] = [default.name, default.text].map(|name| renamed::PROBES.current(name));
         put(&mut out, &format!("| `{name}` | {} `{text}` | {} |", default.kind, default.doc));
     }
+    put(
+        &mut out,
+        &format!(
+            "| `{RESOURCES}` | | Members keep their limits, and release all resources after the clients have left. |"
+        ),
+    );
     let inside: Vec<String> = DEFAULTS
         .iter()
         .filter(|default| default.inside)
         .map(|default| format!("`{}`", renamed::PROBES.current(default.name)))
+        .chain([format!("`{RESOURCES}`")])
         .collect();
     put(
         &mut out,

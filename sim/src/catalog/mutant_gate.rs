@@ -35,6 +35,8 @@ const DETECTIONS: &[(Mutant, u64, &str)] = &[
     (Mutant::ClientRepeatsWrite, 0, "linearizable"),
     (Mutant::CheckpointHalfJoint, 39, "state-hash"),
     (Mutant::WindowKeepsBytes, 9, "availability"),
+    (Mutant::AbandonedProposalStays, 0, "resources"),
+    (Mutant::FailedSnapshotKeepsHold, 19, "resources"),
 ];
 
 /// Returns the first seed to try and the check that must fail, if the gate must detect this mutant.

@@ -171,6 +171,8 @@ pub const CATALOG: &[MutantInfo] = &[
     own(Mutant::RepairNotDurable),
     own(Mutant::LockSkipsRecheck),
     own(Mutant::SessionIgnoresPause),
+    own(Mutant::AbandonedProposalStays),
+    own(Mutant::FailedSnapshotKeepsHold),
     benign(Mutant::BenignSmallBatches),
     benign(Mutant::BenignExtraHeartbeat),
     benign(Mutant::BenignYield),

@@ -395,7 +395,11 @@ impl Connection {
                 let streams =
                     self.uses_rare_options && !self.is_balanced && is_plain && bounds.iter().all(|it| it.0 == 0);
                 let reply: pb::RangeResponse = match streams {
-                    true => self.range_stream(convert::range(range), timeout).await?,
+                    true => {
+                        let chunks = Box::pin(self.range_stream(convert::range(range), timeout));
+                        let late = || Err(Error::InDoubt(Status::deadline_exceeded("context deadline exceeded")));
+                        self.bounded(chunks, timeout).await.unwrap_or_else(late)?
+                    }
                     false => self.unary(read(path!("KV/Range")), convert::range(range)).await?,
                 };
                 (convert::header(reply.header.as_ref(), member), Body::Range(convert::range_reply(reply)))

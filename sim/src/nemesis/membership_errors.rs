@@ -20,7 +20,8 @@ fn justifies(configuration: &Configuration, error: &str, ids: &[NodeId]) -> bool
         "member not found" => !is_voter && !is_learner,
         "Peer URLs already exists" | "member ID already exist" => is_member,
         "can only promote a learner member" => !is_learner || configuration.is_joint(),
-        "can only promote a learner member which is in sync with leader" => is_learner,
+        // Like etcd, the leader checks the member's progress before its role.
+        "can only promote a learner member which is in sync with leader" => is_member,
         "too many learner members in cluster" => LEARNERS_MAX <= configuration.learners.len(),
         "bad leader transferee" => !is_voter,
         "given member URLs are invalid" => false,

@@ -51,6 +51,13 @@ const OVERSTAYS: &str = "overstays";
 
 mod evidence;
 mod final_checks;
+#[cfg(madsim)]
+mod resources;
+#[cfg(not(madsim))]
+mod resources_real;
+
+#[cfg(not(madsim))]
+use resources_real as resources;
 
 /// A failed check or expectation.
 #[derive(Clone, Debug)]
@@ -117,7 +124,11 @@ pub async fn run(
         None => run.close().await.filter(|broken| run.is_checked(&broken.what)),
     };
     let cluster = Arc::clone(&run.cluster);
-    let ended = run.end(broken, metrics);
+    let audit = run.audit.clone();
+    let mut ended = run.end(broken, metrics);
+    if ended.broken.is_none() {
+        ended.broken = audit.find_leak().await;
+    }
     cluster.end().await;
     ended
 }
@@ -137,6 +148,7 @@ struct Run {
     quiesced_since: Option<Duration>,
     /// When the load ended.
     loaded: Option<Duration>,
+    audit: resources::Audit,
 }
 
 impl Run {
@@ -183,6 +195,7 @@ impl Run {
             is_white_box: !ActiveCluster::IS_REAL && !resolved.is_black_box(),
             has_range_stream: resolved.cluster.release == Release::V3_7
                 && !resolved.steps.iter().any(|step| matches!(step.action, Action::Roll(_))),
+            quota_bytes: resolved.cluster.quota.0,
             rollbacks: Default::default(),
             observers: cluster.machines().iter().map(|machine| machine.observer.clone()).collect(),
             stop: stopped,
@@ -200,7 +213,22 @@ impl Run {
         let monitors = resolved.default_expects().iter().chain(&resolved.expects).map(Monitor::new).collect();
         let load = Vec::new();
         let (quiesced_since, loaded) = Default::default();
-        Run { resolved, run_log, cluster, nemesis, view, shared, stop, finish, load, monitors, quiesced_since, loaded }
+        let audit = resources::Audit::new(&resolved, &nemesis, &cluster, &run_log);
+        Run {
+            audit,
+            resolved,
+            run_log,
+            cluster,
+            nemesis,
+            view,
+            shared,
+            stop,
+            finish,
+            load,
+            monitors,
+            quiesced_since,
+            loaded,
+        }
     }
 
     /// Runs the workload and the steps for the length of the scenario, or until the first failure.
@@ -375,6 +403,9 @@ impl Run {
     fn poll(&mut self) -> Option<RunFailure> {
         self.cluster.sample_syncs();
         if let Some(broken) = self.judged() {
+            return Some(broken);
+        }
+        if let Some(broken) = self.audit.check_limits() {
             return Some(broken);
         }
         if let Some(message) = self.nemesis.removed_member_still_running().filter(|_| self.is_checked(OVERSTAYS)) {

@@ -25,6 +25,8 @@ pub(super) struct Balancer {
     members: Vec<u64>,
     /// The password with which the library logs in, if any.
     password: Option<String>,
+    /// Dropped when the client replaces the channel, which ends the watches that still use it.
+    alive: tokio::sync::watch::Sender<()>,
 }
 
 impl Client {
@@ -37,7 +39,7 @@ impl Client {
         let balancer = balancer.get_or_insert_with(|| {
             let (options, password) = self.library_options();
             let channel = Channel::balanced(&urls(), options.with_seed(self.below("library", u64::MAX)));
-            Balancer { channel, members: members.clone(), password }
+            Balancer { channel, members: members.clone(), password, alive: Default::default() }
         });
         if balancer.members != members {
             balancer.channel.set_endpoints(&urls());
@@ -61,16 +63,22 @@ impl Client {
         self.watch_opened(watch, MemberId::ANY, &request, login.clone());
         run_log.observe(Observation::WatchOpen { watch, stream, member: MemberId::ANY, request, resumes: None });
         self.watched(watch, true);
+        let mut alive = self.balancer.lock().expect("one thread").as_ref().expect("just used").alive.subscribe();
         tokio::select! {
             biased;
             _ = finish.wait_for(|finish| *finish) => {}
             () = run_log.time().alarm(until) => {}
+            _ = alive.changed() => {}
             ended = self.read_watch(watch, create) => match ended {
                 Ok(()) => {}
                 Err(error) if error.message() == RequestError::AuthFailed.text() => self.password_rejected(login),
                 Err(error) if self.watch_ended(watch, error.message()).is_some() => {
                     connection.failed("Watch", opened, None, &error);
                     run_log.happened("watch_cancelled", None);
+                }
+                Err(error) if error.message().contains("too many watchers") => {
+                    let (compact_revision, reason) = (Revision(0), error.message().to_owned());
+                    run_log.observe(Observation::WatchCanceled { watch, compact_revision, reason });
                 }
                 Err(error) => connection.refused(&"Watch", error.status()),
             },

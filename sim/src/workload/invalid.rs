@@ -57,7 +57,8 @@ impl Client {
         let missing = pb::PutRequest { key: MISSING, ..Default::default() };
         let read = pb::RangeRequest { key: valid.key.clone(), ..Default::default() };
         let (expected, put) = match self.below("invalid", 10) {
-            _ if self.chance("invalid", TOO_LARGE) => {
+            // As in etcd, the quota is checked first, and a request that exceeds it raises the alarm.
+            _ if self.chance("invalid", TOO_LARGE) && 8 * TOO_LARGE_BYTES as u64 <= self.shared.quota_bytes => {
                 ("request is too large", pb::PutRequest { value: vec![b'.'; TOO_LARGE_BYTES].into(), ..valid })
             }
             0 => ("key is not provided", pb::PutRequest { key: Bytes::new(), ..valid }),

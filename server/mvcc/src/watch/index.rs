@@ -91,6 +91,11 @@ impl Index {
         }
     }
 
+    /// Counts the entries. A key without watchers counts too.
+    pub fn entries(&self) -> usize {
+        self.wide.len() + self.single.values().map(|watchers| watchers.len().max(1)).sum::<usize>()
+    }
+
     /// Calls `found` for each watcher whose interval contains `key`.
     pub fn each(&self, key: &Key, mut found: impl FnMut(WatcherId)) {
         self.single.get(key).into_iter().flatten().copied().for_each(&mut found);

@@ -14,6 +14,8 @@ use std::time::Duration;
 use evenkeel_mvcc::{Command, Lease, LeaseCheckpoint, LeaseId, Store};
 use evenkeel_raft::{Mutants, mutant};
 
+use crate::member::resources::Usage;
+
 #[cfg(feature = "mutants")]
 mod mutants;
 
@@ -163,6 +165,21 @@ pub struct Due {
 impl Deadlines {
     fn lock(&self) -> MutexGuard<'_, Option<Timetable>> {
         self.leader_term.lock().expect("not poisoned")
+    }
+
+    pub(crate) fn usage(&self) -> [Usage; 4] {
+        let table = self.lock();
+        let count = |count: fn(&Timetable) -> usize| table.as_ref().map_or(0, count);
+        let renewals = |table: &Timetable| {
+            table.leases.values().map(|timed| timed.renewing as usize).sum::<usize>() + table.early.len()
+        };
+        let leases = count(|table| table.leases.len());
+        [
+            Usage::of("lease_deadlines", leases),
+            Usage::of("lease_expiry_queue", count(|table| table.due.len())).at_most(leases),
+            Usage::of("lease_checkpoint_queue", count(|table| table.unchecked.len())).at_most(leases),
+            Usage::of("lease_renewals", count(renewals)),
+        ]
     }
 
     /// Starts a leader term. The table has no leases until [`Deadlines::caught_up`] is called.

@@ -158,6 +158,11 @@ impl Receiver {
         }
     }
 
+    /// The number of values that are kept for later transfers.
+    pub(crate) fn remembered_values(&self) -> usize {
+        self.values.count()
+    }
+
     /// Called just before a snapshot is installed.
     pub fn installs(&self) {
         self.values.forget();

@@ -128,6 +128,11 @@ impl Transfers {
         }
     }
 
+    /// The number of running transfers.
+    pub(crate) fn count(&self) -> usize {
+        self.running.lock().expect("not poisoned").len()
+    }
+
     /// The number of acknowledgments that have reported progress.
     pub fn news(&self) -> u64 {
         self.news.load(Ordering::Relaxed)
@@ -175,6 +180,8 @@ impl Sender {
         mutant!(self.context.config.mutants, SnapshotNoHold => let hold = hold.filter(|_| false));
         let counted = self.context.metrics.snapshots_sent.begin(to.0, self.context.now());
         let outcome = self.send(&state).await.map(|()| counted.whole(self.context.now()));
+        mutant!(self.context.config.mutants, FailedSnapshotKeepsHold, when outcome.is_err() =>
+            let hold = { std::mem::forget(hold); None });
         drop((state, hold));
         if !self.pause.is_zero() {
             let Ok(()) = self.context.sleep(self.pause).await else { return };

@@ -88,6 +88,11 @@ impl ArrivedValues {
         known.places.extend(placed.into_iter().map(|(one, place)| (one.change, (place, one.value.crc))));
     }
 
+    /// The number of values that are remembered.
+    pub(crate) fn count(&self) -> usize {
+        self.known().places.len()
+    }
+
     /// Forgets all values. The next checkpoint can free their segments, unless a running transfer has also pinned them.
     pub fn forget(&self) {
         let Known { places, pins } = std::mem::take(&mut *self.known());

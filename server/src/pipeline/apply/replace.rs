@@ -15,7 +15,7 @@ impl Applier {
     pub(super) async fn install(&mut self, received: ReceivedSnapshot, start: Option<LogStart>) {
         failpoint!(self.context, "apply.before_install");
         let (index, revision, state_hash) =
-            (received.meta.index, received.state.store.revision().0, received.state.hash());
+            (received.meta.index, received.state.store.revision().0, received.state.content_hash());
         let term = received.meta.term;
         let unused = self.replace(received);
         self.context.observe(Event::StateReplaced { index, revision, state_hash });
@@ -35,7 +35,7 @@ impl Applier {
     /// corrupt state, so its segments are kept until then.
     pub(super) fn repair(&self, received: ReceivedSnapshot) {
         let (index, revision, state_hash) =
-            (received.meta.index, received.state.store.revision().0, received.state.hash());
+            (received.meta.index, received.state.store.revision().0, received.state.content_hash());
         // If the indexes differ, the core has installed a snapshot at this index, and the WAL task is still processing
         // it.
         if index == self.shared.applied_index() {

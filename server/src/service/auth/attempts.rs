@@ -86,6 +86,11 @@ impl Attempts {
         }
     }
 
+    /// Returns the number of attempts that are waiting or running.
+    pub fn in_progress(&self) -> usize {
+        WAITING_MAX - self.waiting.available_permits()
+    }
+
     /// The tag of `password` while the user has the password hash `hash`: a wrong password may become the correct one.
     pub fn tag(&self, password: &str, hash: &[u8]) -> PasswordTag {
         let keyed = Sha256::new().chain_update(self.tag_key.to_le_bytes()).chain_update(fingerprint(hash));

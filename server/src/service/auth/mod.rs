@@ -25,6 +25,7 @@ use crate::cluster::version::Versions;
 use crate::consensus::Consensus;
 use crate::error::RequestError;
 use crate::member::Context;
+use crate::member::resources::Usage;
 use crate::state::auth::needs::Needs;
 use crate::state::auth::{self, stored};
 use crate::state::format;
@@ -50,6 +51,9 @@ pub struct AuthService {
 
 impl AuthService {
     pub(super) fn new(parts: &Dependencies<'_>, gate: &Arc<Gate>, relay: &Arc<Relay>) -> AuthService {
+        let secrets = &parts.context.env.secrets;
+        let attempts = Arc::new(Attempts::new(secrets.hashes_at_once(), secrets.random()));
+        parts.context.resources.track(&attempts, |attempts| [Usage::of("logins", attempts.in_progress())]);
         AuthService {
             context: parts.context.clone(),
             shared: parts.shared.clone(),
@@ -57,10 +61,7 @@ impl AuthService {
             versions: parts.versions.clone(),
             gate: gate.clone(),
             relay: relay.clone(),
-            attempts: Arc::new(Attempts::new(
-                parts.context.env.secrets.hashes_at_once(),
-                parts.context.env.secrets.random(),
-            )),
+            attempts,
         }
     }
 

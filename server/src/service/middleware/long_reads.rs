@@ -26,7 +26,7 @@ const BYTES_MAX: usize = 4 << 20;
 pub(in crate::service) struct LongReads {
     context: Arc<Context>,
     shared: Arc<Shared>,
-    turns: Semaphore,
+    turns: Arc<Semaphore>,
 }
 
 /// Permission to run a read. It holds a permit if the read is long.
@@ -37,7 +37,7 @@ pub(in crate::service) struct ReadPermit<'a> {
 
 impl LongReads {
     pub(in crate::service) fn new(context: &Arc<Context>, shared: &Arc<Shared>) -> LongReads {
-        let turns = Semaphore::new(context.config.capacity.long_reads.min(Semaphore::MAX_PERMITS));
+        let turns = context.resources.semaphore("long_reads", context.config.capacity.long_reads);
         LongReads { context: context.clone(), shared: shared.clone(), turns }
     }
 

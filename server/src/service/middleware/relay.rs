@@ -39,6 +39,8 @@ const PING_TIMEOUT: Duration = Duration::from_secs(3);
 const KEPT: [&str; 4] = ["token", "authorization", "hasleader", "client-api-version"];
 /// The delay before reconnecting to a leader that was unreachable.
 const RETRY: Duration = Duration::from_secs(10);
+/// The interval between checks whether the channel to the leader is still needed.
+const CLOSE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A request that can be forwarded.
 pub(in crate::service) trait Relayed: prost::Message {
@@ -81,6 +83,8 @@ struct Known {
     leader: Option<NodeId>,
     channel: Option<Channel>,
     retry_at: Duration,
+    /// Whether a task will close the channel when forwarding ends.
+    has_closer: bool,
 }
 
 impl Relay {
@@ -106,11 +110,8 @@ pub(in crate::service) fn is_needed(relay: &Relay) -> bool {
     !has_room(relay) || relay.context.space.is_behind() || relay.context.damage.withholds()
 }
 
-/// Returns a channel to the leader if the call should be forwarded and the leader is reachable.
-pub(in crate::service) async fn to_leader<T>(relay: &Arc<Relay>, request: &Request<T>) -> Option<Channel> {
-    if !is_needed(relay) || request.metadata().contains_key(HANDED_ON) {
-        return None;
-    }
+/// Starts a task that finds out whether a member that has space again has applied the entries that it missed.
+fn check_if_caught_up(relay: &Arc<Relay>) {
     if has_room(relay) && relay.context.space.is_behind() && !relay.is_checking.swap(true, Ordering::Relaxed) {
         let relay = relay.clone();
         tokio::spawn(async move {
@@ -120,6 +121,14 @@ pub(in crate::service) async fn to_leader<T>(relay: &Arc<Relay>, request: &Reque
             relay.is_checking.store(false, Ordering::Relaxed);
         });
     }
+}
+
+/// Returns a channel to the leader if the call should be forwarded and the leader is reachable.
+pub(in crate::service) async fn to_leader<T>(relay: &Arc<Relay>, request: &Request<T>) -> Option<Channel> {
+    if !is_needed(relay) || request.metadata().contains_key(HANDED_ON) {
+        return None;
+    }
+    check_if_caught_up(relay);
     // This member cannot present the client's certificate to the leader.
     if request.extensions().get::<Origin>().is_some_and(|origin| origin.name.is_some()) {
         return None;
@@ -132,9 +141,23 @@ pub(in crate::service) async fn to_leader<T>(relay: &Arc<Relay>, request: &Reque
             channel = Box::pin(connect(relay, leader)) => channel,
             () = relay.context.timer(CONNECT_MAX) => None,
         };
-        *known = Known { leader: Some(leader), channel, retry_at: relay.context.now() + RETRY };
+        if !known.has_closer {
+            tokio::spawn(close_when_unneeded(relay.clone()));
+        }
+        *known = Known { leader: Some(leader), channel, retry_at: relay.context.now() + RETRY, has_closer: true };
     }
     known.channel.clone()
+}
+
+/// Drops the channel once this member serves its calls itself again. Calls in flight keep it open until they end.
+async fn close_when_unneeded(relay: Arc<Relay>) {
+    while relay.context.sleep(CLOSE_CHECK_INTERVAL).await.is_ok() {
+        check_if_caught_up(&relay);
+        if !is_needed(&relay) {
+            *relay.known.lock().await = Known::default();
+            return;
+        }
+    }
 }
 
 async fn connect(relay: &Relay, leader: NodeId) -> Option<Channel> {

@@ -66,6 +66,17 @@ impl Sessions {
         all.insert(token, session);
     }
 
+    /// Removes the sessions that have been idle for `ttl`.
+    pub(crate) fn remove_expired(&self, now: Duration, ttl: Duration) {
+        self.0.lock().expect("not poisoned").retain(|_, session| now.saturating_sub(session.used_at) < ttl);
+    }
+
+    /// Returns the number of sessions that have been idle for `time`.
+    pub(crate) fn count_idle(&self, now: Duration, time: Duration) -> usize {
+        let all = self.0.lock().expect("not poisoned");
+        all.values().filter(|session| time <= now.saturating_sub(session.used_at)).count()
+    }
+
     /// Returns the token's session if it has been idle for less than `ttl`, and marks it as used at `now`.
     pub fn resume(&self, token: &Fingerprint, now: Duration, ttl: Duration) -> Option<Session> {
         let mut all = self.0.lock().expect("not poisoned");
@@ -95,6 +106,15 @@ mod tests {
         let token = add(&sessions, 0);
         let lives = |second| sessions.resume(&token, Duration::from_secs(second), Duration::from_secs(300)).is_some();
         assert_eq!([299, 598, 898, 899].map(lives), [true, true, false, false]);
+    }
+
+    #[test]
+    fn expired_tokens_are_removed_and_valid_ones_stay() {
+        let (sessions, now, ttl) = (Sessions::default(), Duration::from_secs(300), Duration::from_secs(300));
+        let [_, valid] = [0, 1].map(|second| add(&sessions, second));
+        sessions.remove_expired(now, ttl);
+        assert_eq!(sessions.count_idle(now, Duration::ZERO), 1);
+        assert!(sessions.resume(&valid, now, ttl).is_some());
     }
 
     #[test]

@@ -118,6 +118,14 @@ pub async fn prune(disk: &dyn Disk, keep: &[Index]) -> Result<(), CheckpointErro
     remove(disk, old.chain(listing.temporary).collect()).await
 }
 
+/// Removes what a crash can leave behind: temporary files, and checkpoints older than `newest`, which must be intact and
+/// durable. Do not call it while a checkpoint is being written.
+pub async fn remove_leftovers(disk: &dyn Disk, newest: Index) -> Result<(), CheckpointError> {
+    let listing = list(disk).await?;
+    let old = listing.checkpoints.iter().filter(|index| **index < newest).map(|&index| path(index));
+    remove(disk, old.chain(listing.temporary).collect()).await
+}
+
 /// Removes the temporary files of unfinished writers. Do not call it while a checkpoint is being written.
 pub async fn remove_temporary_files(disk: &dyn Disk) -> Result<(), CheckpointError> {
     remove(disk, list(disk).await?.temporary).await

@@ -259,6 +259,7 @@ impl Cluster for SimCluster {
         node.spawn(async move {
             match serve(config, env).await {
                 Ok(server) => {
+                    observer.resources.attach(server.inspector());
                     let by_itself = tokio::select! {
                         biased;
                         _ = stop_wanted => {
@@ -428,6 +429,12 @@ impl SimCluster {
         };
         let is_quorum = majority(configuration.voters.len() + 1) <= configuration.voters.iter().filter(counts).count();
         (is_quorum && has_run(leader) && !configuration.is_joint() && !self.names.may_change()).then_some(leader)
+    }
+
+    /// Ends the processes of all clients, which closes their connections.
+    pub fn kill_clients(&self) {
+        let groups = self.groups.lock().expect("one thread");
+        groups.values().chain([&self.clients]).for_each(|node| Handle::current().kill(node.id()));
     }
 
     /// Pauses or resumes the process of the client group with this index, or of all groups.

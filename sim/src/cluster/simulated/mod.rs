@@ -2,8 +2,10 @@
 //!
 //! - [`members`] starts, kills, pauses and restarts the members.
 //! - [`observer`] turns the events that a member reports into observations for the checkers.
+//! - [`resources`] compares what a member holds with what is due.
 //! - `contacts` tracks recent network traffic, to tell whether a leader has a reason to refuse a new member.
 
 mod contacts;
 pub mod members;
 pub mod observer;
+pub mod resources;

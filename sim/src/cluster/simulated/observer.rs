@@ -36,6 +36,8 @@ pub struct MemberObserver {
     shown: Mutex<state::Shown>,
     /// The backlog of committed entries above which the member rejects writes.
     backlog_max: u64,
+    /// Reads the resources of the running process.
+    pub(super) resources: super::resources::Probe,
 }
 
 struct Batch {
@@ -63,6 +65,7 @@ impl MemberObserver {
             tail: Mutex::default(),
             shown: Mutex::default(),
             backlog_max: config.limits.apply_backlog as u64,
+            resources: Default::default(),
         })
     }
 

@@ -75,6 +75,7 @@ const PROMISES: &[(&str, &str)] = &[
     ("rejections", "every error has a cause, and a request that must be rejected is rejected"),
     ("locks", "a lock has one holder at a time and is passed on, and a session ends before its lease does"),
     ("detection", "corruption is detected and repaired in time, by the member that has it"),
+    ("resources", "a member keeps its limits, and releases all resources after the clients have left"),
     ("inspection", "a member reports its status, the membership and its health correctly"),
     ("backup", "a cluster restored from a backup has the same data as the original"),
     ("heals", "every client makes progress after the faults have ended"),

@@ -245,6 +245,7 @@ impl MemberObserver {
                 self.change(|seen| seen.storage = Some(storage.minor()));
                 self.run_log.log("checkpoint", &[node, ("index", Value::U64(index.0))]);
                 self.run_log.happened("checkpoint", Some(member.0));
+                self.resources.checkpointed(index);
             }
             Event::SnapshotBegun { to, index } => {
                 let to = self.names.number(to.0);

@@ -1,0 +1,98 @@
+//! Checks a member's store against the reference model, and its WAL accounting and files against its key index.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use evenkeel::cluster::started;
+use evenkeel::service::Inspector;
+use evenkeel::state::State;
+use evenkeel_check::history::KeyRange;
+use evenkeel_check::model::Model;
+use evenkeel_check::{LeaseId, Revision};
+use evenkeel_mvcc::Store;
+
+use super::{Findings, Probe, rules};
+
+/// Checks the key index, the size of the store and the keys of each lease.
+pub(super) fn check_store(findings: &mut Findings, store: &Store, model: Option<&Model>) {
+    let (revision, compacted) = (Revision(store.revision().0), Revision(store.compacted().0));
+    findings.exactly("a pending sweep", !store.is_swept(), false);
+    let model = model.filter(|model| model.oldest() <= revision && revision <= model.head());
+    // Without the history that it needs from the model, the counters are compared with the member's readable versions.
+    let versions = model.and_then(|model| versions_due(model, compacted, revision)).unwrap_or_else(|| {
+        store.versions().map(|row| (Bytes::copy_from_slice(&row.key), value_len(&row.kind))).collect()
+    });
+    let keys = BTreeSet::from_iter(versions.iter().map(|(key, _)| key)).len();
+    let (usage, (indexed_keys, indexed_versions)) = (store.usage(), store.index_entries());
+    findings.exactly("keys in the key index", indexed_keys, keys);
+    findings.exactly("versions in the key index", indexed_versions, versions.len());
+    findings.exactly("versions in the store's size", usage.versions as usize, versions.len());
+    findings.exactly(
+        "key bytes in the store's size",
+        usage.key_bytes as usize,
+        versions.iter().map(|(key, _)| key.len()).sum(),
+    );
+    findings.exactly(
+        "value bytes in the store's size",
+        usage.value_bytes as usize,
+        versions.iter().map(|(_, len)| len).sum(),
+    );
+    let Some(model) = model else { return };
+    findings.exactly("the number of keys", store.key_count() as usize, model.rows(&KeyRange::all(), revision).count());
+    for (id, lease) in store.leases() {
+        let attached = model.attached(LeaseId(id.0), revision).count();
+        findings.exactly(format_args!("keys of lease {:x}", id.0), lease.key_count(), attached);
+    }
+}
+
+fn value_len(kind: &evenkeel_mvcc::VersionKind) -> usize {
+    if let evenkeel_mvcc::VersionKind::Put(value) = kind { value.len as usize } else { 0 }
+}
+
+/// Returns the key and the value length of every version that a compaction keeps: the writes from the compact revision on,
+/// and the older versions that are still visible at it. Returns `None` if the model has discarded some of them.
+fn versions_due(model: &Model, compacted: Revision, revision: Revision) -> Option<Vec<(Bytes, usize)>> {
+    let first = compacted.max(Revision::FIRST.next());
+    if first <= model.oldest() {
+        return None;
+    }
+    let older = model.rows(&KeyRange::all(), first.min(compacted)).filter(|(_, modified, _)| *modified < first);
+    let writes = (first.0..=revision.0).flat_map(|revision| model.writes(Revision(revision)));
+    let writes = writes.map(|write| (write.key.clone(), write.live.as_ref().map_or(0, |live| live.value.len())));
+    Some(older.map(|(key, _, live)| (key.clone(), live.value.len())).chain(writes).collect())
+}
+
+/// Checks the live bytes of each segment, and all files. Returns the number of start records that are still needed.
+pub(super) fn check_files(
+    findings: &mut Findings,
+    files: &[(String, u64)],
+    inspector: &Inspector,
+    state: &State,
+    probe: &Probe,
+) -> usize {
+    let mut referenced = BTreeMap::<u32, u64>::new();
+    state.store.each_value(|value| *referenced.entry(value.segment).or_default() += u64::from(value.len));
+    let mut segments = BTreeSet::new();
+    for segment in inspector.shared().values().log().segments() {
+        let (number, due) = (segment.segment, referenced.remove(&segment.segment).unwrap_or(0));
+        findings.exactly(format_args!("live bytes of segment {number:x}"), segment.live_bytes, due);
+        findings.exactly(format_args!("the unused segment {number:x}"), u8::from(probe.is_overdue(number)), 0);
+        segments.insert(number);
+    }
+    for (number, bytes) in referenced {
+        findings.add(format_args!("value bytes in the freed segment {number:x}"), bytes, 0);
+    }
+    let (mut start_records, mut others) = (0, BTreeMap::<&str, usize>::new());
+    for (path, _) in files {
+        let number = |prefix, suffix| u64::from_str_radix(path.strip_prefix(prefix)?.strip_suffix(suffix)?, 16).ok();
+        if number("started-", "").is_some_and(|id| !started::is_applied(state.cluster(), id)) {
+            start_records += 1;
+        } else if number("wal/", ".seg").is_none_or(|number| !segments.contains(&(number as u32))) {
+            *others.entry(rules::kind_of_file(path)).or_default() += 1;
+        }
+    }
+    for (kind, count) in others {
+        findings.at_most(format_args!("files named {kind}"), count, rules::files_due(kind));
+    }
+    start_records
+}

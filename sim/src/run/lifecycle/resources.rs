@@ -1,0 +1,112 @@
+//! The `resources` check: members keep their limits throughout a run, and hold only what is due at its end.
+//!
+//! The search for leaks starts after all other verdicts, so the time that it takes affects no expectation. Members keep doing
+//! periodic work, such as peer RPCs, so there may be no moment at which everything is idle. A resource therefore passes as soon as
+//! it has been seen at its due value once, which a leaked one never is.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use evenkeel_scenario::Resolved;
+use evenkeel_scenario::defaults::RESOURCES;
+
+use super::RunFailure;
+use crate::cluster::simulated::resources::{self, Clients, Excess};
+use crate::cluster::{ActiveCluster, Cluster};
+use crate::nemesis::steps::Nemesis;
+use crate::observe::run_log::RunLog;
+
+/// The interval at which the limits are checked during the run.
+const LIMITS_INTERVAL: Duration = Duration::from_millis(250);
+/// The shortest and the longest pause between two searches for leaks.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(2));
+/// How long a member may take to release a resource. Its longest timeout is that of a stalled backup, at 120 s.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(150);
+
+#[derive(Clone)]
+pub(super) struct Audit {
+    is_enabled: bool,
+    nemesis: Arc<Nemesis>,
+    cluster: Arc<ActiveCluster>,
+    run_log: RunLog,
+    limits_due: Duration,
+}
+
+impl Audit {
+    pub(super) fn new(
+        resolved: &Resolved,
+        nemesis: &Arc<Nemesis>,
+        cluster: &Arc<ActiveCluster>,
+        run_log: &RunLog,
+    ) -> Audit {
+        Audit {
+            is_enabled: !resolved.is_black_box() && !resolved.opt_out.iter().any(|name| name == RESOURCES),
+            nemesis: nemesis.clone(),
+            cluster: cluster.clone(),
+            run_log: run_log.clone(),
+            limits_due: Duration::ZERO,
+        }
+    }
+
+    /// Checks that no member exceeds a limit, unless that was checked very recently.
+    pub(super) fn check_limits(&mut self) -> Option<RunFailure> {
+        if !self.is_enabled || self.run_log.now() < self.limits_due {
+            return None;
+        }
+        self.limits_due = self.run_log.now() + LIMITS_INTERVAL;
+        self.over_limit()
+    }
+
+    fn over_limit(&self) -> Option<RunFailure> {
+        self.cluster.machines().iter().find_map(resources::over_limit).map(|excess| self.failure(excess.to_string()))
+    }
+
+    /// Waits until the members have released what the clients' calls held. Then disconnects the clients, and waits
+    /// until the members hold only what is due.
+    pub(super) async fn find_leak(self) -> Option<RunFailure> {
+        if !self.is_enabled {
+            return None;
+        }
+        let search = async {
+            self.over_limit().map_or(Ok(()), Err)?;
+            self.await_release(Clients::Idle, "the clients ended their calls").await?;
+            self.cluster.kill_clients();
+            self.await_release(Clients::Gone, "the clients disconnected").await
+        };
+        let failure = search.await.err()?;
+        self.run_log.broken(&failure.what, failure.at, &failure.message);
+        Some(failure)
+    }
+
+    async fn await_release(&self, clients: Clients, event: &str) -> Result<(), RunFailure> {
+        let (began, mut pause) = (self.run_log.now(), PAUSES.0);
+        let excesses = |number| resources::excesses(self.cluster.machine(number), clients, &self.run_log);
+        self.run_log.time().sleep(pause).await;
+        let mut pending: Vec<(u64, Vec<Excess>)> =
+            self.cluster.numbers().map(|number| (number, excesses(number))).collect();
+        loop {
+            pending.retain(|(_, left)| !left.is_empty());
+            let Some((_, left)) = pending.first() else { return Ok(()) };
+            if began + RELEASE_TIMEOUT <= self.run_log.now() {
+                let others: String = left[1..].iter().map(|other| format!("; {other}")).collect();
+                return Err(self.failure(format!(
+                    "{} s after {event}, {}{others}",
+                    RELEASE_TIMEOUT.as_secs(),
+                    left[0]
+                )));
+            }
+            pause = PAUSES.1.min(2 * pause);
+            self.nemesis.revive();
+            self.run_log.time().sleep(pause).await;
+            for (number, left) in &mut pending {
+                let mut now = excesses(*number);
+                now.retain(|excess| left.iter().any(|before| before.resource == excess.resource));
+                *left = now;
+            }
+        }
+    }
+
+    fn failure(&self, message: String) -> RunFailure {
+        RunFailure { what: RESOURCES.to_owned(), at: self.run_log.now(), message }
+    }
+}
