@@ -72,6 +72,7 @@ impl Versions {
             last_index: self.consensus.raft_status().last_index,
             data_format: if data_format { format::NEWEST } else { 0 },
             condition: None,
+            has_space: self.context.space.room() == crate::member::space::FreeSpace::Enough,
         }
     }
 

@@ -6,19 +6,26 @@
 //! members have given up leadership, the last one keeps it for a while. A leader with corrupt data is handled in the
 //! same way.
 //!
-//! **A quorum's disks.** Members do not report full disks, so the condition is inferred: entries are pending and the
-//! members respond, but nothing is committed and no lagging member stores anything. If this lasts for a request
-//! timeout, or for a few seconds while this member's own disk is full, new requests are rejected without being
-//! proposed. Pending requests fail with an unknown outcome. The next commit ends the condition. Followers detect it
-//! too, because they hold the pending entries. Stalled disks on a quorum have the same symptoms, and rejecting requests
-//! does no harm then, because they would have timed out anyway.
+//! **A quorum's disks.** The symptom is that entries are pending and the members respond, but nothing is committed and
+//! no lagging member stores anything. If this lasts for a request timeout, or for a few seconds while this member's own
+//! disk is full, new requests are rejected without being proposed. Pending requests fail with an unknown outcome. The
+//! next commit ends the condition. Followers detect it too, because they hold the pending entries.
+//!
+//! A slow network and stalled disks have the same symptom, and clients must not be told that space has run out then. A
+//! member that has space therefore first asks the other voters, and rejects requests only if one of them has none. An
+//! older build does not report its space, and counts as full.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_proto::peer::answer::Answer;
+use evenkeel_proto::peer::ask::Question;
 use evenkeel_raft::ready::Role;
 use evenkeel_raft::{Candidacy, Index, NodeId, Raft, quorum};
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use tokio::task::JoinHandle;
 
 use crate::consensus::Consensus;
 use crate::error::RequestError;
@@ -26,6 +33,7 @@ use crate::leader::transfer;
 use crate::member::Context;
 use crate::member::space::FreeSpace;
 use crate::peers::contacts::Contacts;
+use crate::peers::rpcs::PeerRpcs;
 use crate::peers::snapshot::send::Transfers;
 use crate::pipeline::Parts;
 
@@ -46,6 +54,9 @@ pub(super) struct DiskFull {
     context: Arc<Context>,
     consensus: Arc<Consensus>,
     transfers: Arc<Transfers>,
+    peer_rpcs: Arc<PeerRpcs>,
+    /// The task that asks the other voters whether one of them lacks space.
+    inquiry: Option<JoinHandle<bool>>,
     leader: Option<NodeId>,
     /// The members to avoid as transferees.
     passed_over: BTreeMap<NodeId, PassedOver>,
@@ -70,6 +81,8 @@ impl DiskFull {
             context: parts.context.clone(),
             consensus: parts.consensus.clone(),
             transfers: transfers.clone(),
+            peer_rpcs: parts.peer_rpcs.clone(),
+            inquiry: None,
             leader: None,
             passed_over: BTreeMap::new(),
             transfer_at: Duration::ZERO,
@@ -129,7 +142,9 @@ impl DiskFull {
         let why = if damaged { "the data is corrupt" } else { "the disk is full" };
         tracing::warn!(%to, "{why}: transferring leadership");
         self.passed_over.insert(to, PassedOver { at: now, until: now + ASKED_LATELY });
-        self.transfer_at = now + TRANSFER_INTERVAL;
+        // A leader with corrupt data serves nobody, so it tries again as soon as this attempt has timed out.
+        let interval = if damaged { 2 * self.context.config.election_timeout } else { TRANSFER_INTERVAL };
+        self.transfer_at = now + interval.min(TRANSFER_INTERVAL);
         Some(to)
     }
 
@@ -145,6 +160,7 @@ impl DiskFull {
         let progress = (decided, if waits { self.missing_copies(raft, decided) } else { 0 });
         if !waits || progress != self.progress {
             (self.progress, self.ticks) = (progress, 0);
+            self.inquiry.take().inspect(JoinHandle::abort);
             if self.context.space.refuses(false) {
                 tracing::info!("entries are being committed again; accepting writes");
             }
@@ -157,16 +173,40 @@ impl DiskFull {
             FreeSpace::Short | FreeSpace::Low if !alone => STALL_TIMEOUT_LOW_SPACE,
             _ => self.context.request_timeout(),
         };
-        if timeout <= self.context.config.heartbeat_interval * self.ticks {
+        if timeout <= self.context.config.heartbeat_interval * self.ticks
+            && (free_space != FreeSpace::Enough || self.context.space.refuses_writes() || self.is_peer_full(raft))
+        {
             if !self.context.space.refuses(true) && free_space != FreeSpace::None {
                 tracing::error!(
-                    "a majority of the members responds but stores no entries, so their disks are full or stalled. \
+                    "a majority of the members responds but stores no entries, and a disk is full. \
                      Writes are rejected until they recover; check the logs and /health of each member for a full disk"
                 );
             }
             // Their outcome is unknown: they may still be committed.
             self.consensus.waiters().give_up(RequestError::Timeout);
         }
+    }
+
+    /// Returns whether another voter has reported that it lacks space. Asks the voters unless an inquiry is in progress.
+    fn is_peer_full(&mut self, raft: &Raft) -> bool {
+        if let Some(inquiry) = &mut self.inquiry {
+            let Some(is_full) = inquiry.now_or_never() else { return false };
+            self.inquiry = None;
+            return is_full.unwrap_or(false);
+        }
+        let configuration = raft.configuration();
+        let voters = configuration.voters.union(&configuration.outgoing).copied();
+        let lacks_space = |voter| {
+            let (context, peer_rpcs) = (self.context.clone(), self.peer_rpcs.clone());
+            async move {
+                let answer = peer_rpcs.ask(&context, voter, Question::Versions(Default::default())).await;
+                matches!(answer, Ok(Answer::VersionsTold(told)) if !told.has_space)
+            }
+        };
+        let answers: FuturesUnordered<_> =
+            voters.filter(|id| id.0 != self.context.ids.member).map(lacks_space).collect();
+        self.inquiry = Some(tokio::spawn(answers.any(std::future::ready)));
+        false
     }
 
     /// A counter that changes whenever a lagging member stores something. Such a member is slow or is receiving a
