@@ -95,6 +95,12 @@ async fn monitor_health(balancer: &Weak<Balancer>, link: &Arc<Link>) {
             }
         }
         let has_choice = balancer.upgrade().is_some_and(|balancer| balancer.has_choice());
+        if !has_choice && link.health() == Some(Health::Unresponsive) {
+            // Calls have nowhere else to go, so they keep using this connection. The check still matters: a machine
+            // that has restarted resets the connection only when it receives something on it.
+            link.set_health(Health::Healthy);
+            check(link).await;
+        }
         let health =
             if has_choice || link.health() == Some(Health::Suspect) { check(link).await } else { Health::Healthy };
         let now = link.clock.now();
