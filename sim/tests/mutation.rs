@@ -58,6 +58,13 @@ const CASES: &[MutationCase] = &[
     case("damage-is-repaired", Replace(&[("corrupt_check = \"1s\"", "")]), "availability"),
     case("users-among-faults", Mutant("auth-not-at-apply"), "access"),
     case("users-among-faults", Mutant("watch-outlives-permission"), "access"),
+    case("restore-under-load", Mutant("restore-forgets-ttl"), "backup"),
+    case("restore-under-load", Mutant("restore-disables-auth"), "backup"),
+    case("corruption-is-detected", Mutant("leader-trusts-own-hash"), "detection").cell("what=write"),
+    case("corruption-is-detected", Mutant("scrub-skips-periodic"), "detection").cell("what=value"),
+    case("corruption-is-detected", Mutant("repair-not-durable"), "converged").cell("what=value"),
+    case("locks-with-paused-clients", Mutant("lock-skips-recheck"), "locks"),
+    case("locks-with-paused-clients", Mutant("session-ignores-pause"), "locks"),
     case("backup-among-faults", Mutant("backup-ignores-compaction"), "panic"),
     case("backup-among-faults", Mutant("backup-without-deletions"), "backup"),
     case(

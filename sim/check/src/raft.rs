@@ -64,6 +64,9 @@ pub struct Raft {
     settled: u64,
     /// The index and term of every configuration entry seen so far.
     configured: BTreeSet<(Index, Term)>,
+    /// After a rollback of all disks, the highest index of a state that a member has loaded. The entries up to it were
+    /// committed before this checker began.
+    restored: Option<Index>,
 }
 
 fn fail(at: Moment, member: MemberId, message: String) -> Box<Violation> {
@@ -75,6 +78,7 @@ impl Raft {
     pub fn new(voters: usize) -> Raft {
         Raft {
             configurations: Configurations::new(Configuration::bootstrap(voters)),
+            restored: None,
             members: BTreeMap::new(),
             leaders: BTreeMap::new(),
             votes: BTreeMap::new(),
@@ -374,6 +378,16 @@ impl Raft {
         Ok(())
     }
 
+    /// Records that the members start from disks that an earlier checker has checked.
+    pub(crate) fn roll_back(&mut self) {
+        self.restored = Some(Index(0));
+    }
+
+    /// Records that a member has a state at `index` which it did not reach by applying entries.
+    pub(crate) fn state_found(&mut self, index: Index) {
+        self.restored = self.restored.map(|restored| restored.max(index));
+    }
+
     /// Checks an entry that the member applied.
     pub fn applied(&mut self, at: Moment, member: MemberId, index: Index, term: Term) -> Verdict {
         self.configurations.applied(index, term);
@@ -398,7 +412,7 @@ impl Raft {
                 format!("applies entry {index} of {term}, but the committed entry at that index is of {committed}"),
             )
             .with(related)),
-            None if last < index.0 => {
+            None if last < index.0 && self.restored < Some(index) => {
                 Err(fail(at, member, format!("applies entry {index}, but no member has committed it")).with(related))
             }
             _ => Ok(()),

@@ -110,6 +110,7 @@ pub struct Rejections {
     /// The total cost of all requests so far, and the highest cost of one.
     costs: (u64, u64),
     revisions: BTreeMap<MemberId, Revision>,
+    stopping: BTreeSet<MemberId>,
     /// The members whose process has ended at least once.
     stopped: BTreeSet<MemberId>,
     rolled_back: Option<u64>,
@@ -128,6 +129,7 @@ impl Rejections {
             calls: BTreeMap::new(),
             costs: (0, 0),
             revisions: BTreeMap::new(),
+            stopping: BTreeSet::new(),
             stopped: BTreeSet::new(),
             rolled_back: None,
             last_error_was_quota: false,
@@ -179,13 +181,20 @@ impl Rejections {
 
     fn record(&mut self, now: u64, observation: &Observation) {
         match *observation {
+            // A member can finish its start after it has been told to stop.
+            Observation::Condition { member, condition: Condition::Down, .. } if self.stopping.contains(&member) => {}
             Observation::Condition { member, condition, holds } => self.set(now, condition, member, holds),
             Observation::Disturbed => self.set(now, Condition::Fault, MemberId::ANY, true),
             Observation::Calm => self.set(now, Condition::Fault, MemberId::ANY, false),
             Observation::Stopping { member } | Observation::Stopped { member } => {
                 self.set(now, Condition::Down, member, true);
                 self.revisions.remove(&member);
-                self.stopped.insert(member);
+                if matches!(observation, Observation::Stopping { .. }) {
+                    self.stopping.insert(member);
+                } else {
+                    self.stopping.remove(&member);
+                    self.stopped.insert(member);
+                }
             }
             Observation::Configured { .. } | Observation::Elected { .. } | Observation::Booted { .. } => {
                 self.note_unsteady(now);

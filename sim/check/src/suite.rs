@@ -413,6 +413,7 @@ impl Checkers {
                 self.ask(raft::NAME, |all| all.raft.state_replaced(at, member, index));
             }
             StateFound { member, index, revision, hash } => {
+                self.raft.state_found(index);
                 self.ask(state_hash::NAME, |all| all.state_hash.holds(at, member, index, revision, hash));
             }
             Compacting { member, revision, age_nanos } => {

@@ -352,6 +352,10 @@ impl Connection {
             let message = format!("the client library has a password, but it returned \"{}\"", error.message());
             run_log.report(evenkeel_check::access::NAME, message);
         }
+        // The library's login may have been throttled, before the request itself was sent.
+        let is_login =
+            self.credentials == Credentials::Password && error.message() == RequestError::TooManyRequests.text();
+        let request = request.filter(|_| !is_login);
         let (sent, request, message) = (sent.as_nanos() as u64, request.cloned(), error.message().to_owned());
         run_log.observe(Observation::Failed(Box::new(ClientError { member: *member, sent, rpc, request, message })));
     }

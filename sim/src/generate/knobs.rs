@@ -151,6 +151,10 @@ pub(super) fn limits(table: &mut Table, choices: &mut Choices) {
     let has = |name: &str| drawn.iter().any(|limit: &String| limit.starts_with(name));
     let (narrow, few_pieces) = (has("inflight_"), has("snapshot_pieces"));
     drawn.retain(|limit| !(narrow && limit.starts_with("append_bytes")));
+    // A member that handles its inputs singly and cannot queue them for the WAL needs one fsync for each entry.
+    if drawn.iter().any(|limit| limit == "burst = 1") {
+        drawn.retain(|limit| limit != "log_queue = 1");
+    }
     if few_pieces {
         table.remove("snapshot_piece");
     }

@@ -7,6 +7,8 @@ use super::load::largest_value;
 
 /// The fraction of runs with a small quota.
 const SHARE: f64 = 0.12;
+/// The time that the operator may need to clear an alarm, if one of its requests went to a member that was down.
+const CLEAR_MS: f64 = 10_000.0;
 /// An upper bound on what a stored version or a put counts in addition to its key and value.
 const ITEM_BYTES: f64 = 256.0;
 /// The length of the longest key, for keys of the form `long` and for all others.
@@ -28,5 +30,6 @@ pub(super) fn add(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
         .set("quota", (keys * (item + ITEM_BYTES / 4.0) + spare * (item + ITEM_BYTES / 4.0) + 8.0 * ITEM_BYTES) as u64);
     let operator = Table::new().with("at", ms(frame.from_ms)).text("do", "disarm");
     draft.steps.insert(0, operator.with("compact", true).with("keep_watching", true));
+    super::scenario::wait_for_operator(draft, CLEAR_MS);
     draft.mention("quota");
 }

@@ -15,6 +15,8 @@ use super::users;
 const BACKUPS: f64 = 0.04;
 const RESTORES: f64 = 0.08;
 const BAD_SNAPSHOTS: f64 = 0.1;
+/// The time that a restore may take on slow disks.
+const RESTORE_MS: f64 = 10_000.0;
 /// The fraction of the runs with three or more members in which the data of one member is corrupted.
 const DIVERGES: f64 = 0.1;
 /// The families that never end a member's process.
@@ -71,6 +73,7 @@ pub(super) fn add(draft: &mut Draft, frame: &Frame, diverges: bool, choices: &mu
         let step = moment(frame, "restore", choices).text("do", "restore");
         let step = step.with("age", ms(choices.log("restore/age", 1.0, 1_500.0)));
         steps.push(step.with("bump_revision", choices.pick("restore/bump", &[0, 0, 1_000_000_000])));
+        super::scenario::wait_for_operator(draft, RESTORE_MS);
         draft.mention("restore");
     }
     draft.steps.splice(0..0, steps);

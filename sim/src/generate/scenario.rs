@@ -80,10 +80,7 @@ pub fn draft(profile: &Profile, seed: u64, planted: &MutantList) -> Draft {
     let mut expects = vec![load::minimum(&clients, &cluster, &timed_verbs(&steps), frame.until_ms, &calm_within)];
     steps.push(quiesce(&frame, &steps));
     if frame.has(Family::Membership) {
-        for (id, that) in [("converged", "converged"), ("heals", "all(served)")] {
-            let expect = Table::new().text("id", id).text("after", "quiesce").with("within", calm_within.as_str());
-            expects.push(expect.text("that", that));
-        }
+        expects.extend(recovery_expects(&calm_within));
     }
     if !choices.chance("patient", FULL_RECOVERY_FRACTION) {
         run.set("settle", SETTLE);
@@ -108,6 +105,25 @@ pub fn draft(profile: &Profile, seed: u64, planted: &MutantList) -> Draft {
     draft
 }
 
+/// Returns the expectations that replace the default ones about the recovery after `quiesce`.
+fn recovery_expects(within: &str) -> [Table; 2] {
+    let expect = |id| Table::new().text("id", id).text("after", "quiesce").with("within", within);
+    [expect("converged").text("that", "converged"), expect("heals").text("that", "all(served)")]
+}
+
+/// Gives the cluster more time to recover, for an operator's work that may still be in progress at `quiesce`.
+pub(super) fn wait_for_operator(draft: &mut Draft, more_ms: f64) {
+    let later = |time: Option<&str>| {
+        let millis = time.and_then(|time| time.strip_suffix("ms")?.parse::<f64>().ok());
+        ms(millis.expect("generated times are in milliseconds") + more_ms)
+    };
+    let within = later(draft.expects[0].get_text("within"));
+    draft.run.set("for", later(draft.run.get_text("for")));
+    draft.expects[0].set("within", &within);
+    draft.expects.retain(|expect| !matches!(expect.get_text("id"), Some("converged" | "heals")));
+    draft.expects.extend(recovery_expects(&within));
+}
+
 /// Returns the time of the `quiesce` step, or its delay if it waits for a rolling upgrade.
 pub(super) fn until_ms(steps: &[Table]) -> Option<f64> {
     let calm = steps.iter().find(|step| step.get_text("do") == Some("quiesce"))?;
@@ -116,6 +132,10 @@ pub(super) fn until_ms(steps: &[Table]) -> Option<f64> {
 
 /// Enforces the constraints between the parts of a scenario, whether they were generated or mutated.
 pub(super) fn reconcile(draft: &mut Draft) {
+    // The client library keeps retrying a watch that these limits reject, which the checker cannot tell from a hang.
+    if draft.clients.iter().any(|group| group.get("balanced") == Some("true")) {
+        Draft::lift_limits(&mut draft.cluster, &["watch_streams", "watchers"]);
+    }
     super::bandwidth::keep_recoverable(draft);
     let Draft { cluster, clients, steps, expects, .. } = draft;
     corruption::limit_to_one_disk(steps);

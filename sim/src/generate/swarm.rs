@@ -4,6 +4,8 @@
 //! and anything derived from the steps, such as the length of the run, accounts for them. They depend on the seed, and
 //! on the matrix cell only if cells differ in their cluster size or timing.
 
+use std::collections::BTreeMap;
+
 use evenkeel_scenario::{Action, Cell, Decisions, FaultFamily, Resolved, RunLength, Scenario, Setting, Swarm};
 
 use super::choice::Choices;
@@ -52,9 +54,17 @@ fn extended(scenario: &Scenario, script: &Resolved, swarm: &Swarm) -> Scenario {
         drawn.steps.extend(operations::steps(&frame, choices));
     }
     let mut names = (1..).map(|number| format!("{PREFIX}{number}"));
+    let mut renamed = BTreeMap::new();
     for step in &mut drawn.steps {
         let is_free = |name: &String| scenario.steps.iter().all(|step| step.id != *name);
-        step.set("id", evenkeel_scenario::quote(&names.by_ref().find(is_free).expect("there is always another")));
+        let name = evenkeel_scenario::quote(&names.by_ref().find(is_free).expect("there is always another"));
+        renamed.extend(step.get("id").map(|old| (old.to_owned(), name.clone())));
+        step.set("id", name);
+    }
+    for step in &mut drawn.steps {
+        if let Some(name) = step.get("after").and_then(|after| renamed.get(after)) {
+            step.set("after", name);
+        }
     }
     let mut small = Table::new();
     if swarm.knobs {

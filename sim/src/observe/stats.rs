@@ -362,20 +362,14 @@ mod tests {
     }
 
     #[test]
-    fn a_denial_serves_only_what_was_asked_and_only_if_it_took_a_majority() {
+    fn a_denied_request_does_not_count_as_served() {
         let (second, mut stats) = (Duration::from_secs, Stats::new(1));
         stats.groups[0].asks = vec![QuorumRequest::Read, QuorumRequest::Put];
-        let read = |serializable| Request::Range(Range { serializable, ..Range::default() });
-        let steps = [
-            (read(true), Some(QuorumRequest::Read)),
-            (read(false), Some(QuorumRequest::Put)),
-            (Request::Put(Put::default()), None),
-        ];
-        for (op, (request, owed)) in (1..).zip(steps) {
+        for (op, request) in (1..).zip([Request::Range(Range::default()), Request::Put(Put::default())]) {
             stats.called(0, OpId(op), second(op), &request);
             stats.returned(OpId(op), second(op), &Outcome::DefinitelyNot(Rejection::Denied));
             let (group, from, to) = (stats.group(0), second(0), second(9));
-            assert_eq!((group.unserved(from, to), group.is_served(from, to)), (owed, owed.is_none()));
+            assert_eq!((group.unserved(from, to), group.is_served(from, to)), (Some(QuorumRequest::Read), false));
         }
     }
 

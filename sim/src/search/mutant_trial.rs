@@ -7,6 +7,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use evenkeel_scenario::client::Operation;
 use evenkeel_scenario::cluster::{MutantList, MutantSelection as Planting};
 use evenkeel_scenario::{Resolved, Scenario, Selector, WHITE_BOX};
 
@@ -201,6 +202,12 @@ pub fn plant_in(resolved: &mut Resolved, plant: Option<&MutantInfo>, judged: Che
     if judged == CheckerMode::Black {
         resolved.opt_out.push(WHITE_BOX.to_owned());
         resolved.expects.retain(|expect| expect.id != ENDS);
+        // Locks and elections can be checked only with the white-box checks.
+        for (operation, _) in resolved.clients.iter_mut().flat_map(|group| &mut group.knobs.mix.0) {
+            if matches!(operation, Operation::Lock | Operation::Election) {
+                *operation = Operation::Get;
+            }
+        }
     }
 }
 

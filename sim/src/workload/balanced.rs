@@ -25,6 +25,8 @@ pub(super) struct Balancer {
     members: Vec<u64>,
     /// The password with which the library logs in, if any.
     password: Option<String>,
+    /// When the channel was created, and how often the cluster had been rolled back by then.
+    created: (Duration, u64),
     /// Dropped when the client replaces the channel, which ends the watches that still use it.
     alive: tokio::sync::watch::Sender<()>,
 }
@@ -39,7 +41,8 @@ impl Client {
         let balancer = balancer.get_or_insert_with(|| {
             let (options, password) = self.library_options();
             let channel = Channel::balanced(&urls(), options.with_seed(self.below("library", u64::MAX)));
-            Balancer { channel, members: members.clone(), password, alive: Default::default() }
+            let created = (self.shared.run_log.now(), self.shared.rollbacks.load(Ordering::Relaxed));
+            Balancer { channel, members: members.clone(), password, created, alive: Default::default() }
         });
         if balancer.members != members {
             balancer.channel.set_endpoints(&urls());
@@ -51,6 +54,13 @@ impl Client {
     /// Returns the password of the current balanced channel.
     pub(super) fn library_password(&self) -> Option<String> {
         self.balancer.lock().expect("one thread").as_ref()?.password.clone()
+    }
+
+    /// Returns when the current channel was created, if the cluster has been rolled back since. The library may then
+    /// still hold a token that the cluster issued before the rollback.
+    pub(super) fn library_created_before_rollback(&self) -> Option<Duration> {
+        let (created, rollbacks) = self.balancer.lock().expect("one thread").as_ref()?.created;
+        (rollbacks < self.shared.rollbacks.load(Ordering::Relaxed)).then_some(created)
     }
 
     /// Runs a watch through the client library until the time `until`.

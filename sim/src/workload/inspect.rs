@@ -26,20 +26,20 @@ impl Client {
         let present = self.shared.names.present();
         let member = MemberId(present[self.below("inspect", present.len() as u64) as usize]);
         let (connection, sent) = (self.pinned(member), self.shared.run_log.now());
+        let choice = self.below("inspect", 7);
+        if choice == 6 {
+            // The check of errors requires that a learner rejects this, and that a voter does not.
+            self.call(member, Request::Put(Put { key: self.key(), value: self.value(), ..Put::default() })).await;
+            return;
+        }
         let inspection = async {
-            match self.below("inspect", 7) {
+            match choice {
                 0 => self.status(connection, member).await,
                 1 => self.member_list(connection).await,
                 2 => self.hashes(member).await,
                 3 => self.health(connection).await,
-                4 => self.alarms(connection).await,
                 5 if self.shared.is_white_box => self.users_and_roles(connection).await,
-                _ => {
-                    // The check of errors requires that a learner rejects this, and that a voter does not.
-                    self.call(member, Request::Put(Put { key: self.key(), value: self.value(), ..Put::default() }))
-                        .await;
-                    Ok(None)
-                }
+                _ => self.alarms(connection).await,
             }
         };
         let outcome = connection.bounded(Box::pin(inspection), self.group.knobs.timeout.to_std()).await;
@@ -68,8 +68,11 @@ impl Client {
         let members = connection.member_list(pb::MemberListRequest { linearizable }).await?.members;
         let ids = |learners| members.iter().filter(|it| it.is_learner == learners).map(|it| NodeId(it.id)).collect();
         let (voters, learners): (BTreeSet<NodeId>, BTreeSet<NodeId>) = (ids(false), ids(true));
-        let is_known =
-            names.configurations_since(since).iter().any(|it| it.voters == voters && it.learners == learners);
+        // During a joint configuration, a member that is being removed is still listed.
+        let is_known = names
+            .configurations_since(since)
+            .iter()
+            .any(|it| it.learners == learners && (it.voters == voters || &it.voters | &it.outgoing == voters));
         let message =
             || format!("lists the voters {voters:?} and the learners {learners:?}, but that was not the membership");
         Ok((!is_known && self.shared.is_white_box).then(message))
@@ -81,6 +84,8 @@ impl Client {
         let (sent, revision) = (run_log.now(), (newest - self.below("inspect", BACK_MAX) as i64).max(1));
         self.pinned(first).hash(pb::HashRequest {}).await?;
         for member in [first, self.one_of(&evenkeel_scenario::Selector::Any)] {
+            // A member with a wrong state still reports its hash, which is how an operator finds it.
+            let was_wrong = run_log.divergence().is_wrong(member.0);
             let response = match self.pinned(member).hash_kv_at(pb::HashKvRequest { revision }).await {
                 Err(status) if status.message().contains("compacted") => {
                     let is_wrong = run_log.lock().oracles.possibly_compacted().0 < revision;
@@ -90,7 +95,7 @@ impl Client {
                 response => response?,
             };
             let (revision, compacted) = (Revision(response.hash_revision), Revision(response.compact_revision));
-            if run_log.is_checked(sent) {
+            if !was_wrong && run_log.is_checked(sent) {
                 run_log.observe(Observation::Hashed(HashKv { member, revision, compacted, hash: response.hash }));
             }
         }

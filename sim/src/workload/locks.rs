@@ -73,8 +73,10 @@ async fn compete(client: &Client, lease: LeaseId, ttl: i64, is_election: bool) -
     let number = client.below("lock", client.group.knobs.keys.min(NAMES_MAX));
     let name = format!("{PREFIX}{}{number}", if is_election { "election" } else { "lock" });
     let contender = Contender { client, library, session: &session, lease, name };
+    let mut finish = client.shared.finish.clone();
     let closes = tokio::select! {
         biased;
+        _ = finish.wait_for(|finish| *finish) => false,
         () = contender.until_lost(ttl) => false,
         error = contender.observe(), if is_election => return Err(error),
         closes = contender.rounds(is_election) => closes.unwrap_or(true),

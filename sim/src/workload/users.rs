@@ -141,7 +141,8 @@ impl Client {
             let connection = self.pinned(MemberId(1)).through(self.balancer(), user.is_some());
             // The library may log in at any time during the call, and renews its token as needed.
             let now = self.shared.run_log.now();
-            let during = now.as_nanos() as u64..(now + self.group.knobs.timeout.to_std()).as_nanos() as u64;
+            let since = self.library_created_before_rollback().unwrap_or(now);
+            let during = since.as_nanos() as u64..(now + self.group.knobs.timeout.to_std()).as_nanos() as u64;
             let login = user.zip(self.library_password());
             return (connection, login.map(|(user, password)| Login { user, password, during, good_until: 0 }));
         }

@@ -115,6 +115,7 @@ impl Checkers {
         match rollback {
             Rollback::Backup { leases, .. } => leases.iter().for_each(|(lease, ttl)| self.restored(at, *lease, *ttl)),
             Rollback::Disks { configuration, .. } => {
+                self.raft.roll_back();
                 let configuration = configuration.clone();
                 self.dispatch(at, Observation::Configured { index: Index(1), term: Term(0), configuration });
             }

@@ -352,6 +352,7 @@ impl Cluster for SimCluster {
 
     fn wipe(&self, number: u64) {
         self.discard_dropped(self.machine(number));
+        self.machine(number).observer.forget_restored();
         self.machine(number).disk.wipe();
     }
 

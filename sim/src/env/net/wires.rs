@@ -28,6 +28,9 @@ use super::sim_net::SharedRouter;
 use crate::env::rng::{Draws, spread};
 use crate::env::timer::SimTime;
 
+/// The time after which a member's TCP keepalive detects that the other end of a connection has lost power.
+const TCP_KEEP_ALIVE: Duration = Duration::from_secs(30);
+
 /// The one-way latency in either direction.
 const LATENCY: Range<Duration> = Duration::from_micros(200)..Duration::from_millis(2);
 /// On average, one in this many writes is a short write.
@@ -298,7 +301,12 @@ impl Connections {
         let now = self.time.now();
         match end {
             End::Refused => self.end(id, side, Ending::Closed),
-            End::Silent => self.change(id, side.other(), |to| to.incoming.lose(now)),
+            End::Silent => self.change(id, side.other(), |to| {
+                to.incoming.lose(now);
+                if side == Side::Client {
+                    to.incoming.end(now + TCP_KEEP_ALIVE, Ending::Reset);
+                }
+            }),
         }
         self.change(id, side, |own| (own.gone, own.incoming, own.reader) = (Some(end), Pipe::default(), None));
         if self.wires[&id].sockets.iter().all(|socket| socket.gone.is_some()) {

@@ -185,13 +185,21 @@ fn latency(operations: &[Operation<'_>], group: &str, reading: &Reading, to: u64
     Some(Experience { sentence, at_ns: slow.call.at_ns.midpoint(slow.end_ns()), members, rejection: None })
 }
 
-/// Describes the silence of a watch whose length is closest to the one that was read.
+/// Returns the revision of the first event in a `watch_events` line, whose text lists each event as `… (r7)`.
+fn first_revision(line: &Line) -> u64 {
+    let listed = line.text("text").split_once(" (r").and_then(|(_, rest)| rest.split(')').next()?.parse().ok());
+    listed.unwrap_or(line.number("revision"))
+}
+
+/// Describes the wait of a watch for an event whose length is closest to the one that was read.
 fn watch_stall(trace: &[Line], setup: &Setup, group: &str, reading: &Reading, to: u64) -> Option<Experience> {
     let is_own = |line: &&Line| line.kind() == "watching" && setup.group_of(line) == Some(group);
     let own: BTreeSet<u64> = trace.iter().filter(is_own).map(|line| line.number("watch")).collect();
     // For each open watch, the line that opened it and the time since which it has been silent.
     let mut open: BTreeMap<u64, (&Line, u64)> = BTreeMap::new();
     let mut silences = Vec::new();
+    // When each revision was first applied. An event is not due before that.
+    let mut applied_at = BTreeMap::new();
     for line in trace.iter().filter(|line| line.at_ns <= to) {
         let (watch, resumes) = (line.number("watch"), line.number("resumes"));
         match line.kind() {
@@ -201,16 +209,21 @@ fn watch_stall(trace: &[Line], setup: &Setup, group: &str, reading: &Reading, to
             }
             "watch_events" => {
                 if let Some((opened, since)) = open.get_mut(&watch) {
-                    silences.push((*opened, std::mem::replace(since, line.at_ns), line.at_ns));
+                    let due = applied_at.get(&first_revision(line)).copied().unwrap_or(0);
+                    silences.push((*opened, std::mem::replace(since, line.at_ns).max(due), line.at_ns));
                 }
             }
+            "applied" => _ = applied_at.entry(line.number("revision")).or_insert(line.at_ns),
             _ => {}
         }
     }
     // The trace does not show when a client closes a watch, so a final silence can be shorter than it appears.
     let nanos = (reading.amount? * 1e9) as u64;
     let closed = open.into_values().map(|(opened, since)| (opened, since, to.min(since + nanos)));
-    let (opened, from, to) = silences.into_iter().chain(closed).min_by_key(|it| (it.2 - it.1).abs_diff(nanos))?;
+    let error = |(_, from, to): &(&Line, u64, u64)| (to - from).abs_diff(nanos);
+    // A final silence may only mean that the keys did not change, so a wait that ended with an event is preferred.
+    let ended = silences.iter().copied().min_by_key(error).filter(|wait| error(wait) <= nanos / 20);
+    let (opened, from, to) = ended.or_else(|| silences.into_iter().chain(closed).min_by_key(error))?;
     let applied = trace.iter().filter(|line| line.kind() == "applied");
     let revision = |at: u64| applied.clone().filter(|it| it.at_ns <= at).map(|it| it.number("revision")).max();
     let members: BTreeSet<u64> = [opened.number("node")].into_iter().filter(|node| *node != 0).collect();

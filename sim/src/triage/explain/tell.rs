@@ -317,7 +317,7 @@ fn down_for(down: &Line, after: &[&Line]) -> String {
             format!("for {} instead of {}, because {why}", duration(real), duration(meant))
         }
         None if after.last().is_none_or(|last| last.at_ns < down.at_ns + meant) => {
-            format!("until the failure (planned: {})", duration(meant))
+            format!("until the run fails (planned: {})", duration(meant))
         }
         _ => format!("for {}", duration(meant)),
     }

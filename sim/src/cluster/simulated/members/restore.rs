@@ -6,8 +6,8 @@ use bytes::Bytes;
 use evenkeel::restore::{Options, RestoreError, Restored, restore};
 use evenkeel_disk_model::{Crash, Keep};
 
-use super::{SimCluster, start_config, station};
-use crate::cluster::Cluster;
+use super::{SimCluster, SimHost, start_config, station};
+use crate::cluster::{Cluster, Machine};
 use crate::observe::copies::Contents;
 
 impl SimCluster {
@@ -23,17 +23,22 @@ impl SimCluster {
     /// Erases all disks, and restores `file` on each initial machine, which then loses power. Returns the last result.
     pub async fn restore(&self, file: &Bytes, options: Options) -> Result<Restored, RestoreError> {
         self.machines.iter().for_each(|machine| machine.disk.wipe());
-        let mut restored = None;
-        for machine in &self.machines[..self.initial_members as usize] {
+        let on_machine = async |machine: &Machine<SimHost>| {
             {
                 let mut options = machine.start_options();
                 (options.members, options.joins, options.replaces) =
                     ((1..=self.initial_members).collect(), false, false);
             }
-            restored = Some(restore(&start_config(machine), &machine.disk.mount(), file, options).await?);
+            let restored = restore(&start_config(machine), &machine.disk.mount(), file, options).await;
             machine.disk.crash(Crash::PowerLoss(Keep::Nothing));
+            restored
+        };
+        let mut restores = Vec::new();
+        for machine in &self.machines[..self.initial_members as usize] {
+            restores.push(on_machine(machine));
         }
-        Ok(restored.expect("a cluster has a member"))
+        let results: Result<Vec<_>, _> = futures_util::future::join_all(restores).await.into_iter().collect();
+        Ok(results?.pop().expect("a cluster has a member"))
     }
 
     /// Starts the restored members, each of which must have the contents of `source`.

@@ -112,6 +112,11 @@ impl MemberObserver {
         self.change(|seen| (seen.dropped, seen.revision) = (None, 0));
     }
 
+    /// Records that the disk was erased, so that a restored state that the member has not loaded yet is gone.
+    pub fn forget_restored(&self) {
+        self.shown.lock().expect("one thread").restored = None;
+    }
+
     /// Returns the member's store as of its last change since the first call. With `is_last`, stops following it.
     pub fn follow_store(&self, is_last: bool) -> Option<Store> {
         let followed = &mut self.shown.lock().expect("one thread").followed;
