@@ -11,7 +11,7 @@
 //! memory for two classes of smaller reservations, so that those wait only for reservations of their own class.
 //!
 //! Watchers and watch streams hold their memory for as long as their clients want, so nothing can wait for it. Their fixed cost is
-//! [taken](Budget::try_charge_watch) from the budget, and the pools and shares are fractions of the remainder. A minimum always
+//! taken from the budget, and the pools and shares are fractions of the remainder. A minimum always
 //! remains for requests. The default limits on watchers and streams need more than the default budget, so a budget of at least
 //! that size grows instead of rejecting them.
 
