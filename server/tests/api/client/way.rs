@@ -23,6 +23,7 @@ pub struct State {
     pub bytes_down: usize,
     pub dials: usize,
     pub open: usize,
+    cuts: usize,
 }
 
 impl Way {
@@ -49,13 +50,18 @@ impl Way {
 
     /// Breaks the connections that there are. New ones lose nothing.
     pub fn cut(&self) {
+        let mut state = self.state();
+        (state.cuts, state.loses_answers) = (state.cuts + 1, false);
         self.shared.1.notify_waiters();
-        self.state().loses_answers = false;
     }
 }
 
 async fn carry(mut client: TcpStream, target: String, shared: Arc<(Mutex<State>, Notify)>) {
-    let (state, cut) = (|| shared.0.lock().unwrap(), shared.1.notified());
+    let state = || shared.0.lock().unwrap();
+    let (cuts, cut) = {
+        let state = state();
+        (state.cuts, shared.1.notified())
+    };
     state().dials += 1;
     if state().is_closed {
         return;
@@ -80,7 +86,9 @@ async fn carry(mut client: TcpStream, target: String, shared: Arc<(Mutex<State>,
             if state().breaks_at.take_if(|at| *at < sum).is_some() {
                 return;
             }
+            // Another thread may have cut the connection since these bytes were read.
             is_lost |= state().loses_answers;
+            is_lost |= state().cuts != cuts;
             if !is_lost {
                 _ = to_client.write_all(&buffer[..bytes]).await;
             }
