@@ -47,7 +47,8 @@ struct Timetable {
     caught_up: bool,
     use_remaining: bool,
     leases: BTreeMap<LeaseId, Timed>,
-    /// Renewals that arrived before the leader caught up. They count as on time, because deadlines start only then.
+    /// Renewals that arrived before the leader had caught up or applied the grant. They count as on time, because the
+    /// deadline starts only then.
     early: BTreeMap<LeaseId, u32>,
     /// The leases, ordered by deadline.
     due: BTreeSet<(Duration, LeaseId)>,
@@ -92,18 +93,20 @@ enum Arrival {
     Early,
     /// Before the deadline of the lease that was granted at this log index.
     InTime(u64),
-    /// After the deadline, or for an unknown lease.
+    /// For a lease that the leader does not have. It may be about to apply the grant, which a follower already has.
+    BeforeGrant,
+    /// After the deadline.
     Late,
 }
 
 impl Renewing<'_> {
     /// Whether the renewal arrived before the lease's deadline.
     pub fn in_time(&self) -> bool {
-        self.came != Arrival::Late
+        !matches!(self.came, Arrival::Late | Arrival::BeforeGrant)
     }
 
     fn is_for(&self, timed: &Timed) -> bool {
-        self.came == Arrival::Early || self.came == Arrival::InTime(timed.granted_at)
+        matches!(self.came, Arrival::Early | Arrival::BeforeGrant) || self.came == Arrival::InTime(timed.granted_at)
     }
 }
 
@@ -113,7 +116,7 @@ impl Drop for Renewing<'_> {
         let Some(leader_term) = leader_term.as_mut().filter(|leader_term| leader_term.term == self.term) else {
             return;
         };
-        if !leader_term.caught_up {
+        if !leader_term.caught_up || self.came == Arrival::BeforeGrant && leader_term.early.contains_key(&self.id) {
             if let Some(early) = leader_term.early.get_mut(&self.id) {
                 *early = early.saturating_sub(1);
                 if *early == 0 {
@@ -238,6 +241,9 @@ impl Deadlines {
             } else if let Some(timed) = leader_term.leases.get_mut(&id).filter(|timed| now < timed.deadline) {
                 timed.renewing += 1;
                 came = Arrival::InTime(timed.granted_at);
+            } else if !leader_term.leases.contains_key(&id) {
+                *leader_term.early.entry(id).or_default() += 1;
+                came = Arrival::BeforeGrant;
             }
         }
         Renewing { leases: self, term, id, came }
@@ -369,18 +375,17 @@ impl Timetable {
         for (deadline, id) in self.first_deadlines(store, now) {
             self.insert(id, store.lease(id).expect("the ID was just read from the store"), deadline, now);
         }
-        for (id, early) in std::mem::take(&mut self.early) {
-            self.leases.get_mut(&id).into_iter().for_each(|timed| timed.renewing = early);
-        }
+        self.early.clear();
     }
 
     fn insert(&mut self, id: LeaseId, lease: &Lease, deadline: Duration, now: Duration) {
+        let renewing = self.early.remove(&id).unwrap_or(0);
         let ttl = seconds(lease.ttl_seconds);
         let interval = self.terms.checkpoint_interval.filter(|interval| *interval < ttl);
         let check_at = interval.map(|interval| now + interval);
         let checkpoint = Checkpoint::None;
         let granted_at = lease.granted_at;
-        let timed = Timed { granted_at, ttl, deadline, renewed: now, check_at, checkpoint, renewing: 0 };
+        let timed = Timed { granted_at, ttl, deadline, renewed: now, check_at, checkpoint, renewing };
         self.due.insert((deadline, id));
         self.unchecked.extend(check_at.map(|at| (at, id)));
         self.leases.insert(id, timed);
