@@ -315,9 +315,8 @@ impl Connection {
             Err(error)
                 if self.credentials == Credentials::Password && error.message() == RequestError::AuthFailed.text() =>
             {
-                // The login may have begun before this call, so the caller has it checked separately.
                 let unknown = Outcome::Unknown(UnknownReason::Cancelled);
-                (if error.may_have_happened() { unknown } else { Outcome::DefinitelyNot(Rejection::NotTaken) }, true)
+                (if error.may_have_happened() { unknown } else { Outcome::DefinitelyNot(Rejection::NotLoggedIn) }, true)
             }
             Err(error) => (self.outcome_of(request, sent, &error), false),
         }

@@ -273,7 +273,11 @@ impl Client {
         if let Outcome::Ok(header, _) = &outcome {
             shared.newest.fetch_max(header.revision.0, Ordering::Relaxed);
         }
-        shared.run_log.returned(op, outcome.clone());
+        // A failed login may have begun before this call, and has been checked separately above.
+        let is_unsent = is_wrong_password && matches!(outcome, Outcome::DefinitelyNot(_));
+        shared
+            .run_log
+            .returned(op, if is_unsent { Outcome::DefinitelyNot(Rejection::NotTaken) } else { outcome.clone() });
         self.log_in_if_required(member, &outcome).await;
         (op, outcome)
     }
