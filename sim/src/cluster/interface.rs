@@ -67,7 +67,7 @@ pub trait Cluster {
     where
         F: Future<Output: Send + 'static> + Send + 'static;
 
-    /// Spawns a task of the client group with this index, in a process that can be paused by itself.
+    /// Spawns a task of the client group with this index, in a process that can be paused separately.
     fn spawn_in<F>(&self, _group: usize, task: F) -> JoinHandle<F::Output>
     where
         F: Future<Output: Send + 'static> + Send + 'static,

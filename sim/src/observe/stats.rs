@@ -239,7 +239,7 @@ impl Stats {
     }
 
     /// Assigns a watch stream to a group. `goes_on` is true right after the stream's watches were opened, and false when
-    /// it ends for good. Streams that no group claims are not measured.
+    /// it ends permanently. Streams that no group claims are not measured.
     pub(crate) fn watched(&mut self, group: usize, first: WatchKey, now: Duration, goes_on: bool) {
         let group = &mut self.groups[group];
         let now = group.load_time(now);

@@ -2,7 +2,7 @@
 
 use evenkeel_scenario::{Bytes, Decisions, Scenario, schema};
 
-/// Asserts that the language and its schema accept each spelling in the place of `@`, and that it resolves to the same
+/// Asserts that the language and its schema accept each spelling instead of `@`, and that it resolves to the same
 /// run as its canonical form.
 fn assert_same(template: &str, pairs: &[(&str, &str)]) {
     let validator = jsonschema::draft7::new(&schema::schema()).expect("the schema can be used");
