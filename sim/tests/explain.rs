@@ -58,7 +58,7 @@ fn only_the_group_that_is_not_served_is_blamed() {
         "n3 has no leader",
         "n1 is the leader",
         "rejected by n2 (still following n1)",
-        "until the run fails 6.0 s later (planned duration: 20s)",
+        "until the run fails 6.0 s later",
         CABLE,
     ];
     assert_explains(include_str!("explain/two-sites.toml"), &wanted, &["`office`", "(office)", "longer"]);

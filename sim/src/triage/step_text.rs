@@ -155,7 +155,7 @@ impl<'a> Arguments<'a> {
             let alone = if let [alone] = opposite { Some(alone) } else { None };
             let left: Vec<&str> = side.iter().filter(|member| alone != Some(member)).copied().collect();
             let members = listed(if left.is_empty() { side } else { &left }).0.replace(" and ", ", ");
-            if between.is_some() && members.contains(',') { format!("the group ({members})") } else { members }
+            if between.is_some() && members.contains(',') { format!("{{{members}}}") } else { members }
         };
         format!("{before} {} {amid} {}", side(&one, &other), side(&other, &one))
     }
@@ -252,7 +252,7 @@ mod tests {
                 "cut",
                 r#"link = "leader -/- others", for = "3s""#,
                 &[("leader", "n1"), ("others", "n2 n3")][..],
-                "messages are dropped between n1 and the group (n2, n3) for 3s",
+                "messages are dropped between n1 and {n2, n3} for 3s",
             ),
             ("cut", r#"link = "n2 -> n1", match = "raft.vote""#, &[], "messages are dropped from n2 to n1 (raft.vote)"),
             (
@@ -267,7 +267,7 @@ mod tests {
                 &[("minority", "n1 n2"), ("voters", "n1 n2 n3")],
                 "messages take 1500us..70 ms longer from n1, n2 to n1, n2, n3",
             ),
-            ("cut", r#"link = "n1, n2 -/- n3""#, &[], "messages are dropped between the group (n1, n2) and n3"),
+            ("cut", r#"link = "n1, n2 -/- n3""#, &[], "messages are dropped between {n1, n2} and n3"),
             ("clock", r#"node = "n1", offset = "-1255168983ns""#, &[], "the clock of n1 jumps by -1.3 s"),
             (
                 "drop",

@@ -323,14 +323,14 @@ mod tests {
             A cluster of 2 members starts.
             At 0.900 s n1 becomes the leader of term 2.
             At 1.000 s a client sends `put k` (op1) to n1; it succeeds 20 ms later, at revision 2.
-            At 1.100 s messages are dropped between n1 and others until the run fails 600 ms later (planned duration: 2s).
+            At 1.100 s messages are dropped between n1 and others until the run fails 600 ms later.
             At 1.200 s n2 loses power and is down for 310 ms.
             At 1.510 s n2 restarts with term 2 and last log index 0.
             At 1.600 s a client sends `get k` (op2) to n2; it is still pending at the end of this timeline.
             At 1.700 s the `ledger` check fails. It requires that data is durable before anything depends on it.
             Two observations conflict. First: n2 accepts entries up to i1.
             Second: only i0 are durable.
-            Likely cause: step `cut1` at 1.100 s, when messages are dropped between n1 and others until the run fails 600 ms later (planned duration: 2s)."#]]
+            Likely cause: step `cut1` at 1.100 s, when messages are dropped between n1 and others until the run fails 600 ms later."#]]
         .assert_eq(&timeline(&events, &report(verdict)).join("\n"));
         assert_eq!(timeline(&events, &report(Verdict::Pass)).last().unwrap(), "The run passes all checks.");
     }
@@ -409,10 +409,10 @@ mod tests {
             {"n":2,"at_ns":500000000,"event":"chosen","step":"s","selector":"any","members":"n1"}"#;
         expect![[r#"
             A cluster of one member starts.
-            At 0.500 s the scenario runs the step `melt` on n1 (node = "any", for = "2s") until the run fails 400 ms later (planned duration: 2s).
+            At 0.500 s the scenario runs the step `melt` on n1 (node = "any", for = "2s") until the run fails 400 ms later.
             At 0.900 s the `heat` check fails.
             Observed: n1 is too hot.
-            Likely cause: step `s` at 0.500 s, when the scenario runs the step `melt` on n1 (node = "any", for = "2s") until the run fails 400 ms later (planned duration: 2s)."#]]
+            Likely cause: step `s` at 0.500 s, when the scenario runs the step `melt` on n1 (node = "any", for = "2s") until the run fails 400 ms later."#]]
         .assert_eq(&timeline(&log(text), &broken("heat", 900_000_000, "n1 is too hot")).join("\n"));
     }
 

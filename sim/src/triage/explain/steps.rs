@@ -43,9 +43,7 @@ pub(super) fn executed<'a>(trace: &'a [Line], setup: &Setup, load_end_ns: Option
                 let real = duration(limit - line.at_ns);
                 let lasted = match why {
                     Some(why) => format!(" for {real} instead of {planned}, because {why}"),
-                    None => {
-                        format!(" until the run fails {real} later (planned duration: {planned})")
-                    }
+                    None => format!(" until the run fails {real} later"),
                 };
                 (limit, Some(lasted))
             }
