@@ -7,6 +7,7 @@
 //! Imports `state` and `env`.
 
 pub mod input;
+mod queue_retry;
 pub mod readers;
 pub mod soft_state;
 pub mod waiters;
@@ -177,11 +178,6 @@ impl Consensus {
             pause = (self.waiters.time_out(now) - now).clamp(TIME_OUT_STEP, self.context.request_timeout());
         }
         self.waiters.stop();
-    }
-
-    /// Resolves once this member has applied everything that was acknowledged anywhere before the call.
-    pub async fn read_barrier(&self) -> Result<(), RequestError> {
-        self.barrier(false).await
     }
 
     /// Like [`Consensus::read_barrier`], but for lease operations, which are not rejected under heavy read load.

@@ -10,7 +10,6 @@ use tonic::{Request, Response, Status};
 
 use super::Dependencies;
 use super::middleware::access::AuthConsistency;
-use super::middleware::queue_retry;
 use super::middleware::rpc;
 use super::middleware::rpc::{Gate, Method};
 use crate::cluster::change::Membership;
@@ -46,7 +45,7 @@ impl ClusterService {
 
     async fn list(&self, request: pb::MemberListRequest) -> Result<pb::MemberListResponse, Status> {
         if request.linearizable {
-            queue_retry::read_barrier(&self.context, &self.consensus).await?;
+            self.consensus.read_barrier().await?;
         }
         Ok(pb::MemberListResponse { header: self.header(), members: self.shared.members() })
     }

@@ -15,7 +15,6 @@ use tonic::{Request, Response, Status};
 use super::Dependencies;
 use super::middleware::access::AuthConsistency;
 use super::middleware::long_reads::LongReads;
-use super::middleware::queue_retry;
 use super::middleware::relay;
 use super::middleware::relay::{Relay, forward_to_leader};
 use super::middleware::rpc;
@@ -101,7 +100,7 @@ impl KvService {
 
     /// Waits for a read barrier, unless the read is serializable.
     async fn barrier(&self, serializable: bool) -> Result<(), RequestError> {
-        if serializable { Ok(()) } else { queue_retry::read_barrier(&self.context, &self.consensus).await }
+        if serializable { Ok(()) } else { self.consensus.read_barrier().await }
     }
 
     /// Returns a pinned copy of the store. With `is_held`, its values stay readable until the hold is dropped.
@@ -175,7 +174,7 @@ impl KvService {
     /// Proposes a write and returns its result. `memory` is the reservation for the rows of the response.
     async fn write(&self, request: &Prepared, memory: Reservation) -> Result<Found, RequestError> {
         self.space_alarm.admit(request.cost).await?;
-        let Reply { result, revision, pin } = queue_retry::propose(&self.context, &self.consensus, request).await?;
+        let Reply { result, revision, pin } = self.consensus.submit_with_retries(request).await?;
         Ok(Found { response: result?, header: self.consensus.header(revision), values: Values::Pinned(pin), memory })
     }
 

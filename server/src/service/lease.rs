@@ -21,7 +21,6 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::Dependencies;
 use super::middleware::access::{AuthConsistency, Client};
-use super::middleware::queue_retry;
 use super::middleware::relay::{Relay, forward_to_leader};
 use super::middleware::rpc;
 use super::middleware::rpc::{Ending, Gate, Method, ResponseStream, Source};
@@ -108,7 +107,7 @@ impl LeaseService {
             .consensus
             .prepare(&caller, pb::InternalRaftRequest { lease_grant: Some(granted), ..Default::default() });
         self.space_alarm.admit(request.cost).await?;
-        let reply = queue_retry::propose(&self.context, &self.consensus, &request).await?;
+        let reply = self.consensus.submit_with_retries(&request).await?;
         reply.result.map_err(RequestError::from)?;
         Ok(pb::LeaseGrantResponse {
             header: Some(self.consensus.header(reply.revision)),
@@ -126,7 +125,7 @@ impl LeaseService {
         let request = self
             .consensus
             .prepare(&caller, pb::InternalRaftRequest { lease_revoke: Some(request), ..Default::default() });
-        let reply = queue_retry::propose(&self.context, &self.consensus, &request).await?;
+        let reply = self.consensus.submit_with_retries(&request).await?;
         reply.result.map_err(RequestError::from)?;
         Ok(pb::LeaseRevokeResponse { header: Some(self.consensus.header(reply.revision)) })
     }
@@ -159,7 +158,7 @@ impl LeaseService {
         let lease = self.time_to_live_at_leader(&caller, request.id, request.keys).await?;
         if self.shared.published().has_users() && !lease.keys.is_empty() {
             // A leader of an older build does not check the keys, and more may have been attached since the check.
-            queue_retry::read_barrier(&self.context, &self.consensus).await?;
+            self.consensus.read_barrier().await?;
             let shown = Operation::All(lease.keys.iter().map(|key| Operation::Read(Keys::one(key))).collect());
             let users = self.shared.published().auth().unwrap_or_default();
             users.authorise(&caller, &shown, &NoLeases).map_err(RequestError::from)?;
@@ -235,7 +234,7 @@ impl LeaseService {
             };
             match outcome {
                 Err(RequestError::NotLeader | RequestError::NoLeader | RequestError::LeaderChanged) => {}
-                Err(RequestError::TooManyRequests) => {} // A full queue: see `queue_retry`.
+                Err(RequestError::TooManyRequests) => {} // A full queue: see `consensus/queue_retry.rs`.
                 outcome => return outcome,
             }
             if deadline <= self.context.now() {

@@ -14,7 +14,6 @@ use tonic::{Request, Response, Status};
 use super::Dependencies;
 use super::backup::Backups;
 use super::middleware::access::AuthConsistency;
-use super::middleware::queue_retry;
 use super::middleware::rpc;
 use super::middleware::rpc::{Gate, Method, ResponseStream};
 use crate::cluster::version::Versions;
@@ -99,7 +98,7 @@ impl MaintenanceService {
         let unknown = |_| Status::invalid_argument("evenkeel: unknown action; use GET, ACTIVATE or DEACTIVATE");
         let alarms = match AlarmAction::try_from(request.action).map_err(unknown)? {
             AlarmAction::Get => {
-                queue_retry::read_barrier(&self.context, &self.consensus).await?;
+                self.consensus.read_barrier().await?;
                 // Return the alarms of all members, because etcd ignores the member ID here.
                 let of_kind = |alarm: &pb::AlarmMember| [NO_ALARM, alarm.alarm].contains(&request.alarm);
                 self.shared.alarms().into_iter().filter(of_kind).collect()
@@ -124,7 +123,8 @@ impl MaintenanceService {
         let named = pb::AlarmMember { member_id: request.member_id, alarm: request.alarm };
         if named.alarm != NO_ALARM {
             let request = pb::InternalRaftRequest { alarm: Some(request), ..Default::default() };
-            queue_retry::propose(&self.context, &self.consensus, &self.consensus.prepare(&caller, request))
+            self.consensus
+                .submit_with_retries(&self.consensus.prepare(&caller, request))
                 .await?
                 .result
                 .map_err(RequestError::from)?;

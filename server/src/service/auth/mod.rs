@@ -17,7 +17,6 @@ use prost::Message;
 use tonic::{Request, Response, Status};
 
 use super::Dependencies;
-use super::middleware::queue_retry;
 use super::middleware::relay::{Relay, forward_to_leader};
 use super::middleware::rpc;
 use super::middleware::rpc::{Gate, Method};
@@ -71,7 +70,7 @@ impl AuthService {
 
     /// Returns the users and roles, including every acknowledged change.
     async fn current(&self) -> Result<Arc<Users>, RequestError> {
-        queue_retry::read_barrier(&self.context, &self.consensus).await?;
+        self.consensus.read_barrier().await?;
         Ok(self.shared.published().auth().unwrap_or_default())
     }
 
@@ -106,8 +105,7 @@ impl AuthService {
                 self.versions.raise_format(format::USERS).await?;
             }
         }
-        let reply =
-            queue_retry::propose(&self.context, &self.consensus, &self.consensus.prepare(&caller, request)).await?;
+        let reply = self.consensus.submit_with_retries(&self.consensus.prepare(&caller, request)).await?;
         Ok(Some(self.consensus.header(reply.revision)))
     }
 }

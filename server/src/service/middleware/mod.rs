@@ -1,11 +1,10 @@
 //! The steps that the RPCs of all services share: admission (`rpc`), authorization (`access`), metrics and logs
-//! (`stats`), retries (`queue_retry`), forwarding to the leader (`relay`), and the scheduling of long reads
+//! (`stats`), forwarding to the leader (`relay`), and the scheduling of long reads
 //! (`long_reads`). [`fast_path`] dispatches the frequent RPCs without tonic's generated services.
 
 pub(super) mod access;
 pub mod fast_path;
 pub(super) mod long_reads;
-pub(super) mod queue_retry;
 pub(super) mod relay;
 pub(super) mod rpc;
 pub(super) mod stats;
