@@ -33,19 +33,16 @@ pub fn refusal(survey: &Survey, checkpoint: &State, has_other_voters: bool) -> O
             return Some(loss.error());
         }
     }
-    // An intact end file has already shown that the WAL is complete, which saves a pass over all values.
-    if survey.loss().is_some() || survey.has_partial_batch() || !survey.has_end_file() {
-        let mut lost = 0_u64;
-        checkpoint.store.each_value(|at| {
-            lost += u64::from(
-                0 < at.len && !survey.reaches(ValueLocation { segment: at.segment, offset: at.offset, len: at.len }),
-            );
-        });
-        if 0 < lost {
-            return Some(at_end(format!(
-                "the WAL ends here, but the checkpoint has {lost} values that were written later"
-            )));
-        }
+    // The end file may be older than the checkpoint, so even a WAL that it shows to be complete can lack these values.
+    let mut lost = 0_u64;
+    checkpoint.store.each_value(|at| {
+        let place = ValueLocation { segment: at.segment, offset: at.offset, len: at.len };
+        lost += u64::from(0 < at.len && !survey.reaches(place));
+    });
+    if 0 < lost {
+        return Some(at_end(format!(
+            "the WAL ends here, but the checkpoint has {lost} values that were written later"
+        )));
     }
     let missing = survey.missing_entries().filter(|missing| missing.is_certain && !has_other_voters)?;
     let (first, last) = (survey.last().index.next(), missing.last.index);
