@@ -156,7 +156,13 @@ pub async fn may_bootstrap(config: &Config, env: &Env, ids: Ids) -> Result<Other
         if 0 < round {
             env.clock.sleep(ROUND_PAUSE).await;
         }
-        let answers: Vec<QueryAnswer> = join_all(others(config).map(ask)).await.into_iter().flatten().collect();
+        let (mut pending, mut answers): (FuturesUnordered<_>, _) = (others(config).map(ask).collect(), Vec::new());
+        // Once a running cluster has confirmed that this member is new, a peer that does not respond must not delay it.
+        while !is_confirmed_as_new(&answers, ids.member)
+            && let Some(answer) = pending.next().await
+        {
+            answers.extend(answer);
+        }
         let judge = answers.iter().find(|answer| answer.confirmed).or_else(|| newest(&answers));
         if answers.iter().any(|answer| answer.removed) {
             return Err(founder_was_removed(config, judge.expect("there is a response"), &answers));
@@ -173,6 +179,11 @@ pub async fn may_bootstrap(config: &Config, env: &Env, ids: Ids) -> Result<Other
         tracing::warn!("the cluster is running already; waiting until enough voters confirm that this member is new");
     }
     Err(in_doubt(ids.member))
+}
+
+fn is_confirmed_as_new(answers: &[QueryAnswer], own: u64) -> bool {
+    let judge = answers.iter().find(|answer| answer.confirmed);
+    judge.is_some_and(|judge| lists(judge, own) && never_started(judge, answers, own))
 }
 
 /// Builds the error for a removed bootstrap ID. The machine may still belong to the cluster under a later ID.
