@@ -44,8 +44,10 @@ use crate::util::rate_limiter::RateLimiter;
 pub const PIECE_BYTES_MAX: usize = 1024 * 1024;
 /// A transfer is abandoned if the receiver acknowledges nothing new for this long.
 pub const STALL_MAX: Duration = Duration::from_secs(30);
-/// The delay before a retry after a value was unreadable. The retry is likely to fail at the same value.
-const UNREADABLE_PAUSE: Duration = Duration::from_secs(30);
+/// The shortest and the longest delay before a retry after a value was unreadable. The fault may be transient or get repaired. If
+/// not, the retry fails at the same value, so the delay is [`UNREADABLE_FACTOR`] times the duration of the failed transfer.
+const UNREADABLE_PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+const UNREADABLE_FACTOR: u32 = 4;
 /// The delay before a retry after the receiver was silent.
 const SILENCE_PAUSE: Duration = Duration::from_secs(15);
 /// The capacity of the sending task's queue of acknowledgments.
@@ -222,10 +224,11 @@ impl Sender {
         mutant!(config.mutants, SnapshotAtOwnLevel => let level = config.release);
         let records = records::of(state, level);
         let mut stream = Stream::new(records, self.meta.index, piece_bytes);
+        let began = self.context.now();
         loop {
             while self.window.has_room()
                 && let Some(piece) =
-                    stream.next(shared.values()).await.inspect_err(|reason| self.cannot_read(reason))?
+                    stream.next(shared.values()).await.inspect_err(|reason| self.cannot_read(reason, began))?
             {
                 self.window.push(piece);
             }
@@ -248,8 +251,8 @@ impl Sender {
         }
     }
 
-    fn cannot_read(&mut self, reason: &str) {
-        self.pause = UNREADABLE_PAUSE;
+    fn cannot_read(&mut self, reason: &str, began: Duration) {
+        self.pause = ((self.context.now() - began) * UNREADABLE_FACTOR).clamp(UNREADABLE_PAUSE.0, UNREADABLE_PAUSE.1);
         self.context.observe(Event::Distrusted { reason });
         tracing::error!(
             remote_peer_id = %self.to,
