@@ -327,6 +327,9 @@ impl Rejections {
         } else if says("connection reset") && self.has_stopped(error.member) {
             // A client learns that a process has died only when it next uses the connection.
             return None;
+        } else if says("authentication timed out") {
+            // This is not a member's error. The caller's own deadline has passed while the client library was logging in.
+            return None;
         } else if ["timed out", "leader changed", "connect", "unhealthy cluster"].into_iter().any(says) {
             let is_transient = self.was_unsteady(sent) || held(Condition::Leaderless, MemberId::ANY);
             (is_transient || held(Condition::Down, error.member), "the cluster was steady")

@@ -33,6 +33,10 @@ pub use rollback::Rollback;
 pub const DETECTION: &str = "detection";
 /// The name of the check of the responses to operators' read-only RPCs. See [`Checkers::report`].
 pub const INSPECTION: &str = "inspection";
+/// The check of the offline tools and of `--force-new-cluster`, which the simulator performs itself.
+pub const RECOVERY: &str = "recovery";
+/// The check of a member's reaction to a misbehaving client, which the simulator performs itself.
+pub const PROTOCOL: &str = "protocol";
 
 /// The names of all checkers.
 pub const NAMES: [&str; 15] = [
@@ -138,6 +142,8 @@ pub struct Checkers {
     /// The highest term seen in a response.
     response_term: Term,
     settled: Revision,
+    /// The highest term that has had a leader.
+    newest_elected: Term,
     linearizable: Linearizable,
     watches: Watches,
     leases: Leases,
@@ -181,6 +187,7 @@ impl Checkers {
             healed_at: Some(Moment::default()),
             response_term: Term::default(),
             settled: Revision::FIRST,
+            newest_elected: Term(0),
             linearizable: Linearizable::new(config.fast_ppm),
             watches: Watches::new(WatchConfig {
                 delivery_nanos: config.watch_delivery_nanos,
@@ -369,7 +376,11 @@ impl Checkers {
             }
             Term { member, term } => self.ask(raft::NAME, |all| all.raft.term(at, member, term)),
             Elected { member, term } => {
-                self.availability.elected(member);
+                // A paused candidate can count its votes after a later term already has a leader.
+                if self.newest_elected <= term {
+                    self.newest_elected = term;
+                    self.availability.elected(member);
+                }
                 self.leases.elected(at);
                 self.leases.renewals_forgotten(member);
                 self.ask(raft::NAME, |all| all.raft.elected(at, member, term));

@@ -46,7 +46,8 @@ pub(super) fn steps(frame: &Frame, choices: &mut Choices) -> Vec<Table> {
             });
         }
     }
-    if frame.has(Family::Crash) && choices.chance("stop", STOPS) {
+    // A rolling upgrade would wait for the stopped member, and `quiesce` waits for the upgrade.
+    if frame.has(Family::Crash) && !frame.has(Family::Releases) && choices.chance("stop", STOPS) {
         let at = frame.moment("stop/at", choices);
         steps.push(Table::new().text("id", "chosen").with("at", ms(at)).text("do", "bind").text("victim", "random(1)"));
         steps.push(Table::new().text("id", "doomed").text("after", "chosen").text("do", "mark").text("name", "doomed"));

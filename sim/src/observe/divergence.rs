@@ -20,6 +20,8 @@ pub struct Divergence {
     armed: Vec<(u64, InjectedFault)>,
     /// The member whose state diverged most recently.
     member: Option<u64>,
+    /// The index of that member's current state.
+    index: u64,
     /// Whether that member's state is wrong now.
     is_wrong: bool,
     /// Whether that member's state was replaced, and the repair is not durable yet.
@@ -104,12 +106,13 @@ impl Divergence {
             if HASHES_KEPT < self.right.len() {
                 self.right.pop_first();
             }
-            // The wrong key or lease may be gone before it is detected.
-            if self.is_wrong && self.wrong.contains(&(index, hash)) {
+            // The wrong key or lease may be gone before it is detected. A restart can take the member back to an earlier index.
+            if self.is_wrong && index <= self.index && self.wrong.contains(&(index, hash)) {
                 self.became_right(now);
             }
             return true;
         }
+        self.index = index;
         let is_right = self.right.get(&index) == Some(&hash);
         if is_loaded && !is_right && self.wrong.contains(&(index, hash)) {
             (self.is_wrong, self.is_repairing, self.excused_until) = (true, false, Some(Duration::MAX));
@@ -175,6 +178,15 @@ mod tests {
         assert!(divergence.detected(second(2), 3) && divergence.excuses(second(9)), "n3 is not the wrong member");
         assert!(divergence.detected(second(4), 2));
         assert!(divergence.excuses(second(4)) && !divergence.excuses(second(5)) && divergence.is_unrepaired());
+    }
+
+    #[test]
+    fn a_state_that_is_right_later_does_not_excuse_a_reloaded_wrong_one() {
+        let mut divergence = diverged();
+        assert!(!divergence.reached(Duration::ZERO, 2, (7, 7), false));
+        assert!(!divergence.reached(Duration::ZERO, 2, (5, 0xbad), true));
+        assert!(divergence.reached(Duration::ZERO, 3, (7, 7), false) && divergence.is_wrong(2));
+        assert!(divergence.reached(Duration::ZERO, 2, (7, 7), false));
     }
 
     #[test]
