@@ -8,6 +8,7 @@
 //! - [`divergence`] tracks a member whose state was made to diverge.
 //! - `traffic` checks the messages between members, which `message_peek` decodes in part.
 //! - `failpoints` tracks the steps that wait for a failpoint and the members that are paused at one.
+//! - [`server_log`] copies the members' log messages into the trace.
 //! - [`trace_text`] and [`ops_text`] format requests, responses and messages for traces.
 
 pub mod api;
@@ -21,6 +22,7 @@ mod message_peek;
 pub mod names;
 pub mod ops_text;
 pub mod run_log;
+pub mod server_log;
 pub mod stats;
 pub mod status;
 pub mod timeline;

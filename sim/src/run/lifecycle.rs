@@ -155,7 +155,11 @@ impl Run {
     fn begin(resolved: Resolved, draws: Draws, recorder: SharedRecorder, cluster_env: &ClusterEnv) -> Run {
         let time = Time::current();
         let oracles = Checkers::new(&oracle_config(&resolved)).expect("the checker configuration is valid");
+        let has_trace = recorder.lock().expect("no run has used it").has_trace();
         let run_log = RunLog::new(recorder, oracles, resolved.clients.len().max(1), time);
+        if has_trace && !ActiveCluster::IS_REAL {
+            crate::observe::server_log::capture(&run_log);
+        }
         run_log.points().learn(&resolved);
         for (index, group) in resolved.clients.iter().enumerate() {
             let mut run_log = run_log.lock();

@@ -168,6 +168,11 @@ impl Recorder {
         self.marks.take(self.events, || self.chain.hash());
     }
 
+    /// Returns whether a trace is being written.
+    pub fn has_trace(&self) -> bool {
+        self.trace.is_some()
+    }
+
     /// Writes an aside: a trace line that is neither hashed nor counted. Its `n` is that of the preceding event.
     pub fn aside(&mut self, at: Duration, kind: &'static str, detail: impl FnOnce() -> serde_json::Value) {
         if self.trace.is_some() {

@@ -1,0 +1,83 @@
+//! Copies the members' log messages into the trace. Runs without a trace do not format them at all.
+
+use std::fmt::{Debug, Write};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use serde_json::json;
+use tracing::field::{Field, Visit};
+use tracing::span::{Attributes, Id, Record};
+use tracing::{Event, Level, Metadata, Subscriber};
+
+use super::run_log::RunLog;
+
+/// The runtime has a span for each machine, which is the parent of the spans of its tasks. Here, all of them get the
+/// machine's position in `machines` as their ID.
+struct ServerLog {
+    run_log: RunLog,
+    machines: Mutex<Vec<String>>,
+    current: AtomicU64,
+}
+
+/// The ID of the spans that belong to no known machine.
+const UNKNOWN: u64 = u64::MAX;
+
+/// Sends this thread's log messages to the trace from now on. Call this before the machines are created.
+pub fn capture(run_log: &RunLog) {
+    let log = ServerLog { run_log: run_log.clone(), machines: Mutex::default(), current: AtomicU64::new(UNKNOWN) };
+    // The thread ends with the run.
+    std::mem::forget(tracing::subscriber::set_default(log));
+}
+
+#[derive(Default)]
+struct Fields {
+    message: String,
+    name: String,
+    others: String,
+}
+
+impl Visit for Fields {
+    fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
+        _ = match field.name() {
+            "message" => write!(self.message, "{value:?}"),
+            name => write!(self.others, " {name}={value:?}"),
+        };
+        if field.name() == "name" {
+            self.name = format!("{value:?}").replace('"', "");
+        }
+    }
+}
+
+impl Subscriber for ServerLog {
+    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+        metadata.is_span() || *metadata.level() <= Level::INFO && metadata.target().starts_with("evenkeel")
+    }
+
+    fn new_span(&self, span: &Attributes<'_>) -> Id {
+        if span.metadata().name() != "node" {
+            return span.parent().cloned().unwrap_or(Id::from_u64(UNKNOWN));
+        }
+        let (mut fields, mut machines) = (Fields::default(), self.machines.lock().expect("one thread"));
+        span.record(&mut fields);
+        machines.push(fields.name);
+        Id::from_u64(machines.len() as u64)
+    }
+
+    fn enter(&self, span: &Id) {
+        self.current.store(span.into_u64(), Ordering::Relaxed);
+    }
+
+    fn event(&self, event: &Event<'_>) {
+        let (mut fields, place) = (Fields::default(), self.current.load(Ordering::Relaxed) - 1);
+        event.record(&mut fields);
+        let machine = self.machines.lock().expect("one thread").get(place as usize).cloned();
+        let (level, text) = (event.metadata().level().as_str(), fields.message + &fields.others);
+        self.run_log.aside("log", || json!({"machine": machine, "level": level, "text": text}));
+    }
+
+    fn exit(&self, _: &Id) {}
+
+    fn record(&self, _: &Id, _: &Record<'_>) {}
+
+    fn record_follows_from(&self, _: &Id, _: &Id) {}
+}
