@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use evenkeel_mvcc::Store;
 use evenkeel_raft::types::SnapshotMeta;
-use evenkeel_raft::{HardState, Index, MissingEntries, Raft, Restored, Term};
+use evenkeel_raft::{HardState, Index, MissingEntries, Raft, Restored, Term, mutant};
 use evenkeel_storage::checkpoint::{CHECKPOINT_DIR, remove_leftovers, stored_identity};
 use evenkeel_storage::wal::{END_FILE, Identity, LossKind, Options, Repair};
 use evenkeel_storage::{LogStart, Recovered, ValueLocation, Wal, WalError, guard, is_out_of_space, without_advice};
@@ -99,9 +99,12 @@ pub async fn boot(config: &Config, env: &Env) -> Result<Booted, ServeError> {
 async fn rejoin(config: &Config, env: &Env, plan: Plan, has_its_files: bool) -> Result<Booted, ServeError> {
     let (ids, cluster) = plan.join(config, env).await?;
     if has_its_files {
-        plan.set_aside(&*env.disk).await.map_err(|e| bad_data(config, e))?;
+        let set_aside =
+            || async { plan.set_aside(&*env.disk).await.map_err(|e| (bad_data(config, &e), is_out_of_space(&e))) };
+        while_disk_is_full(env, set_aside).await?;
     }
     let booted = initialise(config, env, ids, cluster).await?;
+    mutant!(config.mutants, RejoinKeepsMarker => return Ok(Booted { has_rejoined: true, ..booted }));
     plan.finish(&*env.disk).await.map_err(|e| bad_data(config, e))?;
     tracing::warn!("the corrupt files have been kept; check the disk, then remove this member's *{ASIDE} files");
     Ok(Booted { has_rejoined: true, ..booted })
@@ -244,18 +247,7 @@ fn note_if_only_member(raft: &Raft, ids: Ids, wal: &mut Wal) {
 async fn initialise(config: &Config, env: &Env, ids: Ids, cluster: Cluster) -> Result<Booted, ServeError> {
     let state = State::new(Store::new(), cluster);
     let storage = state.cluster().level();
-    let mut retries = 0;
-    let mut wal = loop {
-        match create_files(config, env, ids, &state).await {
-            Ok(wal) => break wal,
-            Err((error, true)) if retries < FULL_DISK_RETRIES => {
-                tracing::error!(%error, "the disk is full, so this member cannot create its files yet; free some space");
-                retries += 1;
-                env.clock.sleep(FULL_DISK_PAUSE).await;
-            }
-            Err((error, _)) => return Err(error),
-        }
-    };
+    let mut wal = while_disk_is_full(env, || create_files(config, env, ids, &state)).await?;
     let restored = Restored {
         hard_state: HardState::default(),
         snapshot: meta(&state),
@@ -266,6 +258,24 @@ async fn initialise(config: &Config, env: &Env, ids: Ids, cluster: Cluster) -> R
     let raft = Raft::new(core_config(config, ids, env.seed), restored);
     note_if_only_member(&raft, ids, &mut wal);
     Ok(Booted { ids, raft, wal, state, storage, places: Vec::new(), has_rejoined: false })
+}
+
+/// Repeats `attempt` for a while if it fails because the disk is full, which the second part of its error says.
+async fn while_disk_is_full<T, F>(env: &Env, attempt: impl Fn() -> F) -> Result<T, ServeError>
+where
+    F: Future<Output = Result<T, (ServeError, bool)>>,
+{
+    let mut retries = 0;
+    loop {
+        match attempt().await {
+            Err((error, true)) if retries < FULL_DISK_RETRIES => {
+                tracing::error!(%error, "the disk is full, so this member cannot create its files yet; free some space");
+                retries += 1;
+                env.clock.sleep(FULL_DISK_PAUSE).await;
+            }
+            outcome => return outcome.map_err(|(error, _)| error),
+        }
+    }
 }
 
 /// Creates the WAL and the first checkpoint. The error says whether the disk was full.

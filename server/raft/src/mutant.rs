@@ -208,6 +208,9 @@ mutant_table! {
     AbandonedProposalStays, "abandoned-proposal-stays", "a proposal whose caller has gone stays in the table of waiters";
     FailedSnapshotKeepsHold, "failed-snapshot-keeps-hold",
         "a Raft snapshot transfer that fails never releases its hold on the WAL segments";
+    ForceNewDropsLog, "force-new-drops-log", "--force-new-cluster drops the entries after the checkpoint";
+    RejoinKeepsMarker, "rejoin-keeps-marker", "a member that has rejoined keeps the marker file of the rejoin";
+    StalledUploadStays, "stalled-upload-stays", "an unfinished request keeps its memory while other requests wait for it";
 }
 
 /// The set of mutants enabled in one member. Without the `mutants` feature, this type has no size.

@@ -8,7 +8,7 @@
 
 use evenkeel_proto::store::Member;
 use evenkeel_proto::store::membership_change::Change;
-use evenkeel_raft::{ConfigEntry, Configuration, Entry, HardState, Index, NodeId, Payload};
+use evenkeel_raft::{ConfigEntry, Configuration, Entry, HardState, Index, NodeId, Payload, mutant};
 use evenkeel_storage::wal::Recovered;
 use evenkeel_storage::{Batch, Wal};
 use prost::Message;
@@ -40,6 +40,7 @@ pub async fn begin(
     if *newest == alone {
         return Ok(());
     }
+    mutant!(config.mutants, ForceNewDropsLog => recovered.entries.retain(|(entry, _)| entry.index.0 <= applied));
     let last = recovered.entries.last().map_or(Index(applied), |(entry, _)| entry.index.max(Index(applied)));
     let term = recovered.hard_state.term.0.max(applied_term) + 1;
     let hard_state = HardState { term: evenkeel_raft::Term(term), vote: Some(own) };

@@ -49,6 +49,8 @@ const CHECKS: &[(&str, &[&str])] = &[
     ("locks", &[]),
     ("detection", &[]),
     ("inspection", &[]),
+    ("recovery", &[]),
+    ("protocol", &[]),
     ("roles", &[]),
     ("admission", &[]),
     ("trust", &[]),

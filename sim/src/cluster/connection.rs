@@ -16,10 +16,13 @@ use evenkeel_check::history::*;
 use evenkeel_check::rejections::ClientError;
 use evenkeel_check::{LeaseId, MemberId, Observation};
 use evenkeel_client::raw::{Call, Channel, Receiver, Sender};
-use evenkeel_client::{ConnectOptions, Error};
+use evenkeel_client::{Client, ConnectOptions, Error, SnapshotStreaming};
 use evenkeel_proto::{etcdserverpb as pb, health};
 use prost::Message;
 use tonic::Status;
+
+mod admin;
+pub mod typed;
 
 use super::convert;
 use crate::env::timer::Time;
@@ -37,63 +40,6 @@ macro_rules! path {
 
 /// The path of the `Watch` RPC.
 pub const WATCH: &str = path!("Watch/Watch");
-
-/// Defines the RPCs that are not part of the history, with the method names of generated gRPC clients.
-macro_rules! calls {
-    ($package:ident, $prefix:literal; $($name:ident, $method:literal: $request:ident -> $answer:ident;)*) => {
-        impl Connection {$(
-            #[doc = concat!("Calls `", $method, "`, once.")]
-            pub async fn $name(&self, request: $package::$request) -> Result<$package::$answer, Status> {
-                let (path, sent) = (concat!($prefix, $method), self.time.now());
-                let outcome = Box::pin(self.unary((path, Call::write(path)), request)).await;
-                Ok(outcome.inspect_err(|error| self.failed($method, sent, None, error))?)
-            }
-        )*}
-    };
-}
-
-calls! {
-    health, "/grpc.health.v1.";
-    health_check, "Health/Check": HealthCheckRequest -> HealthCheckResponse;
-    health_list, "Health/List": HealthListRequest -> HealthListResponse;
-}
-
-calls! {
-    pb, "/etcdserverpb.";
-    put, "KV/Put": PutRequest -> PutResponse;
-    range, "KV/Range": RangeRequest -> RangeResponse;
-    txn, "KV/Txn": TxnRequest -> TxnResponse;
-    lease_grant, "Lease/LeaseGrant": LeaseGrantRequest -> LeaseGrantResponse;
-    hash, "Maintenance/Hash": HashRequest -> HashResponse;
-    hash_kv_at, "Maintenance/HashKV": HashKvRequest -> HashKvResponse;
-    auth_status, "Auth/AuthStatus": AuthStatusRequest -> AuthStatusResponse;
-    user_get, "Auth/UserGet": AuthUserGetRequest -> AuthUserGetResponse;
-    user_list, "Auth/UserList": AuthUserListRequest -> AuthUserListResponse;
-    role_get, "Auth/RoleGet": AuthRoleGetRequest -> AuthRoleGetResponse;
-    role_list, "Auth/RoleList": AuthRoleListRequest -> AuthRoleListResponse;
-    status, "Maintenance/Status": StatusRequest -> StatusResponse;
-    alarm, "Maintenance/Alarm": AlarmRequest -> AlarmResponse;
-    defragment, "Maintenance/Defragment": DefragmentRequest -> DefragmentResponse;
-    downgrade, "Maintenance/Downgrade": DowngradeRequest -> DowngradeResponse;
-    move_leader, "Maintenance/MoveLeader": MoveLeaderRequest -> MoveLeaderResponse;
-    member_add, "Cluster/MemberAdd": MemberAddRequest -> MemberAddResponse;
-    member_list, "Cluster/MemberList": MemberListRequest -> MemberListResponse;
-    member_promote, "Cluster/MemberPromote": MemberPromoteRequest -> MemberPromoteResponse;
-    member_remove, "Cluster/MemberRemove": MemberRemoveRequest -> MemberRemoveResponse;
-    member_update, "Cluster/MemberUpdate": MemberUpdateRequest -> MemberUpdateResponse;
-    authenticate, "Auth/Authenticate": AuthenticateRequest -> AuthenticateResponse;
-    auth_enable, "Auth/AuthEnable": AuthEnableRequest -> AuthEnableResponse;
-    auth_disable, "Auth/AuthDisable": AuthDisableRequest -> AuthDisableResponse;
-    user_add, "Auth/UserAdd": AuthUserAddRequest -> AuthUserAddResponse;
-    user_delete, "Auth/UserDelete": AuthUserDeleteRequest -> AuthUserDeleteResponse;
-    user_change_password, "Auth/UserChangePassword": AuthUserChangePasswordRequest -> AuthUserChangePasswordResponse;
-    user_grant_role, "Auth/UserGrantRole": AuthUserGrantRoleRequest -> AuthUserGrantRoleResponse;
-    user_revoke_role, "Auth/UserRevokeRole": AuthUserRevokeRoleRequest -> AuthUserRevokeRoleResponse;
-    role_add, "Auth/RoleAdd": AuthRoleAddRequest -> AuthRoleAddResponse;
-    role_delete, "Auth/RoleDelete": AuthRoleDeleteRequest -> AuthRoleDeleteResponse;
-    role_grant_permission, "Auth/RoleGrantPermission": AuthRoleGrantPermissionRequest -> AuthRoleGrantPermissionResponse;
-    role_revoke_permission, "Auth/RoleRevokePermission": AuthRoleRevokePermissionRequest -> AuthRoleRevokePermissionResponse;
-}
 
 /// Describes an error that no member may return, or returns `None` for an expected error. The workload sends only valid
 /// requests, and no fault justifies an arbitrary error.
@@ -135,7 +81,7 @@ pub struct Connection {
     is_balanced: bool,
     time: Time,
     credentials: Credentials,
-    /// Whether requests use `RangeStream` and `physical` where they can.
+    /// Whether requests use `RangeStream` and `physical` where they can, or the typed API on a balanced channel.
     uses_rare_options: bool,
     /// The run, and the member that the connection leads to, unless the member belongs to another cluster.
     run: Option<(RunLog, MemberId)>,
@@ -146,8 +92,8 @@ impl Connection {
     /// Creates a connection to one member, which connects on first use and never retries. `options` returns the
     /// connection options for a certificate with the given name, or for no certificate.
     pub fn pinned(url: &str, options: impl Fn(Option<&str>) -> ConnectOptions, time: Time) -> Connection {
-        let [of_root, of_users] =
-            [Some(ROOT), None].map(|name| Channel::pinned(url, options(name).with_timeout(Duration::MAX)));
+        let [of_root, of_users] = [Some(ROOT), None]
+            .map(|name| Channel::pinned(url, options(name).with_timeout(Duration::MAX).with_require_leader(false)));
         let (credentials, odd) = (Credentials::Root, Arc::default());
         Connection {
             of_root,
@@ -180,7 +126,7 @@ impl Connection {
         Connection { of_root: balancer, is_balanced: true, run, ..self.with(credentials) }
     }
 
-    /// Sets whether requests use `RangeStream` and `physical` where they can.
+    /// Sets whether requests use `RangeStream`, `physical` and the typed API where they can.
     #[must_use]
     pub fn with_rare_options(self, uses_rare_options: bool) -> Connection {
         Connection { uses_rare_options, ..self }
@@ -274,9 +220,9 @@ impl Connection {
     }
 
     /// Requests a snapshot file, and returns the stream of its chunks.
-    pub async fn snapshot(&self) -> Result<Receiver, Error> {
-        let path = path!("Maintenance/Snapshot");
-        self.server_stream((path, Call::write(path)), pb::SnapshotRequest {}).await
+    pub async fn snapshot(&self) -> Result<SnapshotStreaming, Error> {
+        self.record(path!("Maintenance/Snapshot"), &[]);
+        Client::from(self.of_root.clone()).snapshot().await
     }
 
     /// Requests the hash of the entire revision history.
@@ -385,6 +331,13 @@ impl Connection {
         timeout: Duration,
         member: &(impl Fn(&pb::ResponseHeader) -> MemberId + Sync),
     ) -> Result<(Header, Body), Error> {
+        let late = || Error::InDoubt(Status::deadline_exceeded("context deadline exceeded"));
+        if self.is_balanced && self.uses_rare_options {
+            let client = Client::from(self.of_root.clone());
+            let (header, body) =
+                self.bounded(Box::pin(typed::send(&client, request)), timeout).await.ok_or_else(late)??;
+            return Ok((convert::header(Some(&header), member), body));
+        }
         let needs_leader = self.is_balanced && !request.is_serializable();
         let read = |path| (path, Call::read(path).with_timeout(timeout).with_leader(needs_leader));
         let write = |path| (path, Call::write(path).with_timeout(timeout).with_leader(needs_leader));
@@ -396,13 +349,11 @@ impl Connection {
             Request::Range(range) => {
                 let is_plain = range.sort_order == SortOrder::None && range.sort_target == SortTarget::Key;
                 let bounds = [range.min_modified, range.max_modified, range.min_created, range.max_created];
-                let streams =
-                    self.uses_rare_options && !self.is_balanced && is_plain && bounds.iter().all(|it| it.0 == 0);
+                let streams = self.uses_rare_options && is_plain && bounds.iter().all(|it| it.0 == 0);
                 let reply: pb::RangeResponse = match streams {
                     true => {
                         let chunks = Box::pin(self.range_stream(convert::range(range), timeout));
-                        let late = || Err(Error::InDoubt(Status::deadline_exceeded("context deadline exceeded")));
-                        self.bounded(chunks, timeout).await.unwrap_or_else(late)?
+                        self.bounded(chunks, timeout).await.ok_or_else(late)??
                     }
                     false => self.unary(read(path!("KV/Range")), convert::range(range)).await?,
                 };

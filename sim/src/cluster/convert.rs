@@ -79,7 +79,8 @@ fn op(op: &TxnOp) -> pb::RequestOp {
     pb::RequestOp { request: Some(request) }
 }
 
-fn compare(compare: &Compare) -> pb::Compare {
+/// Converts a comparison to protobuf.
+pub fn compare(compare: &Compare) -> pb::Compare {
     use pb::compare::{CompareResult as R, CompareTarget as K, TargetUnion as U};
     let (kind, value) = match &compare.target {
         Target::Version(v) => (K::Version, U::Version(*v)),

@@ -165,6 +165,12 @@ pub trait Cluster {
         self.machine(number).start_options().replaces = true;
     }
 
+    /// Corrupts the data of a member that is down, so that its next process must rejoin the cluster automatically. Returns
+    /// false if that is not possible.
+    fn will_rejoin(&self, _number: u64) -> bool {
+        false
+    }
+
     /// Sets the release of the machine's next process.
     fn set_release(&self, number: u64, release: Release) {
         self.machine(number).start_options().release = release;

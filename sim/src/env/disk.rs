@@ -99,6 +99,18 @@ impl SimDisk {
         self.0.with(|store, _| store.put_back())
     }
 
+    /// Returns a new healthy disk with the current contents of this one.
+    pub fn fork(&self, name: &str, usual: Latencies) -> SimDisk {
+        let fork = SimDisk::new(name, &self.0.draws, usual);
+        self.0.with(|source, _| fork.0.with(|store, _| store.copy_from(source)));
+        fork
+    }
+
+    /// See [`Store::truncate`].
+    pub fn truncate(&self, path: &str, len: u64) {
+        self.0.with(|store, _| store.truncate(path, len));
+    }
+
     /// Permanently flips one bit of the written data. The position is drawn under `label`.
     pub fn damage(&self, label: &str) {
         let label = self.0.draws.label(label);

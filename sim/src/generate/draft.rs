@@ -110,6 +110,14 @@ impl Draft {
         cluster.set("limits", format!("{{ {} }}", kept.join(", ")));
     }
 
+    /// Sets a limit in the cluster's settings.
+    pub(super) fn set_limit(cluster: &mut Table, name: &str, value: u64) {
+        Draft::lift_limits(cluster, &[name]);
+        let others = cluster.get("limits").map(|limits| limits.trim_matches(['{', '}', ' '])).unwrap_or_default();
+        let separator = if others.is_empty() { "" } else { ", " };
+        cluster.set("limits", format!("{{ {others}{separator}{name} = {value} }}"));
+    }
+
     /// Returns the text of the scenario file.
     pub fn text(&self) -> String {
         let mut out = String::new();

@@ -8,7 +8,7 @@
 
 use super::choice::{Choices, ms, ms_range, share};
 use super::corruption;
-use super::draft::Table;
+use super::draft::{Draft, Table};
 use super::knobs::Frame;
 use super::profile::Family;
 
@@ -24,6 +24,8 @@ const CRAWLS: f64 = 0.25;
 const CRAWL_ELECTIONS_MIN: f64 = 4.0;
 /// The maximum number of times that a different part of the code becomes the slowest.
 const PRIORITIES_MAX: u64 = 4;
+/// The fraction of the runs with cuts in which the leader's entries are lost for a long time.
+const LOSES_ENTRIES: f64 = 0.04;
 
 /// Returns the steps of all enabled fault families.
 pub(super) fn steps(frame: &Frame, swarm: bool, choices: &mut Choices) -> Vec<Table> {
@@ -78,6 +80,17 @@ pub(super) fn steps(frame: &Frame, swarm: bool, choices: &mut Choices) -> Vec<Ta
         steps.push(slow_streams(frame, choices));
     }
     steps
+}
+
+/// In a few runs with cuts, drops the leader's entries but not its heartbeats, for long enough that it steps down.
+pub(super) fn lose_entries(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
+    if 1 < frame.nodes && frame.has(Family::Cuts) && choices.chance("lose-entries", LOSES_ENTRIES) {
+        let step = Table::new().with("at", ms(frame.moment("lose-entries/at", choices) / 2.0)).text("do", "cut");
+        let step = step.text("link", "leader -> others").text("match", "raft.append");
+        draft.steps.insert(0, step.with("for", ms(2_000.0 + 3.0 * frame.election_ms)));
+        Draft::set_limit(&mut draft.cluster, "following_patience", 1_000);
+        Draft::set_limit(&mut draft.cluster, "append_bytes", 16 << 10);
+    }
 }
 
 /// The parameters of one fault: its label, its start time and its duration.

@@ -27,6 +27,7 @@ pub mod guide;
 mod knobs;
 mod load;
 mod locks;
+mod misbehavior;
 mod operations;
 pub mod profile;
 mod quota;

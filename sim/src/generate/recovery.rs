@@ -15,6 +15,11 @@ use super::users;
 const BACKUPS: f64 = 0.04;
 const RESTORES: f64 = 0.08;
 const BAD_SNAPSHOTS: f64 = 0.1;
+/// The fraction of runs that rehearse disaster recovery on copied disks, and the maximum number of copies.
+const RECOVERS: f64 = 0.1;
+const RECOVERIES_MAX: u64 = 4;
+/// The fraction of replaced members that rejoin automatically instead of being started with an empty disk.
+const REJOINS: f64 = 0.4;
 /// The time that a restore may take on slow disks.
 const RESTORE_MS: f64 = 10_000.0;
 /// The fraction of the runs with three or more members in which the data of one member is corrupted.
@@ -75,6 +80,23 @@ pub(super) fn add(draft: &mut Draft, frame: &Frame, diverges: bool, choices: &mu
         steps.push(step.with("bump_revision", choices.pick("restore/bump", &[0, 0, 1_000_000_000])));
         super::scenario::wait_for_operator(draft, RESTORE_MS);
         draft.mention("restore");
+    }
+    if choices.chance("recover", RECOVERS) {
+        for number in 0..choices.range("recover/count", 1, RECOVERIES_MAX) {
+            let label = format!("recover/{number}");
+            let step = moment(frame, &label, choices).text("do", "recover");
+            let faults = [("", 1.0), ("flip", 3.0), ("zero", 2.0), ("truncate", 1.0), ("delete", 1.0)];
+            steps.push(match choices.weighted(&format!("{label}/fault"), &faults) {
+                "" => step,
+                fault => step.text("fault", fault),
+            });
+        }
+        draft.mention("recovery");
+    }
+    for step in draft.steps.iter_mut().filter(|step| step.get_text("change") == Some("replace")) {
+        if choices.chance("rejoin", REJOINS) {
+            step.set("rejoin", true);
+        }
     }
     draft.steps.splice(0..0, steps);
 }

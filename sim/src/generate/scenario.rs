@@ -7,7 +7,7 @@ use super::choice::{Choices, ms};
 use super::draft::{Draft, Table};
 use super::knobs::{Frame, cluster};
 use super::profile::{Family, PLAIN, Profile, SPECIAL};
-use super::{corruption, faults, load, locks, operations, quota, recovery, users};
+use super::{corruption, faults, load, locks, misbehavior, operations, quota, recovery, users};
 
 /// The ID, and failure signature, of the expectation that a run did a minimum amount of work.
 pub const IDLE: &str = "idle";
@@ -64,6 +64,7 @@ pub fn draft(profile: &Profile, seed: u64, planted: &MutantList) -> Draft {
     };
     let mut frame = Frame::draw(profile, choices);
     let diverges = recovery::plan_divergence(&mut frame, choices);
+    let stalls = misbehavior::plan_stall(&mut frame, choices);
     let mut cluster = cluster(&frame, profile.swarm, choices);
     if let Some(plants) = planted.toml() {
         cluster.set("mutants", plants);
@@ -99,6 +100,8 @@ pub fn draft(profile: &Profile, seed: u64, planted: &MutantList) -> Draft {
     users::add(&mut draft, &frame, choices);
     locks::add(&mut draft, &frame, choices);
     recovery::add(&mut draft, &frame, diverges, choices);
+    misbehavior::add(&mut draft, &frame, stalls, choices);
+    faults::lose_entries(&mut draft, &frame, choices);
     quota::add(&mut draft, &frame, choices);
     reconcile(&mut draft);
     super::bandwidth::add(&mut draft, &frame, choices);

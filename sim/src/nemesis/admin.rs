@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use evenkeel::release::Release;
+use evenkeel_client::{AlarmMember, Member};
 use evenkeel_disk_model::Crash;
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::NodeId;
@@ -152,7 +153,9 @@ impl Nemesis {
             return self.ended(id, Some("there is no leader, or nobody to lead"));
         };
         let request = pb::MoveLeaderRequest { target_id: self.cluster.names().id(to) };
-        let connection = &self.connections[leader as usize - 1];
+        // The typed API opens a new connection for this call, which delays the transfer.
+        let is_typed = self.workload.uses_rare_options;
+        let connection = self.connections[leader as usize - 1].clone().with_rare_options(is_typed);
         match self.bounded(self.justified((to, Some(request.target_id)), true, connection.move_leader(request))).await {
             RequestOutcome::Done(_) => self.ended(id, None),
             RequestOutcome::Refused(reason) => self.ended(id, Some(&reason)),
@@ -178,7 +181,7 @@ impl Nemesis {
             tokio::spawn(async move {
                 while !nemesis.workload.has_stopped() {
                     let list = |connection: Connection| async move { connection.alarm(Default::default()).await };
-                    if nemesis.ask(false, list).await.0.is_ok_and(|answer| !answer.alarms.is_empty()) {
+                    if nemesis.ask(false, list).await.0.is_ok_and(|answer| !answer.alarms().is_empty()) {
                         // The next round repeats whatever has failed.
                         let _ = nemesis.clear_alarms(compact).await;
                     }
@@ -196,11 +199,12 @@ impl Nemesis {
             }
             self.run_log.time().sleep(RETRY_INTERVAL).await;
         }
-        let send = |action: AlarmAction, of: pb::AlarmMember| {
-            let request = pb::AlarmRequest { action: action as i32, member_id: of.member_id, alarm: of.alarm };
+        let send = |action: AlarmAction, of: &AlarmMember| {
+            let request =
+                pb::AlarmRequest { action: action as i32, member_id: of.member_id(), alarm: of.alarm() as i32 };
             self.ask(false, move |connection| async move { connection.alarm(request).await })
         };
-        for alarm in send(AlarmAction::Get, pb::AlarmMember::default()).await.0?.alarms {
+        for alarm in send(AlarmAction::Get, &AlarmMember::default()).await.0?.alarms() {
             send(AlarmAction::Deactivate, alarm).await.0?;
         }
         Ok(())
@@ -248,7 +252,7 @@ impl Nemesis {
             (MemberChange::Promote, Some(number)) => self.promote(number, insist).await,
             (MemberChange::Remove, Some(number)) => self.remove(number, insist).await,
             (MemberChange::Update, Some(number)) => self.update(number, insist).await,
-            (MemberChange::Replace, Some(number)) => self.replace(number).await,
+            (MemberChange::Replace, Some(number)) => self.replace(number, step.rejoin == Some(true)).await,
         };
         self.ended(id, outcome.err().as_deref());
         if insist && step.start {
@@ -286,15 +290,15 @@ impl Nemesis {
         // If no response contains the member's ID, the observer learns it later.
         match self.ask(insist, ask).await {
             (Ok(answer), _) => {
-                if let Some(member) = answer.member {
-                    self.cluster.names().learn(number, member.id);
+                if let Some(member) = answer.member() {
+                    self.cluster.names().learn(number, member.id());
                 }
             }
             (Err(reason), true) if reason.contains("Peer URLs already exists") => {}
             // If the member list is unavailable, assume that a change that reached a Raft log is in effect.
             (Err(_), true)
                 if self
-                    .settled(|member| member.peer_urls.contains(&request.peer_urls[0]))
+                    .settled(|member| member.peer_urls().contains(&request.peer_urls[0]))
                     .await
                     .unwrap_or(self.cluster.names().id(number) != 0) => {}
             (Err(reason), _) => {
@@ -315,12 +319,12 @@ impl Nemesis {
     /// Waits until an attempt without a response can no longer be in progress, and returns whether a member that
     /// matches `who` exists. The rejection of a retry does not show whether the first attempt succeeded. Returns `None`
     /// if the member list is unavailable.
-    async fn settled(&self, who: impl Fn(&pb::Member) -> bool) -> Option<bool> {
+    async fn settled(&self, who: impl Fn(&Member) -> bool) -> Option<bool> {
         self.run_log.time().sleep(REQUEST_TIMEOUT).await;
         let list = |connection: Connection| async move {
             connection.member_list(pb::MemberListRequest { linearizable: true }).await
         };
-        self.ask(true, list).await.0.ok().map(|answer| answer.members.iter().any(who))
+        self.ask(true, list).await.0.ok().map(|answer| answer.members().iter().any(who))
     }
 
     /// Starts the machine's process as a joining member, unless it is already running.
@@ -355,8 +359,12 @@ impl Nemesis {
         match self.ask(insist, ask).await {
             (Ok(_), _) => {}
             (Err(reason), true) if reason.contains("member not found") => {}
-            (Err(_), true) if self.settled(|member| member.id == id).await == Some(false) => {}
+            (Err(_), true) if self.settled(|member| member.id() == id).await == Some(false) => {}
             (Err(reason), _) => return Err(reason),
+        }
+        // An earlier `replace` step may have given the machine a new member meanwhile.
+        if self.cluster.names().id(number) != id {
+            return Box::pin(self.remove(number, insist)).await;
         }
         self.cluster.names().left(number);
         self.leaving.lock().expect("one thread").insert(number, self.run_log.now());
@@ -402,7 +410,7 @@ impl Nemesis {
 
     /// Wipes the machine's disk and restarts it as a replacement for its member. Fails if no quorum would have the data
     /// without this disk, which can happen when an initial member starts late and has no data yet.
-    async fn replace(&self, number: u64) -> Result<(), String> {
+    async fn replace(&self, number: u64, rejoins: bool) -> Result<(), String> {
         let voters = self.cluster.names().voters();
         let has_data = |other: &&u64| **other != number && self.cluster.machine(**other).has_data();
         // A voter that was replaced earlier still counts until its successor is promoted, and it has no data.
@@ -414,7 +422,9 @@ impl Nemesis {
         }
         self.fault_started();
         self.cluster.kill(number, Crash::Kill);
-        self.cluster.will_replace(number);
+        if !(rejoins && self.cluster.will_rejoin(number)) {
+            self.cluster.will_replace(number);
+        }
         self.cluster.start(number);
         self.fault_ended();
         Ok(())

@@ -3,75 +3,47 @@
 //!
 //! The new members lose power immediately after the restore. Each is then started and asked for all keys, at the
 //! backup's revision and at earlier ones, and the checker compares the results with the original history. The state that
-//! each member loads must also equal the backup's source in its leases, users and roles. A copy of the file with one
-//! flipped bit must be rejected.
+//! each member loads must also equal the backup's source in its leases, users and roles. Corrupt copies of the file must be
+//! rejected.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use evenkeel::config::Config;
-use evenkeel::config::auth::AuthConfig;
-use evenkeel::env::{Env, Event, Observer, Occasion, StateView};
-use evenkeel::restore::{Options, restore};
+use evenkeel::env::{Event, Observer, Occasion, StateView};
+use evenkeel::restore::{self, Options, restore};
 use evenkeel_check::backup::{NAME, RestoredData};
-use evenkeel_check::history::{Body, KeyRange, Outcome, Range, Request};
-use evenkeel_check::{MemberId, Observation, Revision};
-use evenkeel_client::ConnectOptions;
-use evenkeel_disk_model::{Crash, Keep, Latencies};
+use evenkeel_check::{MemberId, Observation};
+use evenkeel_disk_model::{Crash, Keep};
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::NodeId;
 use evenkeel_scenario::verb;
-use madsim::runtime::{Handle, NodeHandle};
 
-use super::steps::{Nemesis, REQUEST_TIMEOUT};
+use super::side_cluster::{MACHINES, QUICK_DISK, SideCluster, name};
+use super::steps::Nemesis;
 use crate::cluster::Cluster;
 use crate::cluster::connection::Connection;
-use crate::env::clock::SimClock;
 use crate::env::disk::SimDisk;
-use crate::env::net::{Quality, SimNet};
-use crate::env::runtime::{create_node, node_ip};
-use crate::env::secrets::SimSecrets;
 use crate::observe::copies::Contents;
 use crate::observe::run_log::RunLog;
+use crate::record::trace::Value;
 
-/// The machines of the new cluster.
-const MACHINES: [u8; 3] = [201, 202, 203];
-/// The timeout for receiving a backup, and for the new cluster to start serving.
+/// The timeout for receiving a backup.
 const TIMEOUT: Duration = Duration::from_secs(20);
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The latency of messages and disk operations in the new cluster.
-const QUICK: std::ops::Range<Duration> = Duration::from_micros(200)..Duration::from_millis(1);
-
-fn name(machine: u8) -> String {
-    format!("restored{machine}")
-}
-
-fn url(machine: u8, port: u16) -> Vec<String> {
-    vec![format!("http://{}:{port}", node_ip(machine))]
-}
-
-fn config(machine: u8) -> Config {
-    Config {
-        name: name(machine),
-        listen_client_urls: url(machine, 2379),
-        initial_advertise_peer_urls: url(machine, 2380),
-        initial_cluster: MACHINES.map(|machine| (name(machine), url(machine, 2380))).into(),
-        auth: AuthConfig { by_certificate: true, ..AuthConfig::default() },
-        wal_segment_bytes: 64 << 10,
-        ..Config::default()
-    }
-}
+/// The number of corrupt copies that are restored without the checksum test.
+const UNCHECKED_COPIES: u64 = 8;
+/// The size of a page of a snapshot file, and of the part of a page that describes its structure.
+const PAGE_BYTES: (u64, u64) = (4096, 64);
 
 /// Downloads a complete snapshot file. Also returns the revision in the response header.
 async fn save(connection: &Connection) -> Result<(Bytes, i64), tonic::Status> {
     let mut pieces = connection.snapshot().await?;
     let (mut file, mut last) = (Vec::new(), None);
-    while let Some(piece) = pieces.message::<pb::SnapshotResponse>().await? {
-        file.extend_from_slice(&piece.blob);
+    while let Some(piece) = pieces.message().await? {
+        file.extend_from_slice(piece.blob());
         // The checksum follows the chunk whose `remaining_bytes` is 0.
-        if last.replace(piece.remaining_bytes) == Some(0) {
-            return Ok((file.into(), piece.header.unwrap_or_default().revision));
+        if last.replace(piece.remaining_bytes()) == Some(0) {
+            return Ok((file.into(), piece.header().map_or(0, |header| header.revision())));
         }
     }
     Err(tonic::Status::unavailable("the stream ended"))
@@ -125,15 +97,9 @@ impl Nemesis {
                 Err(reason) => return self.ended(id, Some(&reason)),
             };
             let saved = self.run_log.now();
-            let mut machines = self.cluster.restored.lock().await;
-            let machines =
-                machines.get_or_insert_with(|| MACHINES.map(|machine| create_node(&name(machine), machine)).into());
-            let found = self.restored(machines, file, source, id).await;
-            for machine in machines {
-                Handle::current().kill(machine.id());
-                Handle::current().restart(machine.id());
-                *machine = Handle::current().get_node(machine.id()).expect("the machine exists");
-            }
+            let side = SideCluster::new(self, id).await;
+            let found = self.restored(&side, file, source).await;
+            side.kill_all();
             if !self.run_log.was_rolled_back_since(saved) {
                 self.run_log.observe(Observation::Restored { member: MemberId(number), found });
             }
@@ -143,79 +109,68 @@ impl Nemesis {
 
     async fn restored(
         &self,
-        machines: &[NodeHandle],
+        side: &SideCluster<'_>,
         file: Bytes,
         source: Contents,
-        id: &str,
     ) -> Result<Vec<RestoredData>, String> {
         let revision = source.store.revision().0;
         let observer = Arc::new(Comparison { source, run_log: self.run_log.clone() });
-        let (mut corrupt, bit) =
-            (file.to_vec(), self.draws.below(self.draws.label(&format!("step/{id}/bit")), 8 * file.len() as u64));
-        corrupt[bit as usize / 8] ^= 1 << (bit % 8);
-        let disk = SimDisk::new("corrupt", &self.draws, Latencies { sync: QUICK, read: QUICK, name: QUICK });
-        if restore(&config(MACHINES[0]), &disk.mount(), &Bytes::from(corrupt), Options::default()).await.is_ok() {
-            return Err(format!("a copy of it in which bit {bit} is flipped was accepted"));
-        }
-        let quality = Quality { latency: QUICK, loss: 0.0, duplicate: 0.0, reorder: 0.0, bandwidth: None };
-        let (net, mut members) = (SimNet::start(&self.draws, quality, Box::new(|_| {})), Vec::new());
+        self.restore_corrupt_copies(side, &file).await?;
+        let mut members = Vec::new();
         for machine in MACHINES {
-            let disk = SimDisk::new(&name(machine), &self.draws, Latencies { sync: QUICK, read: QUICK, name: QUICK });
-            let config = Config { mutants: self.cluster.machine(1).config.mutants, ..config(machine) };
-            let made =
-                restore(&config, &disk.mount(), &file, Options::default()).await.map_err(|error| error.to_string())?;
+            let disk = SimDisk::new(&name(machine), &self.draws, QUICK_DISK);
+            let made = restore(&side.config(machine), &disk.mount(), &file, Options::default()).await;
+            let made = made.map_err(|error| error.to_string())?;
             if made.revision != revision || made.warnings.iter().any(|warning| warning.contains("lease")) {
                 return Err(format!("it was said to be of r{revision}, and gives {made:?}"));
             }
             disk.crash(Crash::PowerLoss(Keep::Nothing));
-            net.add(NodeId(made.ids.member), &name(machine));
-            net.listens(NodeId(made.ids.member), &url(machine, 2380)[0]);
+            side.add(machine, NodeId(made.ids.member));
             members.push((machine, NodeId(made.ids.member), disk));
         }
-        for ((machine, member, disk), node) in members.into_iter().zip(machines) {
-            let env = Env {
-                disk: disk.mount(),
-                network: net.plug(member),
-                clock: Arc::new(SimClock::new(0)),
-                seed: self.draws.draw(self.draws.label(&format!("step/{id}/seed"))) ^ u64::from(machine),
-                secrets: Arc::new(SimSecrets(self.draws.clone())),
-                observer: observer.clone(),
-            };
-            let started = node.spawn(async move { evenkeel::serve(config(machine), env).await.map(drop) });
-            started.await.expect("the machine is not killed during startup").map_err(|error| error.to_string())?;
+        for (machine, member, disk) in members {
+            let started = side.start((machine, member), side.config(machine), &disk, observer.clone()).await;
+            started.map_err(|error| error.to_string())?;
         }
-        let mut found = Vec::new();
+        let (of_file, mut found) = (restore::hash::of_backup(&file, 0).await?, Vec::new());
         for machine in MACHINES {
-            found.extend(self.shown_by(&net, machine, revision, id).await?);
+            let (connection, hash) = side.serving(machine).await?;
+            // A restored lease may have expired already.
+            if hash.hash_revision == revision && (hash.hash, hash.hash_revision, hash.compact_revision) != of_file {
+                return Err(format!("the file has the hash, revision and compact revision {of_file:?}, not {hash:?}"));
+            }
+            found.extend(side.read(&connection, hash.compact_revision.clamp(1, revision), revision).await?);
         }
         Ok(found)
     }
 
-    /// Reads all keys from a restored member at the oldest revision, the backup's revision, and a random one in
-    /// between.
-    async fn shown_by(&self, net: &SimNet, machine: u8, newest: i64, id: &str) -> Result<Vec<RestoredData>, String> {
-        let options = |name: Option<&str>| ConnectOptions::new().with_connector(net.streams().connector(None, name));
-        let connection = Connection::pinned(&url(machine, 2379)[0], options, self.run_log.time().clone());
-        let give_up = self.run_log.now() + TIMEOUT;
-        let oldest = loop {
-            match connection.hash_kv(REQUEST_TIMEOUT).await {
-                Ok(answer) => break answer.compact_revision.clamp(1, newest),
-                Err(why) if give_up < self.run_log.now() => {
-                    return Err(format!("the new cluster does not serve: {why}"));
-                }
-                Err(_) => self.run_log.time().sleep(POLL_INTERVAL).await,
-            }
+    /// A copy with a flipped bit must be rejected. Without the checksum test it may be accepted, but the restore must not
+    /// panic. A truncated copy must be rejected in both cases. A rejected copy must leave no data behind.
+    async fn restore_corrupt_copies(&self, side: &SideCluster<'_>, file: &Bytes) -> Result<(), String> {
+        let flipped = |bit: u64| {
+            let mut copy = file.to_vec();
+            copy[bit as usize / 8] ^= 1 << (bit % 8);
+            (Bytes::from(copy), format!("in which bit {bit} is flipped"))
         };
-        let between = oldest
-            + self.draws.below(self.draws.label(&format!("step/{id}/revision")), newest.abs_diff(oldest) + 1) as i64;
-        let mut found = Vec::new();
-        for revision in [oldest, between, newest].map(Revision) {
-            let read = Request::Range(Range { revision, serializable: true, ..Range::of(KeyRange::all()) });
-            match connection.call(&read, REQUEST_TIMEOUT, &|_| MemberId(machine.into())).await {
-                Outcome::Ok(_, Body::Range(reply)) => found.push((revision, reply.kvs)),
-                other => return Err(format!("{revision} cannot be read: {other:?}")),
+        let (len, (page_bytes, head_bytes)) = (file.len() as u64, PAGE_BYTES);
+        let in_structure =
+            || 8 * page_bytes * side.below("page", len / page_bytes) + side.below("page", 8 * head_bytes);
+        let kept = side.below("truncated", 2 * page_bytes) as usize;
+        let truncated = (file.slice(..kept), format!("that ends after {kept} bytes"));
+        let mut copies = vec![(flipped(side.below("bit", 8 * len)), false, true), (truncated, true, true)];
+        copies.extend((0..UNCHECKED_COPIES).map(|_| (flipped(in_structure()), true, false)));
+        for ((copy, how), skip_hash_check, must_fail) in copies {
+            let disk = SimDisk::new("corrupt", &self.draws, QUICK_DISK);
+            let options = Options { skip_hash_check, ..Options::default() };
+            match restore(&side.config(MACHINES[0]), &disk.mount(), &copy, options).await {
+                Ok(_) if must_fail => return Err(format!("a copy of it {how} was accepted")),
+                Ok(_) => {}
+                Err(error) if disk.files().iter().any(|(path, _)| path.ends_with(".ckpt")) => {
+                    return Err(format!("a copy of it {how} was rejected, but left a checkpoint behind: {error}"));
+                }
+                Err(error) => self.run_log.log("copy_rejected", &[("reason", Value::Text(&error.to_string()))]),
             }
         }
-        Ok(found)
+        Ok(())
     }
 }

@@ -4,6 +4,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_check::rejections::Condition;
+use evenkeel_check::{MemberId, Observation};
 use evenkeel_disk_model::Crash;
 use evenkeel_scenario::verb::{Action, DiskError, Stall, Swizzle, TailFault, Way};
 use evenkeel_scenario::{Bytes, Link, Messages, Nanos, Selector, Spread, Word};
@@ -114,6 +116,8 @@ impl Nemesis {
             Action::Backup(step) => Box::pin(self.backup(step, id)).await,
             Action::Permit(step) => Box::pin(self.permit(step, id)).await,
             Action::Restore(step) => Box::pin(self.restore(step, id)).await,
+            Action::Recover(step) => Box::pin(self.recover(step, id)).await,
+            Action::Misbehave(step) => Box::pin(self.misbehave(step, id)).await,
             Action::Corrupt(step) => Box::pin(self.corrupt(step, id)).await,
             Action::PauseClients(pause) => {
                 let group = self.view.groups.iter().position(|group| *group == pause.client.0);
@@ -287,6 +291,10 @@ impl Nemesis {
                 detail = faults.to_string();
             });
             self.run_log.aside("disk_trouble", || json!({"node": number, "what": detail}));
+            if step.rot.is_some() || step.damaged.is_some() {
+                let member = MemberId(*number);
+                self.run_log.observe(Observation::Condition { member, condition: Condition::Corrupt, holds: true });
+            }
             if step.copied == Some(true) {
                 machine.disk.copy();
             }
@@ -349,6 +357,11 @@ impl Nemesis {
         if was_running {
             self.cluster.start(number);
         }
+    }
+
+    /// Returns true with the probability `share`.
+    pub(crate) fn chance(&self, label: &str, share: f64) -> bool {
+        self.draws.chance(self.draws.label(label), share)
     }
 
     fn shuffled(&self, mut from: Vec<u64>, label: &str) -> Vec<u64> {

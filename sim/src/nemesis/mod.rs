@@ -6,6 +6,8 @@
 //! - [`admin`] changes the membership, transfers leadership and performs rolling upgrades.
 //! - `auth_admin` changes users and roles, and `backup` takes a snapshot and restores it into a second cluster.
 //! - `restore` rolls the cluster itself back, and `corrupt` tests the members' corruption checks.
+//! - `recover` rehearses disaster recovery on a copied disk. It and `backup` start their members in `side_cluster`.
+//! - `misbehave` connects a faulty client.
 //! - `membership_errors` checks why membership changes are rejected.
 
 pub mod admin;
@@ -21,7 +23,13 @@ mod faults;
 #[cfg(not(madsim))]
 mod faults_real;
 mod membership_errors;
+#[cfg(madsim)]
+mod misbehave;
 pub mod probes;
 #[cfg(madsim)]
+mod recover;
+#[cfg(madsim)]
 mod restore;
+#[cfg(madsim)]
+mod side_cluster;
 pub mod steps;

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 
 use evenkeel::env::StateView;
+use evenkeel::state::State;
 use evenkeel_auth::Auth;
 use evenkeel_mvcc::{Store, VersionKind};
 
@@ -47,6 +48,11 @@ impl Contents {
     /// Keeps the state that a member shows.
     pub fn of(state: &StateView<'_>) -> Contents {
         Contents { store: state.store.clone(), users: state.users.cloned().unwrap_or_default() }
+    }
+
+    /// Keeps a state that the offline tools have computed.
+    pub fn of_state(state: &State) -> Contents {
+        Contents { store: state.store.clone(), users: state.auth().map(|auth| Auth::clone(auth)).unwrap_or_default() }
     }
 
     /// Lists what a backup must preserve. Without `history`, only the current keys count.

@@ -11,8 +11,8 @@ use std::time::Duration;
 use evenkeel::error::RequestError;
 use evenkeel_check::history::{Header, WatchRequest};
 use evenkeel_check::{MemberId, Observation, Revision, StreamId, WatchKey};
-use evenkeel_client::Error;
 use evenkeel_client::raw::Channel;
+use evenkeel_client::{ConnectOptions, Error};
 use evenkeel_proto::etcdserverpb as pb;
 use serde_json::json;
 
@@ -40,6 +40,7 @@ impl Client {
         let mut balancer = self.balancer.lock().expect("one thread");
         let balancer = balancer.get_or_insert_with(|| {
             let (options, password) = self.library_options();
+            let options = if self.is_rare() { self.tuned(options) } else { options };
             let channel = Channel::balanced(&urls(), options.with_seed(self.below("library", u64::MAX)));
             let created = (self.shared.run_log.now(), self.shared.rollbacks.load(Ordering::Relaxed));
             Balancer { channel, members: members.clone(), password, created, alive: Default::default() }
@@ -49,6 +50,17 @@ impl Client {
             balancer.members = members;
         }
         balancer.channel.clone()
+    }
+
+    /// Changes one of the library's options, in a way that does not slow its failover.
+    fn tuned(&self, options: ConnectOptions) -> ConnectOptions {
+        let second = Duration::from_secs(1);
+        match self.below("options", 4) {
+            0 => options.with_gzip(),
+            1 => options.with_backoff(second / 200, second / 2).with_connect_timeout(2 * second),
+            2 => options.with_health_check(second, second),
+            _ => options.with_max_decoding_message_size(1 << 30),
+        }
     }
 
     /// Returns the password of the current balanced channel.
@@ -136,6 +148,10 @@ impl Client {
                 self.watch_delivered(opened, &events);
                 run_log.observe(Observation::WatchEvents { watch, header, events, fragment: answer.fragment });
                 self.watched(watch, true);
+                if self.is_rare() {
+                    // An error means that the watch has ended, which the next message reports.
+                    _ = watcher.request_progress().await;
+                }
             }
             run_log.time().sleep(self.at("watch-pause", &self.group.knobs.watch_pause).to_std()).await;
         };

@@ -56,6 +56,8 @@ pub struct Shared {
     pub is_white_box: bool,
     /// Whether all members have the `RangeStream` RPC throughout the run.
     pub has_range_stream: bool,
+    /// Whether any client group uses rare options.
+    pub uses_rare_options: bool,
     /// The space quota.
     pub quota_bytes: u64,
     /// How often the whole cluster has been rolled back.

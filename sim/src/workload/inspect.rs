@@ -8,13 +8,14 @@ use evenkeel_check::hash_kv::HashKv;
 use evenkeel_check::history::{KeyRange, Put, Request};
 use evenkeel_check::suite::INSPECTION;
 use evenkeel_check::{MemberId, Observation, Revision, Term};
+use evenkeel_client::{Permission, PermissionType};
 use evenkeel_proto::{etcdserverpb as pb, health};
 use evenkeel_raft::NodeId;
 use tonic::Status;
 
 use super::client::Client;
 use super::users::ROLES;
-use crate::cluster::connection::{Connection, ROOT};
+use crate::cluster::connection::{Connection, ROOT, typed};
 use crate::cluster::convert::rights_of;
 
 /// How far back a `HashKV` request may go.
@@ -50,23 +51,25 @@ impl Client {
 
     async fn status(&self, connection: &Connection, member: MemberId) -> Result<Option<String>, Status> {
         let status = connection.status(pb::StatusRequest {}).await?;
-        let (names, header) = (&self.shared.names, status.header.unwrap_or_default());
-        let elected = self.shared.run_log.lock().oracles.leader_of(Term(status.raft_term));
+        let (names, header) = (&self.shared.names, typed::header(status.header()));
+        let elected = self.shared.run_log.lock().oracles.leader_of(Term(status.raft_term()));
         let is_wrong_leader =
-            status.leader != 0 && self.shared.is_white_box && elected != Some(names.member(status.leader));
-        let says_no_leader = status.errors.iter().any(|error| error.contains("no leader"));
+            status.leader() != 0 && self.shared.is_white_box && elected != Some(names.member(status.leader()));
+        let says_no_leader = status.errors().iter().any(|error| error.contains("no leader"));
         let is_wrong = names.responder(&header) != member
             || is_wrong_leader
-            || says_no_leader != (status.leader == 0)
-            || status.db_size <= 0;
+            || says_no_leader != (status.leader() == 0)
+            || status.db_size() <= 0;
         Ok(is_wrong.then(|| format!("reports {status:?}, but the leader of that term is {elected:?}")))
     }
 
     async fn member_list(&self, connection: &Connection) -> Result<Option<String>, Status> {
         let (names, linearizable) = (&self.shared.names, self.chance("inspect", 0.5));
         let since = if linearizable { names.configuration_index() } else { 0 };
-        let members = connection.member_list(pb::MemberListRequest { linearizable }).await?.members;
-        let ids = |learners| members.iter().filter(|it| it.is_learner == learners).map(|it| NodeId(it.id)).collect();
+        let members = connection.member_list(pb::MemberListRequest { linearizable }).await?;
+        let members = members.members();
+        let ids =
+            |learners| members.iter().filter(|it| it.is_learner() == learners).map(|it| NodeId(it.id())).collect();
         let (voters, learners): (BTreeSet<NodeId>, BTreeSet<NodeId>) = (ids(false), ids(true));
         // During a joint configuration, a member that is being removed is still listed.
         let is_known = names
@@ -94,9 +97,9 @@ impl Client {
                 }
                 response => response?,
             };
-            let (revision, compacted) = (Revision(response.hash_revision), Revision(response.compact_revision));
+            let (revision, compacted) = (Revision(response.hash_revision()), Revision(response.compact_version()));
             if !was_wrong && run_log.is_checked(sent) {
-                run_log.observe(Observation::Hashed(HashKv { member, revision, compacted, hash: response.hash }));
+                run_log.observe(Observation::Hashed(HashKv { member, revision, compacted, hash: response.hash() }));
             }
         }
         Ok(None)
@@ -125,8 +128,8 @@ impl Client {
     /// A listed NOSPACE alarm needs the same cause as a write that it rejects.
     async fn alarms(&self, connection: &Connection) -> Result<Option<String>, Status> {
         let sent = self.shared.run_log.now();
-        let alarms = connection.alarm(pb::AlarmRequest::default()).await?.alarms;
-        if alarms.iter().any(|alarm| alarm.alarm() == pb::AlarmType::Nospace) {
+        let alarms = connection.alarm(pb::AlarmRequest::default()).await?;
+        if alarms.alarms().iter().any(|alarm| alarm.alarm() == pb::AlarmType::Nospace) {
             let error = evenkeel_client::Error::Refused(evenkeel::error::RequestError::NoSpace.into());
             connection.failed("Alarm", sent, None, &error);
         }
@@ -139,21 +142,21 @@ impl Client {
         let user = users[self.below("inspect", users.len() as u64) as usize].to_owned();
         let role = ROLES[self.below("inspect", ROLES.len() as u64) as usize].to_owned();
         let fact = match self.below("inspect", 5) {
-            0 => Fact::Enabled(connection.auth_status(pb::AuthStatusRequest {}).await?.enabled),
-            1 => Fact::Users(connection.user_list(pb::AuthUserListRequest {}).await?.users.into_iter().collect()),
-            2 => Fact::Roles(connection.role_list(pb::AuthRoleListRequest {}).await?.roles.into_iter().collect()),
+            0 => Fact::Enabled(connection.auth_status(pb::AuthStatusRequest {}).await?.enabled()),
+            1 => Fact::Users(connection.user_list(pb::AuthUserListRequest {}).await?.users().iter().cloned().collect()),
+            2 => Fact::Roles(connection.role_list(pb::AuthRoleListRequest {}).await?.roles().iter().cloned().collect()),
             3 => match connection.user_get(pb::AuthUserGetRequest { name: user.clone() }).await {
                 Err(status) if status.message().contains("user name not found") => Fact::HasUser(user, false),
-                response => Fact::RolesOf(user, response?.roles.into_iter().collect()),
+                response => Fact::RolesOf(user, response?.roles().iter().cloned().collect()),
             },
             _ => match connection.role_get(pb::AuthRoleGetRequest { role: role.clone() }).await {
                 Err(status) if status.message().contains("role name not found") => Fact::HasRole(role, false),
                 response => {
-                    let permissions = response?.perm.into_iter();
-                    let entry = |it: evenkeel_proto::authpb::Permission| {
-                        (KeyRange::span(it.key.clone(), it.range_end.clone()), rights_of(it.perm_type()))
+                    let entry = |it: &Permission| {
+                        let kind = PermissionType::try_from(it.get_type()).unwrap_or_default();
+                        (KeyRange::span(it.key().to_vec(), it.range_end().to_vec()), rights_of(kind))
                     };
-                    Fact::PermissionsOf(role, permissions.map(entry).collect::<BTreeMap<_, _>>())
+                    Fact::PermissionsOf(role, response?.permissions().iter().map(entry).collect::<BTreeMap<_, _>>())
                 }
             },
         };

@@ -56,7 +56,7 @@ impl Client {
         let valid = pb::PutRequest { key: self.key(), value: self.value(), ..Default::default() };
         let missing = pb::PutRequest { key: MISSING, ..Default::default() };
         let read = pb::RangeRequest { key: valid.key.clone(), ..Default::default() };
-        let (expected, put) = match self.below("invalid", 10) {
+        let (expected, put) = match self.below("invalid", 13) {
             // As in etcd, the quota is checked first, and a request that exceeds it raises the alarm.
             _ if self.chance("invalid", TOO_LARGE) && 8 * TOO_LARGE_BYTES as u64 <= self.shared.quota_bytes => {
                 ("request is too large", pb::PutRequest { value: vec![b'.'; TOO_LARGE_BYTES].into(), ..valid })
@@ -92,6 +92,20 @@ impl Client {
                     connection.range(pb::RangeRequest { sort_order: 9, ..read }).await.map(drop),
                 );
             }
+            9 => {
+                let mut request = txn([Op::RequestPut(valid)]);
+                request.failure.push(pb::RequestOp { request: None });
+                return ("key not found", connection.txn(request).await.map(drop));
+            }
+            10 => {
+                // The first error in the order of the request counts.
+                let (delete, sorted) =
+                    (pb::DeleteRangeRequest::default(), pb::RangeRequest { sort_target: 9, ..read.clone() });
+                let nested = txn([Op::RequestRange(read), Op::RequestDeleteRange(delete)]);
+                let request = txn([Op::RequestPut(valid), Op::RequestTxn(nested), Op::RequestRange(sorted)]);
+                return ("key is not provided", connection.txn(request).await.map(drop));
+            }
+            11 => return ("key is not provided", connection.range(Default::default()).await.map(drop)),
             _ => {
                 let grant = pb::LeaseGrantRequest { ttl: evenkeel_mvcc::LEASE_TTL_SECONDS_MAX + 1, id: 0 };
                 return ("too large lease TTL", connection.lease_grant(grant).await.map(drop));

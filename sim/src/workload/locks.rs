@@ -7,14 +7,16 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use evenkeel_check::history::{Body, KeyValue, Outcome, Request};
+use evenkeel_check::history::{Body, Outcome, Request};
 use evenkeel_check::locks::{LockEvent, PREFIX};
 use evenkeel_check::{LeaseId, MemberId, Observation, Revision};
 use evenkeel_client::{
-    Client as Library, Compare, Error, LockOptions, ProclaimOptions, ResignOptions, ResponseHeader, Session, Txn, TxnOp,
+    Client as Library, Compare, Error, LeaderKey, LockOptions, ProclaimOptions, ResignOptions, ResponseHeader, Session,
+    Txn, TxnOp,
 };
 
 use super::client::Client;
+use crate::cluster::connection::typed::key_value;
 
 /// The maximum number of locks, and of elections, that a group competes for.
 const NAMES_MAX: u64 = 2;
@@ -40,17 +42,6 @@ struct Contender<'a> {
 
 fn revision(header: Option<&ResponseHeader>) -> Revision {
     Revision(header.map_or(0, ResponseHeader::revision))
-}
-
-fn key_value(kv: &evenkeel_client::KeyValue) -> KeyValue {
-    KeyValue {
-        key: Bytes::copy_from_slice(kv.key()),
-        value: Bytes::copy_from_slice(kv.value()),
-        created: Revision(kv.create_revision()),
-        modified: Revision(kv.mod_revision()),
-        version: kv.version(),
-        lease: LeaseId(kv.lease()),
-    }
 }
 
 /// Runs one session, in which the client competes for a lock or in an election.
@@ -112,7 +103,7 @@ impl Contender<'_> {
                 leader
                     .kv()
                     .into_iter()
-                    .for_each(|kv| self.client.tell_locks(LockEvent::Observed(self.lease, key_value(kv))));
+                    .for_each(|kv| self.client.tell_locks(LockEvent::Observed(self.lease, key_value(kv.clone()))));
             }
             Ok(())
         };
@@ -183,15 +174,21 @@ impl Contender<'_> {
 
     async fn lead(&self) -> Result<bool, Error> {
         let (library, name, value) = (&self.library, self.name.as_str(), || self.client.value().to_vec());
-        let Some(won) = self.wait(library.campaign(name, value(), self.lease.0)).await? else { return Ok(true) };
-        let key = won.leader().expect("a campaign returns its key");
+        let Some(mut won) = self.wait(library.campaign(name, value(), self.lease.0)).await? else { return Ok(true) };
+        let key = won.take_leader().expect("a campaign returns its key");
+        // An application may store the key's fields, and build the key from them later.
+        let key = LeaderKey::new()
+            .with_name(key.name_str()?)
+            .with_key(key.key_str()?)
+            .with_rev(key.rev())
+            .with_lease(key.lease());
         if !self.hold(won.header(), key.is_held()).await? {
             return Ok(false);
         }
         let proclaimed = library.proclaim(value(), Some(ProclaimOptions::new().with_leader(key.clone()))).await?;
         self.client.tell_locks(LockEvent::Fenced(self.lease, true, revision(proclaimed.header())));
-        let leader = library.leader(name).await?;
-        let (prefix, kv) = (format!("{name}/").into(), key_value(leader.kv().expect("a leader has a key")));
+        let mut leader = library.leader(name).await?;
+        let (prefix, kv) = (format!("{name}/").into(), key_value(leader.take_kv().expect("a leader has a key")));
         self.client.tell_locks(LockEvent::Leader(self.lease, prefix, kv, revision(leader.header())));
         let resigned = library.resign(Some(ResignOptions::new().with_leader(key.clone()))).await?;
         self.client.tell_locks(LockEvent::Released(self.lease, revision(resigned.header())));

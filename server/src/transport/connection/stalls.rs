@@ -12,6 +12,7 @@
 use std::time::Duration;
 
 use evenkeel_http2::{Error, ErrorCode, StreamId};
+use evenkeel_raft::mutant;
 
 use super::calls::{CLOGGED_MAX, Calls};
 use super::in_flight::too_many_bytes;
@@ -135,6 +136,7 @@ impl Calls {
     }
 
     fn end_uploads(&mut self, timeout: Option<Duration>, now: Duration) {
+        mutant!(self.listener.context.as_ref().map(|it| it.config.mutants).unwrap_or_default(), StalledUploadStays => return);
         let open = &self.open;
         let stalled = self.uploads.iter_mut().filter_map(|(stream, progress)| {
             let stalled_for = progress.stalled_for(open[stream].asking.missing(), now);

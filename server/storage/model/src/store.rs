@@ -183,6 +183,14 @@ impl Store {
         inode.durable.write(offset, bytes);
     }
 
+    /// Durably shortens a file, regardless of active faults.
+    pub fn truncate(&mut self, path: &str, len: u64) {
+        let Some(inode) = self.file_of(path).and_then(|ino| self.inodes.get_mut(&ino)) else { return };
+        inode.view.set_len(len);
+        inode.durable.set_len(len);
+        self.counters.silent_faults += 1;
+    }
+
     /// Durably renames a file within its directory, regardless of active faults. Does nothing if the file does not
     /// exist.
     pub fn move_file(&mut self, from: &str, to: &str) {
@@ -225,8 +233,18 @@ impl Store {
 
     /// Saves a copy of the disk's current contents for [`Store::put_back`].
     pub fn copy(&mut self) {
+        self.copy = Some(self.contents());
+    }
+
+    /// Replaces the disk's contents with those of `source`.
+    pub fn copy_from(&mut self, source: &Store) {
+        (self.copy, self.last_ino, self.last_seq) = (Some(source.contents()), source.last_ino, source.last_seq);
+        self.put_back();
+    }
+
+    fn contents(&self) -> Copied {
         let files = self.names.files().map(|(_, ino)| (ino, self.inodes[&ino].view.clone())).collect();
-        self.copy = Some(Copied { names: self.names.settled(), files });
+        Copied { names: self.names.settled(), files }
     }
 
     /// Restores the contents that [`Store::copy`] saved. Returns false if there is no copy.

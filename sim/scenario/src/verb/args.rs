@@ -439,6 +439,9 @@ section! {
         /// With `healthy`, the step retries a rejected change and then waits until all members are up and agree on a
         /// leader. Other membership changes wait for it.
         wait: Wait = Some(Wait::None),
+        /// With `replace`, corrupts the member's checkpoint instead of erasing its disk. The member must then rejoin
+        /// automatically.
+        rejoin: Option<bool> = unset(),
     }
 }
 section! {

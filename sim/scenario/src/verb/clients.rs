@@ -1,9 +1,21 @@
 //! The arguments of the steps that act on clients and their users.
 
 use super::Name;
+use crate::field::words;
 use crate::permissions::Permissions;
 use crate::section::{needed, section};
+use crate::select::Selector;
 use crate::time::Nanos;
+
+words! {
+    /// What the client of a `misbehave` step does.
+    pub enum Misbehavior, "misbehavior" {
+        /// It sends unusual and invalid HTTP/2 frames and gRPC requests, and checks the member's reaction to each.
+        Protocol = "protocol",
+        /// It leaves large responses unread and large requests unfinished. The member must still serve other clients.
+        Stall = "stall",
+    }
+}
 
 section! {
     /// The arguments of `pause_clients`, which suspends the process of a client group and later resumes it.
@@ -21,5 +33,15 @@ section! {
         user: Name = needed(),
         /// The user's new permissions. An empty list revokes all of them.
         permissions: Permissions = needed(),
+    }
+}
+section! {
+    /// The arguments of `misbehave`, which connects a faulty client to a member.
+    MisbehaveSpec => Misbehave, "the step `misbehave`" {
+        /// The member that the client connects to.
+        node: Selector = Some(Selector::Any),
+        /// With `protocol`, the client sends unusual and invalid frames. With `stall`, it stops in the middle of large
+        /// calls, which matters if the limit `bytes_in_flight` is low.
+        how: Misbehavior = needed(),
     }
 }

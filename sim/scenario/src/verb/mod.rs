@@ -153,6 +153,10 @@ verbs! {
     Corrupt, CorruptSpec, "corrupt";
     /// Saves a snapshot file, and then restores the cluster from it while the clients keep running.
     Restore, RestoreSpec, "restore";
+    /// Copies a member's disk, optionally corrupts the copy, and recovers a new cluster from it with the offline tools.
+    Recover, RecoverSpec, "recover";
+    /// Connects a client that violates the protocol, or that stops in the middle of large calls.
+    Misbehave, MisbehaveSpec, "misbehave";
 }
 
 /// Action names from other fault injection tools, each with the equivalent to suggest in the error message.
@@ -384,6 +388,8 @@ impl Action {
             Action::Transfer(transfer) => return vec![&transfer.to],
             Action::Backup(backup) => return vec![&backup.node],
             Action::Corrupt(corrupt) => return vec![&corrupt.node],
+            Action::Recover(recover) => return vec![&recover.node],
+            Action::Misbehave(misbehave) => return vec![&misbehave.node],
             Action::Restore(restore) => return vec![&restore.node],
             Action::Defrag(defrag) => return vec![&defrag.node],
             Action::Swizzle(swizzle) => return vec![&swizzle.node],

@@ -1,7 +1,7 @@
 //! The arguments of the steps that test corruption checks and disaster recovery.
 
 use crate::field::words;
-use crate::section::{needed, section};
+use crate::section::{needed, section, unset};
 use crate::select::Selector;
 use crate::time::Nanos;
 
@@ -23,6 +23,30 @@ words! {
     }
 }
 
+words! {
+    /// A fault of one file.
+    pub enum FileFault, "file fault" {
+        /// A bit flips.
+        Flip = "flip",
+        /// A block is filled with zeros.
+        Zero = "zero",
+        /// The file loses its end.
+        Truncate = "truncate",
+        /// The file disappears.
+        Delete = "delete",
+    }
+}
+
+section! {
+    /// The arguments of `recover`, which copies a member's disk and rehearses disaster recovery on the copy: `util check`,
+    /// `util accept-loss` and `--force-new-cluster`. The cluster itself is not affected.
+    RecoverSpec => Recover, "the step `recover`" {
+        /// The member whose disk is copied.
+        node: Selector = Some(Selector::Any),
+        /// A fault that first affects a random file of the copy.
+        fault: Option<FileFault> = unset(),
+    }
+}
 section! {
     /// The arguments of `corrupt`, which corrupts one member's data and requires that the member detects and repairs it.
     CorruptSpec => Corrupt, "the step `corrupt`" {

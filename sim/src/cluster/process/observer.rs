@@ -135,7 +135,7 @@ impl MemberObserver {
         let mut page_due = Duration::ZERO;
         while is_running() {
             let next = time.now() + POLL_INTERVAL;
-            let status = tokio::time::timeout(TIMEOUT, connection.status(pb::StatusRequest {})).await;
+            let status = tokio::time::timeout(TIMEOUT, connection.plain_status(pb::StatusRequest {})).await;
             if let Ok(Ok(status)) = status
                 && is_running()
             {
@@ -208,7 +208,7 @@ impl MemberObserver {
     /// The metrics do not include the applied index, so this requests the status again: the version belongs to an index
     /// between the two responses. Otherwise a lagging member could revert the recorded version.
     async fn version(&self, version: String, before: &pb::StatusResponse, connection: &Connection) {
-        let Ok(Ok(after)) = tokio::time::timeout(TIMEOUT, connection.status(pb::StatusRequest {})).await else {
+        let Ok(Ok(after)) = tokio::time::timeout(TIMEOUT, connection.plain_status(pb::StatusRequest {})).await else {
             return;
         };
         // A 3.5 member does not report downgrades. With mixed releases, rely on a newer member. If all members run 3.5,

@@ -12,6 +12,7 @@ use evenkeel::config::checks::Checks;
 use evenkeel::config::{ClusterState, CompactionRetention, Config, WatchLimits};
 use evenkeel::env::Env;
 use evenkeel::error::ServeError;
+use evenkeel::integrity::rejoin::ASIDE;
 use evenkeel::serve;
 use evenkeel_check::observation::Observation;
 use evenkeel_check::{MemberId, availability, rejections};
@@ -43,6 +44,7 @@ use crate::observe::names::Names;
 use crate::observe::run_log::RunLog;
 use crate::observe::traffic;
 
+mod rejoin;
 mod restore;
 
 /// The cluster token of every run.
@@ -72,6 +74,8 @@ pub struct SimHost {
     resumed: Mutex<Option<Duration>>,
     /// Whether a step has changed its clock's rate, which makes the durations that it measures unpredictable.
     pub has_drifted: AtomicBool,
+    /// Set if a step has corrupted the data on this disk in order to make the member rejoin.
+    rejoin: Arc<Mutex<Option<rejoin::Rejoin>>>,
 }
 
 /// One process incarnation.
@@ -86,8 +90,8 @@ pub struct SimCluster {
     /// The network between the machines.
     pub net: SimNet,
     names: Names,
-    /// The machines on which backups are restored. The lock allows one restore at a time.
-    pub restored: tokio::sync::Mutex<Option<Vec<NodeHandle>>>,
+    /// The machines on which steps start members from backups. The lock allows one such step at a time.
+    pub side_machines: tokio::sync::Mutex<Option<Vec<NodeHandle>>>,
     run_log: RunLog,
     draws: Draws,
     clients: NodeHandle,
@@ -98,6 +102,8 @@ pub struct SimCluster {
     pub is_lossy: bool,
     /// Set while the members are kept from starting, because their data is being restored.
     is_shut_down: AtomicBool,
+    /// Whether the cluster was restored from a backup.
+    is_restored: AtomicBool,
     /// The time at which [`Cluster::converged`] last sampled the commit index, and that index.
     caught_up: Mutex<(Duration, u64)>,
     contacts: Contacts,
@@ -154,12 +160,12 @@ impl Cluster for SimCluster {
             net.streams().limit_bandwidth(station(number), settings.net.client_bandwidth.map(|bytes| bytes.0));
         }
         let clients = create_node("clients", CLIENT_MACHINE);
-        let (caught_up, restored, wrong_refusal) = Default::default();
+        let (caught_up, side_machines, wrong_refusal) = Default::default();
         SimCluster {
             machines,
             net,
             names,
-            restored,
+            side_machines,
             run_log: run_log.clone(),
             draws: draws.clone(),
             clients,
@@ -167,6 +173,7 @@ impl Cluster for SimCluster {
             initial_members: settings.nodes,
             is_lossy: 0.0 < settings.net.loss.0,
             is_shut_down: AtomicBool::new(false),
+            is_restored: AtomicBool::new(false),
             caught_up,
             contacts,
             wrong_refusal,
@@ -239,6 +246,7 @@ impl Cluster for SimCluster {
         let machine = self.machine(number);
         assert!(!machine.is_up(), "n{number} is already running");
         self.discard_dropped(machine);
+        self.undo_failed_rejoin(machine);
         let seed = self.draws.draw(self.draws.label(&format!("node/n{number}/seed")));
         let env = Env {
             disk: machine.disk.mount(),
@@ -255,7 +263,7 @@ impl Cluster for SimCluster {
         let observer = machine.observer.clone();
         // Get a new handle, because tasks spawned on the handle of a killed machine never run.
         let node = Handle::current().get_node(machine.node.id()).expect("the machine exists");
-        let net = self.net.clone();
+        let (net, rejoin) = (self.net.clone(), machine.rejoin.clone());
         node.spawn(async move {
             match serve(config, env).await {
                 Ok(server) => {
@@ -287,6 +295,7 @@ impl Cluster for SimCluster {
                         ServeError::Refused(_) | ServeError::Config(_) | ServeError::Listen(_) => {}
                     }
                     observer.refused(&error.to_string());
+                    rejoin.lock().expect("one thread").iter_mut().for_each(|rejoin| rejoin.has_failed = true);
                 }
             }
             let _ = has_ended.send(true);
@@ -353,7 +362,16 @@ impl Cluster for SimCluster {
     fn wipe(&self, number: u64) {
         self.discard_dropped(self.machine(number));
         self.machine(number).observer.forget_restored();
-        self.machine(number).disk.wipe();
+        self.machine(number).erase();
+        // A restored member that is still in its first term has neither voted nor acknowledged anything. It may therefore
+        // come back under the same ID without its data.
+        if self.is_restored.load(Ordering::Relaxed) && self.machine(number).observer.standing().term.0 == 1 {
+            self.run_log.observe(Observation::Discarded { member: MemberId(number) });
+        }
+    }
+
+    fn will_rejoin(&self, number: u64) -> bool {
+        self.corrupt_checkpoints(number)
     }
 
     /// Under load, the members may never have the same commit index and state at any one moment. It is therefore enough
@@ -455,7 +473,7 @@ impl SimCluster {
     fn discard_dropped(&self, machine: &Machine<SimHost>) {
         let Some(id) = machine.observer.with(|seen| seen.dropped) else { return };
         machine.observer.change(|seen| seen.dropped = None);
-        machine.disk.wipe();
+        machine.erase();
         // Until the machine has a newer ID, the checkers still expect the data that it stored under this one.
         if self.names.id(machine.number) != id {
             self.run_log.observe(Observation::Discarded { member: MemberId(machine.number) });
@@ -483,15 +501,25 @@ impl Host for SimHost {
     }
 
     fn has_data(&self) -> bool {
-        self.disk.files().iter().any(|(path, _)| path.starts_with("wal/"))
+        let files = self.disk.files();
+        let has = |ending: &str| files.iter().any(|(path, _)| path.ends_with(ending));
+        match self.rejoins() {
+            true => has(ASIDE) && has(".ckpt") && !has("rejoining"),
+            false => files.iter().any(|(path, _)| path.starts_with("wal/")),
+        }
     }
 
     fn disk_bytes(&self) -> u64 {
-        self.disk.files().iter().map(|(_, len)| len).sum()
+        self.disk.files().iter().filter(|(path, _)| !path.ends_with(ASIDE)).map(|(_, len)| len).sum()
     }
 }
 
 impl SimHost {
+    fn erase(&self) {
+        self.disk.wipe();
+        *self.rejoin.lock().expect("one thread") = None;
+    }
+
     /// Restores the clock's baseline drift, and returns it.
     pub fn reset_drift(&self) -> f64 {
         self.clock.set_drift((self.drift * 1e6) as i32);
@@ -531,6 +559,7 @@ fn new_machine(number: u64, settings: &Settings, run_log: &RunLog, draws: &Draws
         incarnation: Mutex::default(),
         resumed: Mutex::new(Some(Duration::ZERO)),
         has_drifted: AtomicBool::new(false),
+        rejoin: Arc::default(),
     };
     host.reset_drift();
     host.reset_disk();
@@ -539,8 +568,9 @@ fn new_machine(number: u64, settings: &Settings, run_log: &RunLog, draws: &Draws
 
 /// Returns the configuration of the machine's next process.
 fn start_config(machine: &Machine<SimHost>) -> Config {
-    let options = machine.start_options();
+    let (options, checks) = (machine.start_options(), machine.config.checks);
     Config {
+        checks: if machine.rejoins() { Checks { repair: true, rejoin: true, ..checks } } else { checks },
         release: options.release,
         initial_cluster: options.members.iter().map(|n| (name(*n), vec![peer_url(*n)])).collect(),
         initial_cluster_state: if options.joins { ClusterState::Existing } else { ClusterState::New },
@@ -596,8 +626,8 @@ fn base_config(number: u64, settings: &Settings) -> Config {
     config
 }
 
-/// Configures the corruption checks. Automatic rejoining is off, because the checkers learn of a new member only from
-/// the step that creates it. A member that is too corrupt to start therefore stays down.
+/// Configures the corruption checks. Automatic rejoining is off unless a step asks for it, because the checkers learn of a
+/// new member only from the step that creates it.
 fn checks(settings: &Settings) -> Checks {
     let every = settings.corrupt_check.to_std();
     if every.is_zero() { Checks::NONE } else { Checks { every: Some(every), rejoin: false, ..Checks::DEFAULT } }

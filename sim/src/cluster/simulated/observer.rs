@@ -26,6 +26,8 @@ mod corruption;
 mod events;
 mod state;
 
+pub(crate) use corruption::recorded_end;
+
 /// Receives all events of one member for the whole run, across restarts.
 pub struct MemberObserver {
     reporter: StatusReporter,

@@ -9,6 +9,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, Weak};
 
 use evenkeel::config::limits::Limits;
+use evenkeel::integrity::rejoin::ASIDE;
 use evenkeel::member::resources::Usage;
 use evenkeel::service::Inspector;
 use evenkeel::service::inspect::Inspect;
@@ -154,7 +155,9 @@ pub fn excesses(machine: &Machine<SimHost>, clients: Clients, run_log: &RunLog) 
             findings.add(format_args!("the gauge {name}{labels:?}"), value, 0);
         }
     }
-    let files = machine.disk.files();
+    let mut files = machine.disk.files();
+    // A member that has rejoined keeps its corrupt files for the operator.
+    files.retain(|(path, _)| !(path.ends_with(ASIDE) && machine.rejoins()));
     let start_records = data::check_files(&mut findings, &files, &inspector, &state, &machine.observer.resources);
     for (file, count) in tasks(machine.number) {
         findings.at_most(
@@ -165,6 +168,37 @@ pub fn excesses(machine: &Machine<SimHost>, clients: Clients, run_log: &RunLog) 
     }
     data::check_store(&mut findings, &state.store, run_log.lock().oracles.model());
     findings.found
+}
+
+/// Scrapes a member's metrics, and returns one that differs from the member's state. The clients must be gone.
+pub fn wrong_metric(machine: &Machine<SimHost>) -> Option<Excess> {
+    let (inspector, mut findings) = (inspector(machine)?, Findings { member: machine.number, found: Vec::new() });
+    let (page, standing, state) =
+        (inspector.metrics().render(&inspector.facts()), inspector.standing(), inspector.shared().state());
+    let due = [
+        ("etcd_server_has_leader", f64::from(standing.leader.is_some())),
+        ("etcd_server_is_leader", f64::from(standing.role == Role::Leader)),
+        ("etcd_debugging_mvcc_current_revision", state.store.revision().0 as f64),
+        ("etcd_debugging_mvcc_keys_total", state.store.key_count() as f64),
+        ("evenkeel_raft_term", standing.term.0 as f64),
+    ];
+    for (name, due) in due {
+        let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        findings.exactly(format_args!("the metric {name}"), value.unwrap_or("missing"), &due.to_string());
+    }
+    // Every call that has started is counted once when it ends.
+    let total = |name: &str| -> f64 {
+        page.lines()
+            .filter(|line| line.starts_with(name))
+            .filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok())
+            .sum()
+    };
+    findings.exactly(
+        "the sum of grpc_server_handled_total",
+        total("grpc_server_handled_total{"),
+        total("grpc_server_started_total{"),
+    );
+    findings.found.into_iter().next()
 }
 
 /// `timed_leases` is the number of leases whose deadlines the member must track.

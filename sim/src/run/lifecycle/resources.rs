@@ -22,6 +22,8 @@ const LIMITS_INTERVAL: Duration = Duration::from_millis(250);
 const PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(2));
 /// How long a member may take to release a resource. Its longest timeout is that of a stalled backup, at 120 s.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(150);
+/// The probability that a member's metrics are scraped and checked.
+const SCRAPES: f64 = 0.05;
 
 #[derive(Clone)]
 pub(super) struct Audit {
@@ -71,7 +73,10 @@ impl Audit {
             self.over_limit().map_or(Ok(()), Err)?;
             self.await_release(Clients::Idle, "the clients ended their calls").await?;
             self.cluster.kill_clients();
-            self.await_release(Clients::Gone, "the clients disconnected").await
+            self.await_release(Clients::Gone, "the clients disconnected").await?;
+            // A scrape is expensive, so only some runs make one.
+            let mut scraped = self.cluster.members().filter(|_| self.nemesis.chance("scrape", SCRAPES));
+            scraped.find_map(resources::wrong_metric).map_or(Ok(()), |wrong| Err(self.failure(wrong.to_string())))
         };
         let failure = search.await.err()?;
         self.run_log.broken(&failure.what, failure.at, &failure.message);

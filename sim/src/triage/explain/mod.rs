@@ -77,6 +77,8 @@ const PROMISES: &[(&str, &str)] = &[
     ("detection", "corruption is detected and repaired in time, by the member that has it"),
     ("resources", "a member keeps its limits, and releases all resources after the clients have left"),
     ("inspection", "a member reports its status, the membership and its health correctly"),
+    ("recovery", "the offline tools report all data loss, and a new cluster starts with the remaining data"),
+    ("protocol", "a member follows HTTP/2 and gRPC, and a misbehaving client cannot block the others"),
     ("backup", "a cluster restored from a backup has the same data as the original"),
     ("heals", "every client makes progress after the faults have ended"),
 ];

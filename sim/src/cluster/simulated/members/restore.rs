@@ -22,7 +22,7 @@ impl SimCluster {
 
     /// Erases all disks, and restores `file` on each initial machine, which then loses power. Returns the last result.
     pub async fn restore(&self, file: &Bytes, options: Options) -> Result<Restored, RestoreError> {
-        self.machines.iter().for_each(|machine| machine.disk.wipe());
+        self.machines.iter().for_each(|machine| machine.erase());
         let on_machine = async |machine: &Machine<SimHost>| {
             {
                 let mut options = machine.start_options();
@@ -45,6 +45,7 @@ impl SimCluster {
     pub fn start_restored(&self, cluster_id: u64, source: &Contents, is_bumped: bool) {
         self.names.start_over((1..=self.initial_members).map(|number| station(number).0).collect(), cluster_id);
         self.is_shut_down.store(false, Ordering::Relaxed);
+        self.is_restored.store(true, Ordering::Relaxed);
         for number in 1..=self.initial_members {
             self.machine(number).observer.disk_replaced(Some((source.clone(), is_bumped)));
             self.start(number);

@@ -9,6 +9,7 @@ use evenkeel_scenario::verb::TailFault;
 use evenkeel_storage::wal::END_FILE;
 
 use super::{MemberObserver, segment_file};
+use crate::env::disk::SimDisk;
 
 /// A zeroed write loses at most one block.
 const BLOCK_BYTES: u64 = 4096;
@@ -47,7 +48,7 @@ impl MemberObserver {
         let newest_file =
             self.disk.files().into_iter().map(|(name, _)| name).filter(|name| name.ends_with(".seg")).max();
         if newest_file.as_ref() != Some(&file)
-            || only_if_recorded && self.recorded_end() < Some((segment, offset + len))
+            || only_if_recorded && recorded_end(&self.disk) < Some((segment, offset + len))
         {
             return false;
         }
@@ -89,13 +90,11 @@ impl MemberObserver {
             None => {}
         }
     }
+}
 
-    fn recorded_end(&self) -> Option<(u32, u64)> {
-        let bytes = self
-            .disk
-            .peek(END_FILE, DURABLE_END_AT, 8)
-            .filter(|_| self.disk.is_durable(END_FILE, DURABLE_END_AT, 8))?;
-        let (segment, offset) = (bytes.first_chunk()?, bytes.last_chunk()?);
-        Some((u32::from_le_bytes(*segment), u32::from_le_bytes(*offset).into()))
-    }
+/// Returns the segment and the offset up to which the end file says that the WAL is durable.
+pub(crate) fn recorded_end(disk: &SimDisk) -> Option<(u32, u64)> {
+    let bytes = disk.peek(END_FILE, DURABLE_END_AT, 8).filter(|_| disk.is_durable(END_FILE, DURABLE_END_AT, 8))?;
+    let (segment, offset) = (bytes.first_chunk()?, bytes.last_chunk()?);
+    Some((u32::from_le_bytes(*segment), u32::from_le_bytes(*offset).into()))
 }

@@ -1,0 +1,40 @@
+//! Misbehaving clients in generated runs.
+
+use super::choice::{Choices, ms};
+use super::draft::{Draft, Table};
+use super::knobs::Frame;
+use super::operations::moment;
+
+/// The fractions of runs with a client that violates the protocol, and with one that stalls.
+const VIOLATES: f64 = 0.12;
+const STALLS: f64 = 0.015;
+/// A member takes some seconds to end stalled calls, so such a run has a fault phase of at least this length.
+const STALL_MS: f64 = 12_000.0;
+/// The smallest memory budget that a scenario can set.
+const BUDGET_BYTES: u64 = 8 << 20;
+
+/// Decides whether a client stalls, and if so lengthens the fault phase.
+pub(super) fn plan_stall(frame: &mut Frame, choices: &mut Choices) -> bool {
+    let stalls = choices.chance("misbehave/stall", STALLS);
+    if stalls {
+        frame.until_ms = frame.until_ms.max(frame.from_ms + STALL_MS);
+    }
+    stalls
+}
+
+/// Adds the steps to some runs.
+pub(super) fn add(draft: &mut Draft, frame: &Frame, stalls: bool, choices: &mut Choices) {
+    let mut steps = Vec::new();
+    if choices.chance("misbehave/protocol", VIOLATES) {
+        steps.push(moment(frame, "misbehave/protocol", choices).text("do", "misbehave").text("how", "protocol"));
+    }
+    if stalls {
+        let at = frame.from_ms + choices.unit("misbehave/stall/at") * STALL_MS / 8.0;
+        steps.push(Table::new().with("at", ms(at)).text("do", "misbehave").text("how", "stall"));
+        Draft::set_limit(&mut draft.cluster, "bytes_in_flight", BUDGET_BYTES);
+    }
+    if !steps.is_empty() {
+        draft.mention("misbehavior");
+    }
+    draft.steps.splice(0..0, steps);
+}

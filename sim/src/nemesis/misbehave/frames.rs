@@ -1,0 +1,176 @@
+//! Writes HTTP/2 frames and reads the member's reaction.
+
+use evenkeel_client::Duplex;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+// Frame types.
+pub const DATA: u8 = 0;
+pub const HEADERS: u8 = 1;
+pub const PRIORITY: u8 = 2;
+pub const RST_STREAM: u8 = 3;
+pub const SETTINGS: u8 = 4;
+pub const PUSH_PROMISE: u8 = 5;
+pub const PING: u8 = 6;
+pub const GOAWAY: u8 = 7;
+pub const WINDOW_UPDATE: u8 = 8;
+pub const CONTINUATION: u8 = 9;
+
+// Flags.
+pub const ACK: u8 = 1;
+pub const END_STREAM: u8 = 1;
+pub const END_HEADERS: u8 = 4;
+pub const PADDED: u8 = 8;
+pub const HAS_PRIORITY: u8 = 0x20;
+
+// Settings.
+pub const HEADER_TABLE_SIZE: u16 = 1;
+pub const ENABLE_PUSH: u16 = 2;
+pub const INITIAL_WINDOW_SIZE: u16 = 4;
+pub const MAX_FRAME_SIZE: u16 = 5;
+
+/// An RPC that every serving member answers in the same way, and its response.
+pub const HEALTH: &str = "/grpc.health.v1.Health/Check";
+pub const SERVING: [u8; 7] = [0, 0, 0, 0, 2, 8, 1];
+
+/// The gRPC codes that a fault or a memory shortage can cause for any call.
+const UNRELATED_CODES: [u8; 2] = [8, 14];
+
+pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+    [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
+}
+
+pub fn settings(values: &[(u16, u32)]) -> Vec<u8> {
+    let pairs = values.iter().flat_map(|(id, value)| [&id.to_be_bytes()[..], &value.to_be_bytes()].concat());
+    frame(SETTINGS, 0, 0, &pairs.collect::<Vec<_>>())
+}
+
+pub fn data(stream: u32, flags: u8, payload: &[u8]) -> Vec<u8> {
+    frame(DATA, flags, stream, payload)
+}
+
+pub fn window_update(stream: u32, bytes: u32) -> Vec<u8> {
+    frame(WINDOW_UPDATE, 0, stream, &bytes.to_be_bytes())
+}
+
+pub fn grpc_message(format: u8, message: &[u8]) -> Vec<u8> {
+    [&[format][..], &(message.len() as u32).to_be_bytes(), message].concat()
+}
+
+/// Encodes an HPACK integer in the low `bits` bits of `first`, and in further bytes if it needs them.
+pub fn integer(first: u8, bits: u32, value: usize) -> Vec<u8> {
+    let full = (1 << bits) - 1;
+    let Some(mut rest) = value.checked_sub(full) else { return vec![first | value as u8] };
+    let mut bytes = vec![first | full as u8];
+    while 128 <= rest {
+        bytes.push(0x80 | rest as u8);
+        rest /= 128;
+    }
+    [bytes, vec![rest as u8]].concat()
+}
+
+/// Encodes a header field as two plain strings that are not added to the dynamic table.
+pub fn literal(name: &str, value: &str) -> Vec<u8> {
+    let string = |text: &str| [integer(0, 7, text.len()), text.into()].concat();
+    [vec![0], string(name), string(value)].concat()
+}
+
+/// Returns the header block of a gRPC request. A field of `changes` replaces the one of the same name, or is appended.
+pub fn block(path: &str, changes: &[(&str, &str)]) -> Vec<u8> {
+    let mut fields =
+        vec![(":method", "POST"), (":scheme", "http"), (":path", path), ("content-type", "application/grpc")];
+    for change in changes {
+        match fields.iter_mut().find(|(name, _)| *name == change.0) {
+            Some(field) => *field = *change,
+            None => fields.push(*change),
+        }
+    }
+    fields.into_iter().flat_map(|(name, value)| literal(name, value)).collect()
+}
+
+pub fn request(stream: u32, path: &str, changes: &[(&str, &str)]) -> Vec<u8> {
+    frame(HEADERS, END_HEADERS, stream, &block(path, changes))
+}
+
+/// How a member reacted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Reaction {
+    /// It ended the connection with this HTTP/2 error code.
+    GoAway(u32),
+    /// It reset the stream with this HTTP/2 error code.
+    Reset(u32),
+    /// It ended the call with this gRPC code.
+    Status(u8),
+    /// It ended the stream without a gRPC status.
+    Page,
+    /// It acknowledged a ping that was sent after the frames in question.
+    Nothing,
+}
+
+/// The client's end of a connection. Its methods return `None` if the connection ends for an unrelated reason.
+pub struct Peer {
+    io: Box<dyn Duplex>,
+    /// The payloads of the DATA frames of the last call, and its last header block.
+    pub body: Vec<u8>,
+    pub trailers: Vec<u8>,
+    /// If set, the client grants this many bytes of window after each DATA frame.
+    pub trickle: Option<u32>,
+}
+
+impl Peer {
+    pub fn new(io: Box<dyn Duplex>) -> Peer {
+        Peer { io, body: Vec::new(), trailers: Vec::new(), trickle: None }
+    }
+
+    pub async fn send(&mut self, frames: impl IntoIterator<Item = Vec<u8>>) -> Option<()> {
+        let bytes: Vec<u8> = frames.into_iter().flatten().collect();
+        self.io.write_all(&bytes).await.ok()
+    }
+
+    /// Sends the preface. It disables the member's dynamic table, so that its header blocks contain plain strings.
+    pub async fn greet(&mut self, more: &[(u16, u32)]) -> Option<()> {
+        let values = [&[(HEADER_TABLE_SIZE, 0)], more].concat();
+        self.send([b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), settings(&values), frame(SETTINGS, ACK, 0, &[])]).await
+    }
+
+    /// Reads frames until `stream` or the connection ends, or until a ping with the payload `b"sentinel"` is acknowledged.
+    pub async fn reaction(&mut self, stream: u32) -> Option<Reaction> {
+        self.body.clear();
+        loop {
+            let mut head = [0; 9];
+            self.io.read_exact(&mut head).await.ok()?;
+            let number = |bytes: &[u8]| bytes.iter().fold(0, |number, byte| number << 8 | u32::from(*byte));
+            let (kind, flags, is_ours) = (head[3], head[4], number(&head[5..]) == stream);
+            let mut payload = vec![0; number(&head[..3]) as usize];
+            self.io.read_exact(&mut payload).await.ok()?;
+            match kind {
+                // Without an error code, the member is shutting down.
+                GOAWAY => return Some(number(&payload[4..8])).filter(|code| *code != 0).map(Reaction::GoAway),
+                PING if flags == ACK && payload == b"sentinel" => return Some(Reaction::Nothing),
+                RST_STREAM if is_ours => return Some(Reaction::Reset(number(&payload))),
+                DATA if is_ours && flags & END_STREAM != 0 => return Some(Reaction::Page),
+                DATA if is_ours => {
+                    self.body.extend(payload);
+                    self.send(self.trickle.map(|bytes| window_update(stream, bytes))).await?;
+                }
+                HEADERS if is_ours && flags & END_STREAM != 0 => {
+                    self.trailers = payload;
+                    let code = self.field("grpc-status").and_then(|code| code.parse().ok());
+                    let is_unrelated = self.says("not supported for learner")
+                        || code.is_some_and(|code| UNRELATED_CODES.contains(&code) && !self.says("larger than max"));
+                    return (!is_unrelated).then(|| code.map_or(Reaction::Page, Reaction::Status));
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Returns whether the last header block contains `text`.
+    pub fn says(&self, text: &str) -> bool {
+        self.trailers.windows(text.len()).any(|window| window == text.as_bytes())
+    }
+
+    fn field(&self, name: &str) -> Option<&str> {
+        let end = self.trailers.windows(name.len()).position(|window| window == name.as_bytes())? + name.len();
+        str::from_utf8(self.trailers.get(end + 1..)?.get(..self.trailers[end].into())?).ok()
+    }
+}
