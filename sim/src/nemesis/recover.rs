@@ -253,6 +253,10 @@ impl Rehearsal<'_> {
         let applied = source.applied.min(last.index.0);
         let mut entries = directory.wal.iter().flat_map(|wal| wal.entries());
         let is_committed = entries.all(|(entry, _)| entry.index.0 != applied || entry.term.0 == source.term);
+        // A member that has applied nothing since its start has not reported a new revision yet.
+        let checkpoint = &directory.checkpoint;
+        let committed =
+            if applied <= checkpoint.start.index.0 { checkpoint.state.store.revision().0 } else { source.revision };
         let observer = Arc::new(StateAt { index: last.index.0, found: Mutex::default() });
         for is_forced in [true, false] {
             let started = self.side.start((MACHINE, self.member), self.config(is_forced), &self.disk, observer.clone());
@@ -270,7 +274,7 @@ impl Rehearsal<'_> {
         if let Some(difference) = found.difference(&Contents::of_state(&state), false) {
             return Err(format!("the new cluster {difference}, unlike the state that the offline tools compute"));
         }
-        let (oldest, newest) = (hash.compact_revision.max(1), source.revision.min(state.store.revision().0));
+        let (oldest, newest) = (hash.compact_revision.max(1), committed.min(state.store.revision().0));
         if is_committed && oldest <= newest {
             self.side.read(&connection, oldest, newest).await
         } else {
