@@ -53,12 +53,14 @@ impl Line {
     }
 }
 
-/// Reads a trace file. A truncated last line, which a crash can leave, is ignored.
+/// Reads a trace file. A truncated last line, which a crash can leave, is ignored. So are the members' log
+/// messages, which are not events of the run.
 #[expect(clippy::disallowed_methods, reason = "reads real files in the parent, outside every run")]
 pub fn read(path: &Path) -> io::Result<Vec<Line>> {
     let mut lines = Vec::new();
     for line in BufReader::new(File::open(path)?).lines() {
-        match serde_json::from_str(&line?) {
+        match serde_json::from_str::<Line>(&line?) {
+            Ok(line) if line.kind() == "log" => {}
             Ok(line) => lines.push(line),
             Err(error) if error.is_eof() => break,
             Err(error) => return Err(io::Error::new(io::ErrorKind::InvalidData, error)),
