@@ -188,14 +188,5 @@ pub fn is_serializable(request: &pb::TxnRequest) -> bool {
     })
 }
 
-/// Whether any branch of the transaction, or of a nested one, contains a put.
-pub fn has_put(request: &pb::TxnRequest) -> bool {
-    request.success.iter().chain(&request.failure).any(|op| match &op.request {
-        Some(PbOp::RequestPut(_)) => true,
-        Some(PbOp::RequestTxn(nested)) => has_put(nested),
-        _ => false,
-    })
-}
-
 #[cfg(test)]
 mod tests;

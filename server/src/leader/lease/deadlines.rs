@@ -100,11 +100,6 @@ enum Arrival {
 }
 
 impl Renewing<'_> {
-    /// Whether the renewal arrived before the lease's deadline.
-    pub fn in_time(&self) -> bool {
-        !matches!(self.came, Arrival::Late | Arrival::BeforeGrant)
-    }
-
     fn is_for(&self, timed: &Timed) -> bool {
         matches!(self.came, Arrival::Early | Arrival::BeforeGrant) || self.came == Arrival::InTime(timed.granted_at)
     }

@@ -250,14 +250,3 @@ fn a_transaction_is_serializable_when_all_its_ranges_are() {
         assert_eq!(is_serializable(&request), expected, "{request:?}");
     }
 }
-
-#[test]
-fn a_put_anywhere_in_a_transaction_is_seen() {
-    let put = || pb_op(PbOp::RequestPut(pb_put("k", "v")));
-    let nested = |op| pb_op(PbOp::RequestTxn(pb::TxnRequest { failure: vec![op], ..Default::default() }));
-    let delete = || pb_op(PbOp::RequestDeleteRange(pb::DeleteRangeRequest::default()));
-    for (op, expected) in [(put(), true), (nested(put()), true), (delete(), false), (nested(delete()), false)] {
-        let request = pb::TxnRequest { success: vec![op], ..Default::default() };
-        assert_eq!(has_put(&request), expected, "{request:?}");
-    }
-}

@@ -258,7 +258,6 @@ fn a_renewal_that_came_in_time_holds_the_lease_until_it_is_answered() {
         due.into_iter().map(|due| due.id.0).collect::<Vec<i64>>()
     };
     let (first, second, late) = (asked(1, 9), asked(1, 9), asked(2, 13));
-    assert!(first.in_time() && !late.in_time());
     assert_eq!(due(13), [2], "nobody asked for this one in time");
     assert_eq!(due(17), [1, 2], "nothing holds it for ever");
     assert_eq!(rig.leases.renew(&late, lease(2), after(13)), Renewal::Expired);
@@ -287,6 +286,20 @@ fn a_renewal_that_came_before_its_leader_had_caught_up_is_in_time() {
     assert_eq!(rig.leases.renew(&early, lease, end), Renewal::Renewed);
     drop(early);
     assert!(rig.leases.due(end + Duration::from_secs(10), usize::MAX).is_some());
+}
+
+#[test]
+fn a_renewal_that_overtakes_the_grant_holds_the_lease_until_it_is_answered() {
+    let mut rig = Rig::leading(&[]);
+    let leases = std::mem::take(&mut rig.leases);
+    let (early, given_up) = (leases.asked(LeaseId(1), TERM, rig.now), leases.asked(LeaseId(1), TERM, rig.now));
+    drop(given_up);
+    rig.grant(1, 10);
+    leases.applied(&Command::LeaseGrant { id: LeaseId(1), ttl_seconds: 10 }, &rig.store, rig.now);
+    let end = rig.now + Duration::from_secs(10) + GRACE;
+    assert!(leases.due(end, usize::MAX).is_none(), "the pending renewal holds the lease");
+    drop(early);
+    assert!(leases.due(end, usize::MAX).is_some());
 }
 
 #[test]
