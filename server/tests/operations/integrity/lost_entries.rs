@@ -66,6 +66,32 @@ async fn a_single_member_refuses_a_corrupt_last_write_until_the_loss_is_accepted
 }
 
 #[tokio::test]
+async fn a_wal_that_lacks_values_of_the_checkpoint_is_refused_even_if_its_end_file_matches() {
+    let mut cluster = filled(1, "--snapshot-count=2").await;
+    let node = &mut cluster.nodes[0];
+    node.terminate();
+    let older = [files(node, "wal", ".seg").remove(0), node.data().join("member/wal-end")]
+        .map(|path| (std::fs::read(&path).unwrap(), path));
+    start(node);
+    rpc(node).ok("KV/Put", &format!("key: 'new' value: '{}'", value("new"))).await;
+    // The second checkpoint from now has begun after the put.
+    for _ in 0..2 {
+        let before = files(node, "checkpoint", ".ckpt").pop();
+        until("there is a new checkpoint", async || {
+            rpc(node).ok("Lease/LeaseGrant", "TTL: 999").await;
+            before < files(node, "checkpoint", ".ckpt").pop()
+        })
+        .await;
+    }
+    node.terminate();
+    older.iter().for_each(|(bytes, path)| std::fs::write(path, bytes).unwrap());
+    node.start();
+    let (status, log) = node.ends();
+    assert!(status.code() == Some(1) && log.contains("the checkpoint has 1 values that were written later"), "{log}");
+    assert!(older.iter().all(|(bytes, path)| std::fs::read(path).unwrap() == *bytes), "the WAL was changed");
+}
+
+#[tokio::test]
 async fn a_follower_that_is_rolled_back_is_repaired_and_both_sides_say_so() {
     let mut cluster = filled(3, "--election-timeout=5000").await;
     let (leader, copy) = (leader(&cluster), cluster.directory().join("copy"));
