@@ -1,7 +1,8 @@
 //! Finds the shipped code by following the module trees of the server, the client and the crates that they use.
 //!
-//! Tests, mutants, failpoints and other code that only the simulator has are not shipped. Code is classified by whole
-//! lines, which is exact for formatted sources.
+//! Tests, mutants, failpoints and other code that only the simulator has are not shipped. Neither are deprecated
+//! aliases, which the lints forbid the server and the client to call. Code is classified by whole lines, which is
+//! exact for formatted sources.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -196,7 +197,7 @@ impl Scan {
     fn conditional(&mut self, attributes: &[Attribute], node: &dyn Spanned, inside: impl FnOnce(&mut Scan)) {
         let conditions = || attributes.iter().filter(|attribute| attribute.path().is_ident("cfg"));
         let is_built = |simulator| conditions().all(|attribute| is_enabled(&attribute.meta, simulator));
-        if !is_built(false) {
+        if !is_built(false) || attributes.iter().any(|attribute| attribute.path().is_ident("deprecated")) {
             return self.not_shipped.push(lines(node.span()));
         }
         let outer = self.simulated;
@@ -334,6 +335,8 @@ mod tests {
             fn open() {}
             #[cfg(madsim)]
             fn open_simulated() {}
+            #[deprecated]
+            fn add(&self) {}
         }                                                      // yes
         #[cfg(all(test, not(madsim)))]
         mod tests { fn appends() {} }";
