@@ -13,7 +13,7 @@
 //! | `no leader` | The member has no leader, or a full disk |
 //! | `server stopped` | A member is shutting down |
 //! | `rpc not supported for learner` | The member does not know itself to be a voter |
-//! | Corrupt data | Corruption was injected |
+//! | Corrupt data | Corruption was injected, and for a range it was injected on this member |
 //! | `connection reset` | The member's process has ended at some time before |
 //! | A timeout, a leader change or a broken connection | The cluster was not steady: see [`Limits::settle_nanos`] |
 //!
@@ -321,7 +321,11 @@ impl Rejections {
         } else if says("not supported for learner") {
             (states().any(|state| state.is_learner != Some(false)), "the member is a voter")
         } else if says("corrupt cluster") || says("are damaged") {
-            (self.has_held(Condition::Corrupt, MemberId::ANY, 0), "no data was corrupted")
+            // The CORRUPT alarm rejects the writes of all members, but a member reads its own data unless its disk is full.
+            let is_local =
+                matches!(request, Some(Request::Range(_))) && !self.has_held(Condition::DiskFull, MemberId::ANY, 0);
+            let reader = if is_local { error.member } else { MemberId::ANY };
+            (self.has_held(Condition::Corrupt, reader, 0), "the data that it needs was never corrupted")
         } else if let Some(request) = request.as_ref().filter(|_| says("lease not found")) {
             (names_lease(request), "the request names no lease")
         } else if says("connection reset") && self.has_stopped(error.member) {

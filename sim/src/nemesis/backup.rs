@@ -3,8 +3,8 @@
 //!
 //! The new members lose power immediately after the restore. Each is then started and asked for all keys, at the
 //! backup's revision and at earlier ones, and the checker compares the results with the original history. The state that
-//! each member loads must also equal the backup's source in its leases, users and roles. Corrupt copies of the file must be
-//! rejected.
+//! each member loads must also equal the backup's source in its leases, users and roles. Corrupt copies of the file, and a start
+//! with wrong flags, must be rejected.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +21,7 @@ use evenkeel_scenario::verb;
 
 use super::side_cluster::{MACHINES, QUICK_DISK, SideCluster, name};
 use super::steps::Nemesis;
+use super::wrong_flags::start_with_wrong_flags;
 use crate::cluster::Cluster;
 use crate::cluster::connection::Connection;
 use crate::env::disk::SimDisk;
@@ -34,6 +35,8 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 const UNCHECKED_COPIES: u64 = 8;
 /// The size of a page of a snapshot file, and of the part of a page that describes its structure.
 const PAGE_BYTES: (u64, u64) = (4096, 64);
+/// The size of the SHA-256 at the end of a snapshot file.
+const CHECKSUM_BYTES: usize = 32;
 
 /// Downloads a complete snapshot file. Also returns the revision in the response header.
 async fn save(connection: &Connection) -> Result<(Bytes, i64), tonic::Status> {
@@ -128,6 +131,8 @@ impl Nemesis {
             side.add(machine, NodeId(made.ids.member));
             members.push((machine, NodeId(made.ids.member), disk));
         }
+        let empty = SimDisk::new("empty", &self.draws, QUICK_DISK);
+        start_with_wrong_flags(side, members[0].1, &members[0].2, &empty).await?;
         for (machine, member, disk) in members {
             let started = side.start((machine, member), side.config(machine), &disk, observer.clone()).await;
             started.map_err(|error| error.to_string())?;
@@ -158,6 +163,7 @@ impl Nemesis {
         let kept = side.below("truncated", 2 * page_bytes) as usize;
         let truncated = (file.slice(..kept), format!("that ends after {kept} bytes"));
         let mut copies = vec![(flipped(side.below("bit", 8 * len)), false, true), (truncated, true, true)];
+        copies.push(((file.slice(..file.len() - CHECKSUM_BYTES), "without its checksum".into()), false, true));
         copies.extend((0..UNCHECKED_COPIES).map(|_| (flipped(in_structure()), true, false)));
         for ((copy, how), skip_hash_check, must_fail) in copies {
             let disk = SimDisk::new("corrupt", &self.draws, QUICK_DISK);

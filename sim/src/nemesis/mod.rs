@@ -33,3 +33,4 @@ mod restore;
 #[cfg(madsim)]
 mod side_cluster;
 pub mod steps;
+mod wrong_flags;

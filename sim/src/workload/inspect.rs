@@ -14,6 +14,7 @@ use evenkeel_raft::NodeId;
 use tonic::Status;
 
 use super::client::Client;
+use super::invalid::MISSING;
 use super::users::ROLES;
 use crate::cluster::connection::{Connection, ROOT, typed};
 use crate::cluster::convert::rights_of;
@@ -27,7 +28,7 @@ impl Client {
         let present = self.shared.names.present();
         let member = MemberId(present[self.below("inspect", present.len() as u64) as usize]);
         let (connection, sent) = (self.pinned(member), self.shared.run_log.now());
-        let choice = self.below("inspect", 7);
+        let choice = self.below("inspect", 8);
         if choice == 6 {
             // The check of errors requires that a learner rejects this, and that a voter does not.
             self.call(member, Request::Put(Put { key: self.key(), value: self.value(), ..Put::default() })).await;
@@ -40,6 +41,7 @@ impl Client {
                 2 => self.hashes(member).await,
                 3 => self.health(connection).await,
                 5 if self.shared.is_white_box => self.users_and_roles(connection).await,
+                7 => self.odd_comparison(connection).await,
                 _ => self.alarms(connection).await,
             }
         };
@@ -123,6 +125,20 @@ impl Client {
             }
         };
         Ok((statuses != [serving]).then(|| format!("serves clients, but its health service reports {statuses:?}")))
+    }
+
+    /// Compares a key that does not exist, without an operand and possibly with enum values that the API does not define. As in etcd,
+    /// a missing operand is zero, an unknown target compares as equal, an unknown result holds, and no comparison of the value holds.
+    async fn odd_comparison(&self, connection: &Connection) -> Result<Option<String>, Status> {
+        use pb::compare::{CompareResult, CompareTarget};
+        let (result, target) = (self.below("inspect", 5) as i32, self.below("inspect", 6) as i32);
+        let expected = target != CompareTarget::Value as i32
+            && matches!(CompareResult::try_from(result), Ok(CompareResult::Equal) | Err(_));
+        let compare = vec![pb::Compare { key: MISSING, result, target, ..Default::default() }];
+        let succeeded = connection.txn(pb::TxnRequest { compare, ..Default::default() }).await?.succeeded;
+        Ok((succeeded != expected).then(|| {
+            format!("evaluates the comparison of a missing key with result {result} and target {target} as {succeeded}")
+        }))
     }
 
     /// A listed NOSPACE alarm needs the same cause as a write that it rejects.

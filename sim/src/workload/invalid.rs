@@ -16,8 +16,10 @@ const TXN_OPS_MAX: usize = 128;
 const TOO_LARGE_BYTES: usize = 1_600_000;
 /// The probability of that request, which is expensive to simulate.
 const TOO_LARGE: f64 = 0.01;
+/// The share of the requests that are about members, versions, users or roles.
+const ADMIN: f64 = 0.3;
 /// A key that no valid request writes.
-const MISSING: Bytes = Bytes::from_static(b"missing");
+pub(super) const MISSING: Bytes = Bytes::from_static(b"missing");
 
 fn txn(operations: impl IntoIterator<Item = Op>) -> pb::TxnRequest {
     let success = operations.into_iter().map(|op| pb::RequestOp { request: Some(op) }).collect();
@@ -28,7 +30,7 @@ fn txn(operations: impl IntoIterator<Item = Op>) -> pb::TxnRequest {
 fn is_unrelated(status: &Status) -> bool {
     use Code::*;
     [Unavailable, DeadlineExceeded, Cancelled, ResourceExhausted, DataLoss].contains(&status.code())
-        || status.message().contains("not supported for learner")
+        || ["not supported for learner", "cluster version not found"].iter().any(|text| status.message().contains(text))
 }
 
 impl Client {
@@ -36,12 +38,19 @@ impl Client {
     pub(super) async fn send_invalid(self) {
         let (member, sent) = (self.one_of(&self.group.knobs.on), self.shared.run_log.now());
         let connection = self.pinned(member);
-        let call = Box::pin(self.invalid_request(connection));
+        let call = Box::pin(async {
+            if self.chance("invalid", ADMIN) {
+                let (expected, outcome) = Box::pin(self.invalid_admin_request(connection)).await;
+                return (expected.to_owned(), outcome);
+            }
+            let (expected, outcome) = self.invalid_request(connection).await;
+            (format!("etcdserver: {expected}"), outcome)
+        });
         let Some((expected, outcome)) = connection.bounded(call, self.group.knobs.timeout.to_std()).await else {
             return;
         };
         let got = match outcome {
-            Err(status) if is_unrelated(&status) || status.message() == format!("etcdserver: {expected}") => return,
+            Err(status) if is_unrelated(&status) || status.message() == expected => return,
             Err(status) => format!("responded with \"{}\"", status.message()),
             Ok(()) => "accepted it".to_owned(),
         };
@@ -56,7 +65,7 @@ impl Client {
         let valid = pb::PutRequest { key: self.key(), value: self.value(), ..Default::default() };
         let missing = pb::PutRequest { key: MISSING, ..Default::default() };
         let read = pb::RangeRequest { key: valid.key.clone(), ..Default::default() };
-        let (expected, put) = match self.below("invalid", 13) {
+        let (expected, put) = match self.below("invalid", 14) {
             // As in etcd, the quota is checked first, and a request that exceeds it raises the alarm.
             _ if self.chance("invalid", TOO_LARGE) && 8 * TOO_LARGE_BYTES as u64 <= self.shared.quota_bytes => {
                 ("request is too large", pb::PutRequest { value: vec![b'.'; TOO_LARGE_BYTES].into(), ..valid })
@@ -106,6 +115,13 @@ impl Client {
                 return ("key is not provided", connection.txn(request).await.map(drop));
             }
             11 => return ("key is not provided", connection.range(Default::default()).await.map(drop)),
+            12 => {
+                let mut request = txn([Op::RequestPut(valid)]);
+                request.compare.push(pb::Compare::default());
+                // The malformed operation comes later in etcd's order, so it must not decide the error.
+                request.failure.extend(self.chance("invalid", 0.5).then_some(pb::RequestOp { request: None }));
+                return ("key is not provided", connection.txn(request).await.map(drop));
+            }
             _ => {
                 let grant = pb::LeaseGrantRequest { ttl: evenkeel_mvcc::LEASE_TTL_SECONDS_MAX + 1, id: 0 };
                 return ("too large lease TTL", connection.lease_grant(grant).await.map(drop));

@@ -12,6 +12,7 @@ mod balanced;
 pub mod client;
 mod inspect;
 mod invalid;
+mod invalid_admin;
 pub(crate) mod keys;
 pub mod leases;
 pub mod location;

@@ -44,6 +44,8 @@ fn connection_errors() -> Vec<Case> {
     let (protocol, size, compression) = (GoAway(PROTOCOL_ERROR), GoAway(FRAME_SIZE_ERROR), GoAway(COMPRESSION_ERROR));
     let (flow, calm) = (GoAway(FLOW_CONTROL_ERROR), GoAway(ENHANCE_YOUR_CALM));
     let unfinished = frame(HEADERS, 0, STREAM, &block(HEALTH, &[]));
+    // This field is added to the dynamic table, where a single byte refers to it.
+    let large_field = [&[0x40], &literal("a", &"b".repeat(4_000))[1..]].concat();
     vec![
         ("DATA on stream 0", vec![data(0, 0, b"x")], protocol.clone()),
         ("DATA on an idle stream", vec![data(STREAM, 0, b"x")], protocol.clone()),
@@ -71,6 +73,12 @@ fn connection_errors() -> Vec<Case> {
         ("an oversized dynamic table", headers(&integer(0x20, 5, 4097)), compression),
         ("a flood of pings", vec![frame(PING, 0, 0, &[0; 8]).repeat(FLOOD)], calm.clone()),
         ("a flood of settings", vec![settings(&[]).repeat(FLOOD)], calm.clone()),
+        ("a flood of empty DATA frames", vec![open(), data(STREAM, 0, &[]).repeat(10 * FLOOD)], calm.clone()),
+        (
+            "a header block that expands to 20 MB",
+            headers(&[large_field, vec![0x80 | 62; 5_000]].concat()),
+            calm.clone(),
+        ),
         ("a flood of CONTINUATION frames", vec![unfinished, frame(CONTINUATION, 0, STREAM, &[]).repeat(FLOOD)], calm),
     ]
 }
@@ -110,6 +118,7 @@ fn rejected_calls() -> Vec<Case> {
         ("another content type", call(HEALTH, &[("content-type", "text/html")], &health), Page),
         ("a path without a method", call("health", &[], &health), Status(UNIMPLEMENTED)),
         ("an unknown method", call("/etcdserverpb.KV/Nothing", &[], &health), Status(UNIMPLEMENTED)),
+        ("a path that is not ASCII", call("/caf\u{e9}%/Get", &[], &health), Status(UNIMPLEMENTED)),
         ("an unknown watch method", call("/etcdserverpb.Watch/Nothing", &[], &health), Status(UNIMPLEMENTED)),
         ("no message", call(HEALTH, &[], &[]), Status(UNKNOWN)),
         ("a partial message", call(HEALTH, &[], &[0, 0, 0, 0, 9, 1]), Status(UNKNOWN)),
