@@ -138,10 +138,13 @@ impl MemberObserver {
         self.refused(evenkeel::cluster::NOT_A_MEMBER);
     }
 
-    /// Reads a value from the member's WAL. Returns an empty value if the disk has lost or corrupted it.
-    fn value(&self, at: &ValueRef) -> Bytes {
+    /// Reads a value from the member's WAL. Returns `None` if the disk has lost or corrupted it.
+    fn value(&self, at: &ValueRef) -> Option<Bytes> {
+        if at.is_empty() {
+            return Some(Bytes::new());
+        }
         let found = self.disk.peek(&segment_file(at.segment), at.offset.into(), at.len as usize);
-        found.filter(|value| value_crc(value) == at.crc).unwrap_or_default()
+        found.filter(|value| value_crc(value) == at.crc)
     }
 
     /// Reports the written batches that have become durable.

@@ -191,7 +191,8 @@ impl MemberObserver {
                     ("revision", Value::I64(revision)),
                     ("state", Value::U128(state_hash)),
                 ];
-                let writes = changes.map(|changes| writes(changes, |at| self.value(at)));
+                // A put that keeps the previous value does not read it, so it succeeds even if the value is corrupt.
+                let writes = changes.and_then(|changes| writes(changes, |at| self.value(at)));
                 let cause = match lease_revoked {
                     Some(lease) => Cause::LeaseRevoked(LeaseId(lease)),
                     None => writes.as_deref().map_or(Cause::Unknown, |writes| self.names.cause(writes)),
@@ -392,19 +393,19 @@ fn payload_hash(payload: &Payload) -> u64 {
     (u64::from(crc32c::crc32c(bytes)) << 32) | (bytes.len() as u64 + 1)
 }
 
-fn writes(changes: &evenkeel_mvcc::RevisionEvents, value: impl Fn(&ValueRef) -> Bytes) -> Vec<Write> {
+fn writes(changes: &evenkeel_mvcc::RevisionEvents, value: impl Fn(&ValueRef) -> Option<Bytes>) -> Option<Vec<Write>> {
     let write = |event: &evenkeel_mvcc::Event| {
         let key = event.row.key.to_vec().into();
         let live = match event.kind {
             EventKind::Delete => None,
             EventKind::Put => Some(Live {
-                value: value(&event.row.value),
+                value: value(&event.row.value)?,
                 created: Revision(event.row.create.0),
                 version: event.row.version,
                 lease: LeaseId(event.row.lease.0),
             }),
         };
-        Write { key, live }
+        Some(Write { key, live })
     };
     changes.events.iter().map(write).collect()
 }
