@@ -1,12 +1,12 @@
 //! Verifies every checksum of a data directory: those of the checkpoint, of all WAL batches and of all values in use.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use evenkeel_mvcc::{Key, Revision};
 use evenkeel_storage::wal::{Dump, Dumped, END_FILE, LossKind, segment_path};
 use evenkeel_storage::{OpenMode, ReadPriority, value_crc, without_advice};
 
-use super::Directory;
+use super::{Directory, auth_changes};
 use crate::state::values::values_of;
 
 /// A report lists at most this many WAL problems, and at most this many corrupt values.
@@ -38,6 +38,8 @@ pub struct Report {
     pub problems: Vec<String>,
     /// The first and the last of the entries that are known to be lost.
     pub lost_entries: Option<(u64, u64)>,
+    /// The kinds of the changes to users, roles and authentication among the readable ones of these.
+    pub lost_auth_changes: BTreeSet<String>,
     /// Whether the member votes only for candidates that have the entries which it may have lost.
     pub awaits_entries: bool,
     /// The number of values in use that cannot be read.
@@ -108,10 +110,16 @@ impl Directory {
                 );
             }
         }
+        if let Some(index) = self.blocking_entry().await {
+            let verdict = if self.has_other_voters() { Verdict::Degraded } else { Verdict::Unusable };
+            report
+                .found(verdict, format!("entry {index} cannot be applied, because it compares or sorts a lost value"));
+        }
         if Verdict::Degraded <= report.verdict {
             let salvage = self.salvage().await?;
             let (first, last) = (salvage.last().index.next().0, salvage.highest().0);
             report.lost_entries = (first <= last).then_some((first, last));
+            report.lost_auth_changes = auth_changes(&salvage);
         }
         Ok(())
     }

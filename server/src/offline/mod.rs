@@ -3,22 +3,25 @@
 
 pub mod check;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use evenkeel_mvcc::Store;
-use evenkeel_raft::{Entry, Index, Mutants, Position};
+use evenkeel_proto::etcdserverpb as pb;
+use evenkeel_raft::{Entry, Index, Mutants, Payload, Position};
 use evenkeel_storage::checkpoint::stored_identity;
 use evenkeel_storage::wal::{Dump, Identity, Salvage, Survey};
 use evenkeel_storage::{Disk, Options, SegmentUse, ValueError, Wal, WalError, guard};
+use prost::Message;
 
 use crate::cluster::apply::logged;
 use crate::disk::checkpoint::{self, Loaded};
 use crate::integrity::wal::{has_other_voters, refusal};
 use crate::member::Ids;
-use crate::state::replay::replay;
+use crate::metrics::RequestKind;
+use crate::state::replay::{ReplayError, replay};
 use crate::state::values::ValueReader;
-use crate::state::{Cluster, State};
+use crate::state::{Cluster, State, auth};
 
 /// The advice for a directory that [lacks its WAL](Directory::lacks_wal).
 pub const NO_WAL: &str =
@@ -41,6 +44,8 @@ pub struct Accepted {
     pub last: Position,
     /// The highest index that the log is known to have reached.
     pub highest: Index,
+    /// The kinds of the changes to users, roles and authentication that are known to be discarded.
+    pub auth_changes: BTreeSet<String>,
 }
 
 impl Directory {
@@ -79,17 +84,30 @@ impl Directory {
     pub async fn last(&self) -> Result<Position, String> {
         match &self.wal {
             Ok(survey) if survey.loss().is_none() => Ok(survey.last()),
-            _ => Ok(self.salvage().await?.last()),
+            _ => Ok(self.readable().await?.last()),
         }
     }
 
     /// The state after all readable entries, committed or not.
     pub async fn replay(&self) -> Result<State, String> {
+        self.try_replay().await?.map_err(|error| error.to_string())
+    }
+
+    async fn try_replay(&self) -> Result<Result<State, ReplayError>, String> {
         let (survey, mut state) = (self.wal.as_ref().map_err(ToString::to_string)?, self.checkpoint.state.clone());
         let values = ValueReader::new(survey.values(), &Store::new()).map_err(|error| error.to_string())?;
         // Insert the final members first, so that the entries in which they publish their names can be applied.
         state.change_cluster(|cluster| cluster.members = self.cluster().members);
-        replay(state, survey.entries(), &values).await
+        Ok(replay(state, survey.entries(), &values).await)
+    }
+
+    /// The first entry that needs a lost value. A member stops at this entry unless a peer supplies the value. The entries
+    /// can be applied only if there is no [refusal](Directory::refusal), so accepting another loss may reveal such an entry.
+    pub async fn blocking_entry(&self) -> Option<Index> {
+        if self.refusal().is_some() {
+            return None;
+        }
+        self.try_replay().await.ok()?.err().filter(|error| error.needs_lost_value).map(|error| error.index)
     }
 
     /// The reason why a member cannot start from this directory, if there is one.
@@ -105,11 +123,13 @@ impl Directory {
 
     /// Discards what cannot be read, so that a member can start from the rest. Returns `None` if nothing has to be
     /// discarded. Unless `force` is set, it fails when the entries may exist elsewhere: on other members, or on a disk
-    /// that is not mounted.
+    /// that is not mounted. It also fails then if it would undo a change to users, roles or authentication.
     pub async fn accept_loss(self, force: bool) -> Result<Option<Accepted>, String> {
         let is_complete = |survey: &Survey| survey.loss().is_none() && survey.missing_entries().is_none();
         match &self.wal {
-            Ok(survey) if is_complete(survey) && self.refusal().is_none() => return Ok(None),
+            Ok(survey) if is_complete(survey) && self.refusal().is_none() && self.blocking_entry().await.is_none() => {
+                return Ok(None);
+            }
             Err(error @ (WalError::Io { .. } | WalError::OtherFormat { .. } | WalError::Foreign { .. })) => {
                 return Err(error.to_string());
             }
@@ -117,16 +137,20 @@ impl Directory {
         }
         let salvage = self.salvage().await?;
         let configuration = self.cluster_after(salvage.entries().iter()).configuration;
+        if !force && (self.has_other_members() || configuration.members().iter().any(|id| id.0 != self.ids.member)) {
+            return Err("the cluster has other members, and accepting this loss can lose acknowledged writes that they still have. \
+                        `evenkeel util check` says how to recover from them. If they have lost their data too, or if they have no quorum \
+                        and this is the newest directory, repeat this command with --force"
+                .into());
+        }
         if !force && self.lacks_wal().await {
             return Err(format!("{NO_WAL} If the whole WAL is permanently lost, repeat this command with --force"));
         }
-        if !force && (self.has_other_members() || configuration.members().iter().any(|id| id.0 != self.ids.member)) {
-            return Err("the cluster has other members, and accepting this loss can lose acknowledged writes that they still have. \
-                        `evenkeel util check` says how to recover from them. If they have lost their data too, repeat this \
-                        command with --force"
-                .into());
+        let auth_changes = auth_changes(&salvage);
+        if !force && !auth_changes.is_empty() {
+            return Err(format!("{} To accept that, repeat this command with --force", auth_warning(&auth_changes)));
         }
-        let accepted = Accepted { last: salvage.last(), highest: salvage.highest() };
+        let accepted = Accepted { last: salvage.last(), highest: salvage.highest(), auth_changes };
         guard::install(&*self.disk).await.map_err(|error| format!("{}: {error}", guard::GUARD))?;
         let written = salvage.write(&self.disk, Options::new(self.identity()), self.values_end()).await;
         let start = written.map_err(|error| error.to_string())?;
@@ -144,7 +168,16 @@ impl Directory {
         logged(self.checkpoint.state.members(), entries).last().unwrap_or_default()
     }
 
+    /// The entries that accepting the loss keeps.
     async fn salvage(&self) -> Result<Salvage, String> {
+        let mut salvage = self.readable().await?;
+        if let Some(index) = self.blocking_entry().await {
+            salvage.discard_from(index);
+        }
+        Ok(salvage)
+    }
+
+    async fn readable(&self) -> Result<Salvage, String> {
         Salvage::read(&self.disk, self.identity(), self.checkpoint.start).await.map_err(|error| error.to_string())
     }
 
@@ -164,4 +197,26 @@ impl Directory {
         let missing = self.values_end().into_keys().find(|needed| present.iter().all(|it| it.segment != *needed))?;
         Some(ValueError::Gone { segment: missing }.to_string())
     }
+}
+
+/// The kinds of the discarded entries that change users, roles or authentication.
+fn auth_changes(salvage: &Salvage) -> BTreeSet<String> {
+    let request = |entry: &Entry| match &entry.payload {
+        Payload::Data(data) => pb::InternalRaftRequest::decode(&data[..]).ok(),
+        Payload::Empty | Payload::Config(_) => None,
+    };
+    let changes = salvage.discarded().filter_map(request).filter(|it| auth::after(&Default::default(), it).is_some());
+    changes.map(|request| format!("{:?}", RequestKind::of(&request))).collect()
+}
+
+/// The warning for discarded entries. `changes` are the kinds of the readable ones that change users, roles or authentication.
+pub fn auth_warning(changes: &BTreeSet<String>) -> String {
+    let cause = match Vec::from_iter(changes.iter().map(String::as_str)).join(", ") {
+        kinds if kinds.is_empty() => "If you use authentication, the unreadable entries may have changed it".to_owned(),
+        kinds => format!("The lost entries change users, roles or authentication ({kinds})"),
+    };
+    format!(
+        "{cause}. Without them, authentication may be off, and old passwords and permissions may work again. Keep clients \
+         away until you have checked `etcdctl auth status`, the users and the roles."
+    )
 }

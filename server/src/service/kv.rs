@@ -7,7 +7,7 @@ use evenkeel_auth::Caller;
 use evenkeel_mvcc::{Response as Applied, Store, Txn};
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_proto::etcdserverpb::kv_server::Kv;
-use evenkeel_storage::{Hold, Purpose};
+use evenkeel_storage::{Hold, Purpose, ValueError};
 use futures_util::TryStreamExt;
 use prost::Message;
 use tonic::{Request, Response, Status};
@@ -236,7 +236,7 @@ impl KvService {
         let bytes = self.demand(call_info).txn(&txn).bytes();
         let memory = call_info.allowance.rows(&self.context, bytes).await?;
         if lookup::compares_values(&txn) {
-            Box::pin(self.warm_up(&txn)).await;
+            Box::pin(self.warm_up(&txn, &caller, &request)).await?;
         }
         drop(txn);
         let request =
@@ -277,9 +277,21 @@ impl KvService {
 
     /// Prefetches the values that a transaction compares. Only its own client then waits for the disk, instead of every
     /// client whose entry is applied after it.
-    async fn warm_up(&self, txn: &Txn) {
+    ///
+    /// An entry that needs a corrupt value stops a member that has no peer to fetch it from, so such a member rejects the transaction.
+    async fn warm_up(&self, txn: &Txn, caller: &Caller, request: &pb::TxnRequest) -> Result<(), RequestError> {
         let values = lookup::looks_at(&self.shared.view(), txn);
-        self.shared.values().read(&values, Purpose::Serve).await;
+        let found = self.shared.values().read(&values, Purpose::Serve).await;
+        match found.iter().find(|found| matches!(found, Err(ValueError::Damaged { .. }))) {
+            // A caller without permission gets the usual error, when the entry is applied.
+            Some(Err(error))
+                if self.shared.published().known_cluster().1.members.len() == 1
+                    && self.shared.view_for(caller, request).is_ok() =>
+            {
+                Err(to_wire::unreadable(error))
+            }
+            _ => Ok(()),
+        }
     }
 
     async fn small_txn(&self, found: &Found) -> Result<Responded<pb::TxnResponse>, RequestError> {

@@ -212,14 +212,18 @@ async fn alone(store: &Store, compare: Compare, memory: &mut Memory<'_>, rows: &
     }
 }
 
-/// Whether the transaction, or a nested one, has a value comparison.
+/// Whether the transaction, or a nested one, compares values or sorts by them.
 pub fn compares_values(txn: &Txn) -> bool {
-    let nested = |op: &Op| matches!(op, Op::Txn(txn) if compares_values(txn));
+    let needs_values = |op: &Op| match op {
+        Op::Txn(txn) => compares_values(txn),
+        Op::Range(query) => query.target == SortTarget::Value,
+        Op::Put(_) | Op::DeleteRange(_) => false,
+    };
     txn.compare.iter().any(|compare| matches!(compare.target, CompareTarget::Value(_)))
-        || txn.success.iter().chain(&txn.failure).any(nested)
+        || txn.success.iter().chain(&txn.failure).any(needs_values)
 }
 
-/// Returns a bounded number of the values that the transaction may compare, so that they can be prefetched.
+/// Returns a bounded number of the values that the transaction may compare or sort, so that they can be prefetched.
 pub fn looks_at(store: &Store, txn: &Txn) -> Vec<ValueRef> {
     let mut values = Vec::new();
     for compare in txn.compare.iter().filter(|compare| matches!(compare.target, CompareTarget::Value(_))) {
@@ -227,8 +231,13 @@ pub fn looks_at(store: &Store, txn: &Txn) -> Vec<ValueRef> {
         values.extend(rows(store, &query).into_iter().map(|row| row.value));
     }
     for op in txn.success.iter().chain(&txn.failure) {
-        if let Op::Txn(nested) = op {
-            values.extend(looks_at(store, nested));
+        match op {
+            Op::Txn(nested) => values.extend(looks_at(store, nested)),
+            Op::Range(query) if query.target == SortTarget::Value && !query.count_only => {
+                let query = RangeQuery { limit: COMPARED_KEYS, ..query.clone() };
+                values.extend(rows(store, &query).into_iter().map(|row| row.value));
+            }
+            _ => {}
         }
     }
     values.retain(|value| 0 < value.len);

@@ -1,9 +1,11 @@
 //! Computes the state at the end of a Raft log, without waiting for a quorum to commit its entries.
 
+use std::fmt;
+
 use bytes::Bytes;
 use evenkeel_mvcc::Command;
-use evenkeel_raft::{Entry, Mutants, Payload};
-use evenkeel_storage::{Purpose, ValueLocation};
+use evenkeel_raft::{Entry, Index, Mutants, Payload};
+use evenkeel_storage::{Purpose, ValueError, ValueLocation};
 
 use super::entry::{self, MutantInputs};
 use super::format::{self, Unreadable};
@@ -15,18 +17,33 @@ use crate::release::Release;
 /// The number of entries to apply before yielding to other tasks.
 const ENTRIES_PER_TURN: usize = 256;
 
+/// An entry that cannot be applied.
+#[derive(Debug)]
+pub struct ReplayError {
+    /// The entry.
+    pub index: Index,
+    /// Whether the entry compares or sorts a value that is corrupt, so that its outcome cannot be known.
+    pub needs_lost_value: bool,
+    reason: String,
+}
+
+impl fmt::Display for ReplayError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "entry {} cannot be applied: {}", self.index, self.reason)
+    }
+}
+
 /// Applies the entries after the applied index of `state`, committed or not. Membership changes are skipped.
 pub async fn replay(
     mut state: State,
     entries: &[(Entry, ValueLocation)],
     values: &ValueReader,
-) -> Result<State, String> {
+) -> Result<State, ReplayError> {
     let applied = state.store.applied().0;
     for (count, (entry, place)) in entries.iter().filter(|(entry, _)| applied < entry.index.0).enumerate() {
         match &entry.payload {
             Payload::Data(data) => {
-                let applied = apply(&mut state, entry, (Bytes::from_owner(data.clone()), *place), values).await;
-                applied.map_err(|why| format!("entry {} cannot be applied: {why}", entry.index))?;
+                apply(&mut state, entry, (Bytes::from_owner(data.clone()), *place), values).await?;
             }
             Payload::Empty | Payload::Config(_) => state.store.note_applied(entry.index.0, entry.term.0),
         }
@@ -42,11 +59,12 @@ async fn apply(
     entry: &Entry,
     (payload, place): (Bytes, ValueLocation),
     values: &ValueReader,
-) -> Result<(), String> {
+) -> Result<(), ReplayError> {
+    let failed = |needs_lost_value, reason| ReplayError { index: entry.index, needs_lost_value, reason };
     let mut request = Default::default();
     format::read(payload.clone(), &mut request).map_err(|unreadable| match unreadable {
-        Unreadable::Malformed(error) => error.to_string(),
-        Unreadable::Later(reason) => reason,
+        Unreadable::Malformed(error) => failed(false, error.to_string()),
+        Unreadable::Later(reason) => failed(false, reason),
     })?;
     let mut command = from_wire::command(&request, |value| from_wire::value_ref(place, &payload, value));
     let mut memory = Memory::new(values, Purpose::PassOn);
@@ -58,6 +76,6 @@ async fn apply(
             Some(Command::Txn(txn)) => lookup::prepare(&state.store, txn, absent, &mut memory).await,
             _ => memory.read(absent, Vec::new()).await,
         };
-        read.map_err(|error| error.to_string())?;
+        read.map_err(|error| failed(matches!(error, ValueError::Damaged { .. }), error.to_string()))?;
     }
 }

@@ -5,10 +5,10 @@
 /// recovery describes the steps.
 pub(crate) const DAMAGED: &str = "This member cannot trust its data. Do not delete the data directory. If the \
      other members of its cluster have a quorum, move the data directory aside and start this member with \
-     --initial-cluster-state existing --replace. If they have their data but no quorum, start the member with the \
-     newest data with --force-new-cluster. If this is the only member, restore a backup, or a copy of the directory \
-     that was made while the member was stopped. `evenkeel util check --data-dir DIR` reports what is lost, and \
-     `evenkeel util accept-loss --data-dir DIR` discards lost WAL entries so that the member can start without them";
+     --initial-cluster-state existing --replace. If this is the only member, restore a backup, or a copy of the \
+     directory that was made while the member was stopped. In any case, `evenkeel util check --data-dir DIR` shows what is \
+     really lost, which can be less than this message names, and says whether --force-new-cluster or `evenkeel util \
+     accept-loss` can save the rest";
 
 /// Returns `message` without the general advice about corruption, for reports that give their own advice.
 pub fn without_advice(message: &impl std::fmt::Display) -> String {

@@ -22,9 +22,9 @@ use evenkeel_check::suite::RECOVERY;
 use evenkeel_check::{MemberId, Observation};
 use evenkeel_client::Client;
 use evenkeel_disk_model::{Crash, Keep};
-use evenkeel_raft::{NodeId, Position};
+use evenkeel_raft::{Index, NodeId};
 use evenkeel_scenario::verb::{self, FileFault};
-use evenkeel_storage::wal::END_FILE;
+use evenkeel_storage::wal::{Dump, Dumped, END_FILE};
 
 use super::side_cluster::{MACHINES, QUICK_DISK, SideCluster, client_url};
 use super::steps::Nemesis;
@@ -81,6 +81,17 @@ async fn check(disk: &SimDisk) -> Result<(Directory, Report), String> {
     Ok((directory, report))
 }
 
+/// Returns the highest index of any entry in the WAL, even if that entry was replaced later.
+async fn highest_index(disk: &SimDisk) -> Result<Index, String> {
+    let (mut dump, mut highest) = (Dump::open(disk.mount(), 0).await.map_err(|error| error.to_string())?, Index(0));
+    while let Some((_, item)) = dump.next_item().await.map_err(|error| error.to_string())? {
+        if let Dumped::Entry(entry) = item {
+            highest = highest.max(entry.index);
+        }
+    }
+    Ok(highest)
+}
+
 impl Nemesis {
     pub(super) async fn recover(&self, step: &verb::Recover, id: &str) {
         let side = SideCluster::new(self, id).await;
@@ -130,18 +141,25 @@ impl Rehearsal<'_> {
         }
         require(report.verdict <= Verdict::Harmless, || format!("`check` rejects intact data: {report:?}"))?;
         let (last, covered) = (original.last().await?, recorded_end(&self.disk));
+        // A lost write may have replaced a longer run of entries, which are then kept.
+        let highest = highest_index(&self.disk).await?.max(last.index);
         let corrupted = how.and_then(|how| self.corrupt(how));
         let (directory, report) = match check(&self.disk).await {
             Ok(checked) => checked,
             Err(reason) => {
-                let is_due = corrupted.is_some_and(|file| file.ends_with(".ckpt"));
+                let is_due = corrupted.as_ref().is_some_and(|file| file.ends_with(".ckpt"));
                 require(is_due, || format!("the offline tools cannot read an intact checkpoint: {reason}"))?;
                 self.note("unreadable", &reason);
                 return self.try_start(Verdict::Unusable).await.map(|()| Vec::new());
             }
         };
         self.note(&format!("{:?}", report.verdict), &report.problems.join("; "));
-        self.try_start(report.verdict).await?;
+        let blocking = directory.blocking_entry().await;
+        // A member opens its data before it reaches an entry that it cannot apply.
+        self.try_start(if blocking.is_some() { Verdict::Degraded } else { report.verdict }).await?;
+        require(blocking.is_none() || corrupted.is_some() && 0 < report.lost_values, || {
+            format!("entry {blocking:?} is said to need a lost value, but `check` reports {report:?}")
+        })?;
 
         let kept = directory.last().await?;
         // A fault in writes that the end file does not cover yet may look like a torn write.
@@ -157,7 +175,8 @@ impl Rehearsal<'_> {
             })?;
         }
         if Verdict::Degraded <= report.verdict || directory.wal.as_ref().is_ok_and(|wal| wal.loss().is_some()) {
-            self.accept_loss(directory, &report, kept).await?;
+            let kept = blocking.map_or(kept.index, Index::prev);
+            self.accept_loss(directory, &report, (kept, highest)).await?;
         }
         self.force_new_cluster(source).await
     }
@@ -213,7 +232,12 @@ impl Rehearsal<'_> {
         }
     }
 
-    async fn accept_loss(&self, directory: Directory, report: &Report, kept: Position) -> Result<(), String> {
+    async fn accept_loss(
+        &self,
+        directory: Directory,
+        report: &Report,
+        (kept, highest): (Index, Index),
+    ) -> Result<(), String> {
         if directory.has_other_members() {
             let unforced = directory.accept_loss(false).await;
             require(!matches!(unforced, Ok(Some(_))), || "`accept-loss` ignores the other members".into())?;
@@ -234,21 +258,32 @@ impl Rehearsal<'_> {
         } else if accepted.is_none() {
             accept().await.map_err(|error| format!("`accept-loss` fails after a power loss: {error}"))?;
         }
+        // The first run may reveal an entry that needs a lost value, which only a second run discards.
+        let blocking = Directory::read(self.disk.mount()).await?.blocking_entry().await;
+        if blocking.is_some() {
+            accept().await?;
+        }
+        let kept = blocking.map_or(kept, |index| kept.min(index.prev()));
         let (directory, after) = check(&self.disk).await?;
-        let last = directory.last().await?;
+        let last = directory.last().await?.index;
         // If a truncated file has lost only zeros, the repair can make a further batch readable.
-        require(kept <= last && after.verdict < Verdict::Unusable && after.lost_entries.is_none(), || {
-            format!("`accept-loss` should keep {kept:?}, but the log ends at {last:?}, and `check` reports {after:?}")
-        })
+        require(
+            (kept..=highest).contains(&last) && after.verdict < Verdict::Unusable && after.lost_entries.is_none(),
+            || {
+                format!(
+                    "`accept-loss` should keep {kept:?}, but the log ends at {last:?}, and `check` reports {after:?}"
+                )
+            },
+        )
     }
 
     async fn force_new_cluster(&self, source: &Source) -> Result<Vec<RestoredData>, String> {
         let (directory, report) = check(&self.disk).await?;
-        // An entry may need a lost value, and no peer can supply it. Only a restore helps then.
+        // Every entry must be applicable even if values are lost. The states cannot be compared then.
+        let (state, last) = (directory.replay().await?, directory.last().await?);
         if 0 < report.lost_values || directory.cluster().configuration.voters.is_empty() {
             return Ok(Vec::new());
         }
-        let (state, last) = (directory.replay().await?, directory.last().await?);
         // An entry from the member's current term cannot have been replaced, so the member has applied that very entry.
         let applied = source.applied.min(last.index.0);
         let mut entries = directory.wal.iter().flat_map(|wal| wal.entries());

@@ -74,7 +74,7 @@ impl PositionReport {
                 last_term = last.term.0,
                 last_index = last.index.0,
                 last_revision = revision.as_ref().ok().map(|revision| revision.0),
-                error = revision.as_ref().err(),
+                error = revision.as_ref().err().map(ToString::to_string),
                 members = members.join(","),
                 data_format,
                 "this member has no quorum; the member with the highest last term, and then the highest last index, \

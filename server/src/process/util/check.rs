@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use evenkeel::offline::check::{Report, Verdict};
-use evenkeel::offline::{Directory, NO_WAL};
+use evenkeel::offline::{Directory, NO_WAL, auth_warning};
 use evenkeel_storage::without_advice;
 use serde_json::json;
 
@@ -43,7 +43,8 @@ pub async fn run(dir: &Path, format: Format) -> Result<(), String> {
                 Report { verdict: Verdict::Unusable, problems: vec![without_advice(&why)], ..Report::default() };
             let advice = format!(
                 "Nothing can be read without a checkpoint that this build can use. If the checkpoint is corrupt and other \
-                 members have a quorum, {REPLACE}. Otherwise {RESTORE}."
+                 members have a quorum, start this member, which normally rejoins by itself. If it refuses to start, \
+                 {REPLACE}. If the others have no quorum, {FORCE_NEW}. If there are no other members, {RESTORE}."
             );
             (report, advice)
         }
@@ -62,6 +63,7 @@ pub async fn run(dir: &Path, format: Format) -> Result<(), String> {
         "valuesChecked": report.values,
         "problems": report.problems,
         "lostEntries": report.lost_entries.map(|(first, last)| json!({"first": first, "last": last})),
+        "lostAuthChanges": report.lost_auth_changes,
         "lostValues": report.lost_values,
         "lostKeys": keys.collect::<Vec<_>>(),
         "advice": advice,
@@ -87,9 +89,9 @@ async fn advice(report: &Report, directory: &Directory) -> String {
             format!("The member starts, but it has no peer to repair it from. To get the data back, {RESTORE}.")
         }
         Verdict::Unusable if has_other_voters => format!(
-            "If the other members have a quorum, {REPLACE}. If they have their data but no quorum, {FORCE_NEW}. If they have \
-             lost their data too, {COPY}, run `evenkeel util accept-loss --force` on the original, and start the member with \
-             --force-new-cluster."
+            "If the other members have a quorum, start this member, which normally rejoins by itself. If it refuses to start, \
+             {REPLACE}. If the others have no quorum, {FORCE_NEW}. If this directory is the newest one, or the only one, first \
+             {COPY} and run `evenkeel util accept-loss --force` on the original."
         ),
         Verdict::Unusable if directory.has_other_members() => format!(
             "A learner may have what this member has lost: {FORCE_NEW}. Otherwise {COPY}, run `evenkeel util accept-loss \
@@ -114,6 +116,7 @@ async fn advice(report: &Report, directory: &Directory) -> String {
             "If no leader is elected, start all voters. If some are permanently gone or have lost the same entries, run \
              `evenkeel util accept-loss --force` on every member that waits for entries.",
         ),
+        (is_unusable && report.lost_entries.is_some(), &auth_warning(&report.lost_auth_changes)),
         (
             0 < report.lost_values && !has_other_voters,
             "To get rid of a lost value, overwrite or delete its key and then compact.",

@@ -1,11 +1,12 @@
 //! `util status` and `util accept-loss`, and the code with which all commands open a data directory.
 
+use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
-use evenkeel::offline::{Accepted, Directory};
+use evenkeel::offline::{Accepted, Directory, auth_warning};
 use evenkeel_raft::Position;
 use evenkeel_storage::real::{OpenError, RealDisk};
 use evenkeel_storage::{Disk, without_advice};
@@ -14,6 +15,8 @@ use serde_json::{Value, json};
 use super::print;
 use super::status::Format;
 use super::table::{Align, printable, table};
+
+const RUN_CHECK: &str = "Run `evenkeel util check` on it.";
 
 /// One data directory, as a flag or as an argument.
 #[derive(clap::Args)]
@@ -61,24 +64,33 @@ pub async fn status(dirs: &[PathBuf], format: Format) -> Result<(), String> {
     let mut all = Vec::new();
     for dir in dirs {
         let read = Directory::read(open(dir, false)?).await;
-        let directory = read.map_err(|why| format!("{}: {}", dir.display(), without_advice(&why)))?;
-        all.push(describe(dir, &directory).await);
+        all.push(match read.map_err(|why| without_advice(&why)) {
+            Ok(directory) => describe(dir, &directory).await,
+            Err(why) if dirs.len() == 1 => return Err(format!("{}: {why}. {RUN_CHECK}", dir.display())),
+            Err(why) => json!({"dataDir": dir.to_string_lossy(), "problem": why}),
+        });
     }
     let position = |status: &Value| (status["lastTerm"].as_u64(), status["lastIndex"].as_u64());
     let newest = all.iter().map(position).max();
+    let clusters: BTreeSet<String> = all.iter().filter_map(|it| Some(it["clusterId"].as_str()?.to_owned())).collect();
     if 1 < all.len() {
-        let is_one_cluster = all.iter().all(|status| status["clusterId"] == all[0]["clusterId"]);
-        for status in &mut all {
-            status["isNewest"] = json!(is_one_cluster.then(|| Some(position(status)) == newest));
+        for status in all.iter_mut().filter(|status| is_readable(status)) {
+            status["isNewest"] = json!((clusters.len() == 1).then(|| Some(position(status)) == newest));
         }
     }
+    let is_complete = all.iter().all(is_readable);
     let text = match (format, &all[..]) {
         (Format::Json, [one]) => one.to_string(),
         (Format::Json, _) => Value::from(all).to_string(),
         (Format::Fields, _) => all.iter().map(fields).collect::<Vec<_>>().join("\n\n"),
         (Format::Simple | Format::Table, _) => side_by_side(&all),
     };
-    print(&text)
+    print(&text)?;
+    if is_complete { Ok(()) } else { Err("a directory that cannot be read was left out of the comparison".into()) }
+}
+
+fn is_readable(status: &Value) -> bool {
+    !status["clusterId"].is_null()
 }
 
 async fn describe(dir: &Path, directory: &Directory) -> Value {
@@ -153,13 +165,18 @@ fn side_by_side(all: &[Value]) -> String {
     let mut lines = vec![table(&heads, &rows, Align::Left)];
     for status in all.iter().filter(|status| !status["problem"].is_null()) {
         let (dir, problem) = (cell(&status["dataDir"]), cell(&status["problem"]));
-        lines.push(format!("{dir}: {problem}. Run `evenkeel util check` on it."));
+        lines.push(format!("{dir}: {problem}. {RUN_CHECK}"));
     }
-    if 1 < all.len() && all[0]["isNewest"].is_null() {
+    let newest: Vec<&Value> = all.iter().filter(|status| status["isNewest"] == true).collect();
+    if !newest.is_empty() {
+        lines.push(format!("Newest: {}", Vec::from_iter(newest.iter().map(|it| cell(&it["dataDir"]))).join(", ")));
+        if newest.iter().all(|status| !status["problem"].is_null()) {
+            lines.push(
+                "To start a new cluster from it, you may first have to run `evenkeel util accept-loss --force`.".into(),
+            );
+        }
+    } else if 1 < all.iter().filter(|status| is_readable(status)).count() {
         lines.push("These directories belong to different clusters, so their logs cannot be compared.".to_owned());
-    } else if 1 < all.len() {
-        let newest = all.iter().filter(|status| status["isNewest"] == true);
-        lines.push(format!("Newest: {}", newest.map(|status| cell(&status["dataDir"])).collect::<Vec<_>>().join(", ")));
     }
     lines.join("\n")
 }
@@ -173,11 +190,13 @@ pub async fn accept_loss(dir: &Path, force: bool, format: Format) -> Result<(), 
     let accepted = accepted.map_err(named)?;
     let directory = Directory::read(open(dir, false)?).await.map_err(named)?;
     let revision = directory.replay().await.ok().map(|state| state.store.revision().0);
+    let blocking = directory.blocking_entry().await;
     let lost =
-        accepted.as_ref().map(|Accepted { last, highest }| (last.index.0 + 1, highest.0)).filter(|it| it.0 <= it.1);
+        accepted.as_ref().map(|Accepted { last, highest, .. }| (last.index.0 + 1, highest.0)).filter(|it| it.0 <= it.1);
     let outcome = json!({
         "changed": accepted.is_some(),
         "lostEntries": lost.map(|(first, last)| json!({"first": first, "last": last})),
+        "lostAuthChanges": accepted.as_ref().map(|accepted| &accepted.auth_changes),
         "revision": revision,
     });
     let given_up = match lost {
@@ -186,14 +205,24 @@ pub async fn accept_loss(dir: &Path, force: bool, format: Format) -> Result<(), 
         None => "The unreadable part of the WAL was discarded. No entry is known to be lost.".to_owned(),
     };
     let revision = revision.map_or(String::new(), |revision| format!(" at revision {revision}"));
+    let warning =
+        accepted.as_ref().filter(|_| lost.is_some()).map(|it| format!("\n{}", auth_warning(&it.auth_changes)));
+    let warning = warning.unwrap_or_default();
     print(&match format {
         Format::Json => outcome.to_string(),
         Format::Fields => fields(&outcome),
         _ if accepted.is_none() => "The member can start from this directory as it is. Nothing was changed.".to_owned(),
+        _ if blocking.is_some() => format!("{given_up}{warning}"),
         _ => format!(
             "{given_up} The member can now start{revision}.\nRun `evenkeel util check` to see whether values are lost too. \
-             Restart clients that cache or watch, such as kube-apiserver, because they may have seen later revisions."
+             Restart clients that cache or watch, such as kube-apiserver, because they may have seen later revisions.{warning}"
         ),
+    })?;
+    blocking.map_or(Ok(()), |index| {
+        Err(named(format!(
+            "the member cannot start yet, because entry {index} compares or sorts a lost value. `evenkeel util check` now shows \
+             which entries you would lose with it. To discard them too, repeat this command"
+        )))
     })
 }
 

@@ -4,9 +4,10 @@
 use std::io::{self, BufWriter, Write};
 
 use evenkeel::metrics::RequestKind;
+use evenkeel::offline::Directory;
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::{Configuration, NodeId, Payload};
-use evenkeel_storage::wal::{Dump, Dumped};
+use evenkeel_storage::wal::{Dump, Dumped, LossKind};
 use evenkeel_storage::{ValueLocation, without_advice};
 use prost::Message;
 use serde_json::json;
@@ -43,7 +44,8 @@ impl DumpArgs {
         if self.start_index.zip(self.end_index).is_some_and(|(start, end)| end < start) {
             return Err("--start-index is greater than --end-index".to_owned());
         }
-        let mut dump = Dump::open(open(dir, false)?, 0).await.map_err(|error| named(&error))?;
+        let disk = open(dir, false)?;
+        let mut dump = Dump::open(disk.clone(), 0).await.map_err(|error| named(&error))?;
         if dump.segments_left() == 0 {
             return Err(named(&"there is no WAL segment in member/wal"));
         }
@@ -73,6 +75,18 @@ impl DumpArgs {
                 written = print(&mut out, format, printed == 0, at, &describe(item));
                 printed += 1;
             }
+        }
+        // A corrupt last write looks like the end of the WAL. Only the end records show that it had been durable.
+        if written.is_ok()
+            && corrupt == 0
+            && let Ok(Directory { wal: Ok(survey), .. }) = Directory::read(disk).await
+            && let Some(loss) = survey.loss()
+        {
+            let ((segment, offset), is_certain) = (survey.end(), loss.kind != LossKind::Uncertain);
+            let mut line = describe(Dumped::Corruption(loss.error()));
+            line.kind = if is_certain { line.kind } else { "unreadable" };
+            written = print(&mut out, format, printed == 0, ValueLocation { segment, offset, len: 0 }, &line);
+            corrupt += u64::from(is_certain);
         }
         let closing = if matches!(format, Format::Json) { "\n]\n" } else { "" };
         match written.and_then(|()| write!(out, "{closing}")).and_then(|()| out.flush()) {

@@ -21,6 +21,8 @@ pub struct Salvage {
     hard_state: HardState,
     /// The entries after the checkpoint, without a gap.
     entries: Vec<Entry>,
+    /// The readable entries that were not kept.
+    discarded: Vec<Entry>,
     /// The highest log index for which there is any evidence.
     highest: Index,
     /// The highest segment number for which there is any evidence.
@@ -31,8 +33,9 @@ impl Salvage {
     /// Reads what remains of the WAL after a checkpoint, without changing anything.
     pub async fn read(disk: &Arc<dyn Disk>, identity: Identity, start: LogStart) -> Result<Salvage, WalError> {
         let hard_state = HardState { term: start.term, vote: None };
+        let (entries, discarded) = (Vec::new(), Vec::new());
         let mut salvage =
-            Salvage { start, hard_state, entries: Vec::new(), highest: start.index, newest_segment: start.segment };
+            Salvage { start, hard_state, entries, discarded, highest: start.index, newest_segment: start.segment };
         let mut dump = Dump::open(disk.clone(), start.segment).await?;
         // `is_joined`: the next entry is known to follow the kept ones. `is_leftover`: the current segment remains from
         // an interrupted salvage.
@@ -67,6 +70,17 @@ impl Salvage {
         &self.entries
     }
 
+    /// Returns the entries after [`Salvage::last`] that can be read, but that are not kept.
+    pub fn discarded(&self) -> impl Iterator<Item = &Entry> {
+        self.discarded.iter().filter(|entry| self.last().index < entry.index)
+    }
+
+    /// Discards the entry at `index`, and all later ones.
+    pub fn discard_from(&mut self, index: Index) {
+        let kept = self.entries.partition_point(|entry| entry.index < index);
+        self.discarded.extend(self.entries.drain(kept..));
+    }
+
     /// Returns the position of the newest entry that is kept.
     pub fn last(&self) -> Position {
         let checkpoint = Position { term: self.start.term, index: self.start.index };
@@ -97,6 +111,8 @@ impl Salvage {
         if is_kept {
             self.entries.truncate((entry.index.0 - checkpoint.index.0 - 1) as usize);
             self.entries.push(entry);
+        } else {
+            self.discarded.push(entry);
         }
         is_kept
     }

@@ -83,6 +83,71 @@ async fn a_check_names_the_lost_key_and_accepting_the_loss_keeps_all_others() {
     assert_eq!((has(node, "b").await, has(node, "last").await), (Ok(true), Ok(true)));
 }
 
+/// Writes `d` if `a` has its original value.
+async fn compare_a(node: &Node) -> Result<String, String> {
+    let compare = format!("compare {{ key: 'a' target: VALUE value: '{}' }}", value("a"));
+    rpc(node).call("KV/Txn", &format!("{compare} success {{ request_put {{ key: 'd' }} }}")).await
+}
+
+#[tokio::test]
+async fn a_single_member_gets_past_a_transaction_that_compares_a_lost_value() {
+    let mut cluster = filled(1, "--snapshot-count=2").await;
+    let node = &mut cluster.nodes[0];
+    let has_checkpoint_of_all = async || {
+        rpc(node).ok("Lease/LeaseGrant", "TTL: 999").await;
+        files(node, "checkpoint", ".ckpt").iter().all(|it| *it >= it.with_file_name("0000000000000009"))
+    };
+    until("a checkpoint has all keys", has_checkpoint_of_all).await;
+    node.terminate();
+    node.add("--snapshot-count=1000");
+    start(node);
+    compare_a(node).await.unwrap();
+    node.kill();
+    let index = json(node, &["status"], 0)["lastIndex"].clone();
+    spoil(node, "a");
+    let error = util(&["accept-loss", dir(node)], 1).1;
+    assert!(error.contains(&format!("entry {index} compares or sorts a lost value")), "{error}");
+    let report = json(node, &["check"], 1);
+    assert!(report["verdict"] == "cannot start" && report["lostEntries"]["first"] == index, "{report}");
+    assert_eq!(json(node, &["accept-loss"], 0)["revision"], 5);
+
+    start(node);
+    assert!(compare_a(node).await.unwrap_err().contains("corrupt cluster"));
+    let sorted = "success { request_range { key: 'a' range_end: 'z' sort_target: VALUE sort_order: ASCEND } }";
+    let sorted = rpc(node).call("KV/Txn", &format!("{sorted} success {{ request_put {{ key: 'z' }} }}")).await;
+    assert!(sorted.unwrap_err().contains("corrupt cluster"));
+    rpc(node).ok("KV/Put", &format!("key: 'a' value: '{}'", value("a"))).await;
+    assert!(compare_a(node).await.unwrap().contains("succeeded"));
+}
+
+#[tokio::test]
+async fn a_loss_that_disables_authentication_is_accepted_only_by_force() {
+    let mut cluster = filled(1, "").await;
+    let node = &mut cluster.nodes[0];
+    rpc(node).ok("Auth/UserAdd", "name: 'root' password: 'a long password'").await;
+    rpc(node).ok("Auth/UserGrantRole", "user: 'root' role: 'root'").await;
+    rpc(node).ok("Auth/AuthEnable", "").await;
+    node.terminate();
+    spoil(node, "last");
+    let changes = serde_json::json!(["AuthEnable", "AuthUserAdd", "AuthUserGrantRole"]);
+    assert_eq!(json(node, &["check"], 1)["lostAuthChanges"], changes);
+    let error = util(&["accept-loss", dir(node)], 1).1;
+    assert!(error.contains("AuthEnable") && error.contains("--force"), "{error}");
+    assert!(util(&["accept-loss", "--force", dir(node)], 0).0.contains("authentication may be off"));
+}
+
+#[tokio::test]
+async fn status_compares_the_readable_directories_and_names_the_others() {
+    let mut cluster = filled(2, "--election-timeout=500").await;
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    let [unreadable, corrupt] = &cluster.nodes[..] else { unreachable!() };
+    files(unreadable, "checkpoint", ".ckpt").iter().for_each(|file| std::fs::write(file, "garbage").unwrap());
+    spoil(corrupt, "c");
+    let table = util(&["status", dir(unreadable), dir(corrupt)], 1).0;
+    let expected = [&format!("\n{}: ", dir(unreadable)), &format!("Newest: {}\n", dir(corrupt)), "accept-loss --force"];
+    assert!(expected.iter().all(|text| table.contains(text)), "{table}");
+}
+
 #[tokio::test]
 async fn a_member_with_other_voters_accepts_a_loss_only_by_force() {
     let mut cluster = filled(2, "--election-timeout=500").await;
@@ -169,6 +234,16 @@ async fn a_dump_shows_keys_as_text_and_no_values_and_goes_on_after_corruption() 
     let is_shown = |it: &&Value| it["type"] == "corruption" || it["details"].as_str().unwrap().starts_with("Put");
     let kinds: Vec<&Value> = records.as_array().unwrap().iter().filter(is_shown).map(|it| &it["type"]).collect();
     assert_eq!(kinds, ["request", "corruption", "request", "request", "request"]);
+}
+
+#[tokio::test]
+async fn a_dump_shows_a_corrupt_last_write() {
+    let mut cluster = filled(1, "").await;
+    let node = &mut cluster.nodes[0];
+    node.terminate();
+    spoil(node, "last");
+    let records = json(node, &["wal", "dump"], 1);
+    assert_eq!(records.as_array().unwrap().last().unwrap()["type"], "corruption", "{records}");
 }
 
 #[test]
