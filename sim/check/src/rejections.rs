@@ -14,6 +14,7 @@
 //! | `server stopped` | A member is shutting down |
 //! | `rpc not supported for learner` | The member does not know itself to be a voter |
 //! | Corrupt data | Corruption was injected, and for a range it was injected on this member |
+//! | A member prevents a new data format | It is down, or the cluster was not steady. No member runs an older build |
 //! | `connection reset` | The member's process has ended at some time before |
 //! | A timeout, a leader change or a broken connection | The cluster was not steady: see [`Limits::settle_nanos`] |
 //!
@@ -328,6 +329,10 @@ impl Rejections {
             (self.has_held(Condition::Corrupt, reader, 0), "the data that it needs was never corrupted")
         } else if let Some(request) = request.as_ref().filter(|_| says("lease not found")) {
             (names_lease(request), "the request names no lease")
+        } else if says("runs an older build") {
+            (false, "all members run the same build")
+        } else if says("does not answer: start it") {
+            (self.was_unsteady(sent) || held(Condition::Down, MemberId::ANY), "all members were running and connected")
         } else if says("connection reset") && self.has_stopped(error.member) {
             // A client learns that a process has died only when it next uses the connection.
             return None;

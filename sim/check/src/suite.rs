@@ -339,6 +339,9 @@ impl Checkers {
             Users(told) => self.ask(access::NAME, |all| all.access.told(at, *told, all.linearizable.model())),
             Restored { member, found } => self.ask(backup::NAME, |all| all.backups.restored(at, member, found)),
             Failed(_) | Admission { .. } => {}
+            Observation::Condition { member, condition: self::Condition::Down, holds: false } => {
+                self.access.started(at, member)
+            }
             Observation::Condition { condition, .. } => {
                 if matches!(condition, self::Condition::DiskFull | self::Condition::Corrupt) {
                     self.access.may_forward();

@@ -180,12 +180,19 @@ impl Connection {
         Ok(responses)
     }
 
-    /// Returns the first response of the health service's `Watch`.
-    pub async fn health_watch(&self) -> Result<health::HealthCheckResponse, Status> {
+    /// Returns the first response of the health service's `Watch`, or `None` if the stream ends without one.
+    pub async fn health_watch(&self) -> Result<Option<health::HealthCheckResponse>, Status> {
         let path = "/grpc.health.v1.Health/Watch";
         let mut responses =
             self.server_stream((path, Call::write(path)), health::HealthCheckRequest::default()).await?;
-        responses.message().await?.ok_or_else(|| Status::unavailable("the stream ended"))
+        Ok(responses.message().await?)
+    }
+
+    /// Requests a snapshot file with this connection's credentials, and cancels the call after the first chunk.
+    pub async fn first_snapshot_chunk(&self) -> Result<(), Status> {
+        let path = path!("Maintenance/Snapshot");
+        let mut chunks = self.server_stream((path, Call::write(path)), pb::SnapshotRequest {}).await?;
+        Ok(chunks.message::<pb::SnapshotResponse>().await.map(drop)?)
     }
 
     /// Reads a range with `RangeStream`, and joins the chunks.

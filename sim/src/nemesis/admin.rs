@@ -156,9 +156,13 @@ impl Nemesis {
         // The typed API opens a new connection for this call, which delays the transfer.
         let is_typed = self.workload.uses_rare_options;
         let connection = self.connections[leader as usize - 1].clone().with_rare_options(is_typed);
+        let (sent, term) = (self.run_log.now(), self.cluster.machine(leader).observer.standing().term.0);
         match self.bounded(self.justified((to, Some(request.target_id)), true, connection.move_leader(request))).await {
             RequestOutcome::Done(_) => self.ended(id, None),
-            RequestOutcome::Refused(reason) => self.ended(id, Some(&reason)),
+            RequestOutcome::Refused(reason) => {
+                self.check_failed_transfer((leader, term), to, sent, &reason);
+                self.ended(id, Some(&reason));
+            }
             RequestOutcome::Silence => self.ended(id, Some("no answer")),
         }
     }
@@ -342,8 +346,13 @@ impl Nemesis {
         let ask = |connection: Connection| async move {
             self.justified((number, Some(id)), false, connection.member_promote(pb::MemberPromoteRequest { id })).await
         };
+        let committed =
+            self.cluster.leader().map_or(0, |it| self.cluster.machine(it).observer.with(|seen| seen.committed));
         match self.ask(insist, ask).await {
-            (Ok(_), _) => Ok(()),
+            (Ok(_), _) => {
+                self.check_promotion(number, committed);
+                Ok(())
+            }
             (Err(reason), true) if reason.contains("can only promote") && is_already_done(&reason) => Ok(()),
             (Err(reason), _) => Err(reason),
         }

@@ -18,6 +18,7 @@ use evenkeel_disk_model::{Crash, Keep};
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::NodeId;
 use evenkeel_scenario::verb;
+use evenkeel_storage::guard::GUARD;
 
 use super::side_cluster::{MACHINES, QUICK_DISK, SideCluster, name};
 use super::steps::Nemesis;
@@ -128,6 +129,9 @@ impl Nemesis {
                 return Err(format!("it was said to be of r{revision}, and gives {made:?}"));
             }
             disk.crash(Crash::PowerLoss(Keep::Nothing));
+            if disk.files().iter().all(|(path, _)| path != GUARD) {
+                return Err("the restored directory lacks the file that keeps etcd from erasing it".into());
+            }
             side.add(machine, NodeId(made.ids.member));
             members.push((machine, NodeId(made.ids.member), disk));
         }

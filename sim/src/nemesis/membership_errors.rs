@@ -1,5 +1,7 @@
 //! Checks that the rejection of a membership change or a leadership transfer is justified by some configuration that
-//! may have been in effect during the call.
+//! may have been in effect during the call. Also checks that a promotion and a transfer have the outcome that is due.
+
+use std::time::Duration;
 
 use evenkeel_check::rejections;
 use evenkeel_raft::{Configuration, NodeId};
@@ -9,6 +11,8 @@ use crate::cluster::{ActiveCluster, Cluster};
 
 /// The default of `--max-learners`.
 const LEARNERS_MAX: usize = 1;
+/// As in etcd, a learner can be promoted once it has this share of the leader's entries.
+const READY_PERCENT: u64 = 90;
 
 /// Returns whether `configuration` justifies this error for a request about a member that has, or had, one of `ids`.
 fn justifies(configuration: &Configuration, error: &str, ids: &[NodeId]) -> bool {
@@ -30,6 +34,32 @@ fn justifies(configuration: &Configuration, error: &str, ids: &[NodeId]) -> bool
 }
 
 impl Nemesis {
+    /// Checks a successful promotion of the machine `number`. The leader had the commit index `committed` before the request.
+    pub(super) fn check_promotion(&self, number: u64, committed: u64) {
+        let stored = self.cluster.machine(number).observer.with(|seen| seen.durable.max(seen.committed));
+        if !ActiveCluster::IS_REAL && 100 * stored < READY_PERCENT * committed {
+            let message =
+                format!("n{number} was promoted, but it has stored only {stored} of {committed} committed entries");
+            self.run_log.report(rejections::NAME, message);
+        }
+    }
+
+    /// Checks the error of a transfer from the leader of a term to the machine `to`. A transfer cannot have timed out if the target
+    /// has won the next term in much less than an election timeout.
+    pub(super) fn check_failed_transfer(&self, (from, term): (u64, u64), to: u64, sent: Duration, error: &str) {
+        let (machine, took) = (self.cluster.machine(from), self.run_log.now() - sent);
+        let standing = machine.observer.standing();
+        let has_won = standing.term.0 == term + 1 && standing.leader == Some(NodeId(self.cluster.names().id(to)));
+        if !ActiveCluster::IS_REAL
+            && error.contains("took too long")
+            && has_won
+            && took < machine.config.election_timeout / 2
+        {
+            let message = format!("a transfer to n{to} failed with \"{error}\", but n{to} had won after {took:.1?}");
+            self.run_log.report(rejections::NAME, message);
+        }
+    }
+
     /// Awaits `call`, a request about the machine `number`, and checks its error. `id` is the member ID in the request,
     /// if it has one. With `may_be_stale`, a deposed leader may respond from an old configuration.
     pub(super) async fn justified<T>(

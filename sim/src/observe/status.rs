@@ -25,6 +25,8 @@ pub struct Status {
     pub committed: u64,
     /// Applied index.
     pub applied: u64,
+    /// The highest index that has ever been durable in its WAL. Only simulated members report it.
+    pub durable: u64,
     /// Store revision.
     pub revision: i64,
     /// State hash.

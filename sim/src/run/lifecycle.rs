@@ -199,6 +199,8 @@ impl Run {
             is_white_box: !ActiveCluster::IS_REAL && !resolved.is_black_box(),
             has_range_stream: resolved.cluster.release == Release::V3_7
                 && !resolved.steps.iter().any(|step| matches!(step.action, Action::Roll(_))),
+            permanent_peer_url: (!resolved.steps.iter().any(|step| matches!(step.action, Action::Member(_))))
+                .then(|| cluster.peer_url(1)),
             uses_rare_options: resolved.clients.iter().any(|group| 0.0 < group.knobs.rare_options.0),
             quota_bytes: resolved.cluster.quota.0,
             rollbacks: Default::default(),

@@ -56,6 +56,8 @@ pub struct Shared {
     pub is_white_box: bool,
     /// Whether all members have the `RangeStream` RPC throughout the run.
     pub has_range_stream: bool,
+    /// The peer URL of a member, if no step can remove that member.
+    pub permanent_peer_url: Option<String>,
     /// Whether any client group uses rare options.
     pub uses_rare_options: bool,
     /// The space quota.

@@ -21,6 +21,8 @@ use crate::cluster::convert::rights_of;
 
 /// How far back a `HashKV` request may go.
 const BACK_MAX: u64 = 20;
+/// The probability that a client with a user instead makes a [privileged](super::privileged) call as that user.
+const PRIVILEGED: f64 = 0.7;
 
 impl Client {
     /// Sends one of these RPCs to a random member.
@@ -28,6 +30,10 @@ impl Client {
         let present = self.shared.names.present();
         let member = MemberId(present[self.below("inspect", present.len() as u64) as usize]);
         let (connection, sent) = (self.pinned(member), self.shared.run_log.now());
+        let is_user = self.group.knobs.user.as_ref().is_some_and(|user| user.0 != ROOT);
+        if is_user && self.shared.is_white_box && self.chance("inspect", PRIVILEGED) {
+            return Box::pin(self.call_privileged(member)).await;
+        }
         let choice = self.below("inspect", 8);
         if choice == 6 {
             // The check of errors requires that a learner rejects this, and that a voter does not.
@@ -118,7 +124,7 @@ impl Client {
                 .values()
                 .map(|it| it.status)
                 .collect(),
-            2 => vec![connection.health_watch().await?.status],
+            2 => Vec::from_iter(connection.health_watch().await?.map(|it| it.status)),
             _ => {
                 let unknown = connection.health_check(health::HealthCheckRequest { service: "unknown".into() }).await;
                 return Ok(unknown.ok().map(|_| "reports the health of a service that does not exist".to_owned()));

@@ -8,9 +8,9 @@ use super::client::Client;
 use crate::cluster::connection::Connection;
 
 /// An ID that no member has.
-const STRANGER: u64 = 0xdead;
+pub(super) const STRANGER: u64 = 0xdead;
 /// A name that no user or role has.
-const NOBODY: &str = "nobody at all";
+pub(super) const NOBODY: &str = "nobody at all";
 /// One byte more than bcrypt can hash.
 const PASSWORD_BYTES: usize = 73;
 

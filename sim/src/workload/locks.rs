@@ -7,13 +7,15 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use evenkeel::error::RequestError;
 use evenkeel_check::history::{Body, Outcome, Request};
-use evenkeel_check::locks::{LockEvent, PREFIX};
+use evenkeel_check::locks::{LockEvent, NAME, PREFIX};
 use evenkeel_check::{LeaseId, MemberId, Observation, Revision};
 use evenkeel_client::{
     Client as Library, Compare, Error, LeaderKey, LockOptions, ProclaimOptions, ResignOptions, ResponseHeader, Session,
     Txn, TxnOp,
 };
+use tonic::Code;
 
 use super::client::Client;
 use crate::cluster::connection::typed::key_value;
@@ -64,13 +66,16 @@ async fn compete(client: &Client, lease: LeaseId, ttl: i64, is_election: bool) -
     let number = client.below("lock", client.group.knobs.keys.min(NAMES_MAX));
     let name = format!("{PREFIX}{}{number}", if is_election { "election" } else { "lock" });
     let contender = Contender { client, library, session: &session, lease, name };
-    let mut finish = client.shared.finish.clone();
+    let (mut finish, began) = (client.shared.finish.clone(), client.shared.run_log.now());
     let closes = tokio::select! {
         biased;
         _ = finish.wait_for(|finish| *finish) => false,
         () = contender.until_lost(ttl) => false,
         error = contender.observe(), if is_election => return Err(error),
-        closes = contender.rounds(is_election) => closes.unwrap_or(true),
+        closes = contender.rounds(is_election) => closes.unwrap_or_else(|error| {
+            contender.failed(began, &error);
+            true
+        }),
     };
     client.tell_locks(LockEvent::GaveUp(lease));
     if closes {
@@ -81,6 +86,16 @@ async fn compete(client: &Client, lease: LeaseId, ttl: i64, is_election: bool) -
 }
 
 impl Contender<'_> {
+    /// Checks the error of a lock or election call. All arguments are valid, so only an error about the user may say otherwise.
+    fn failed(&self, began: Duration, error: &Error) {
+        self.client.credentials(MemberId::ANY).0.failed("Lock", began, None, error);
+        let is_about_user = RequestError::from_text(error.message())
+            .is_some_and(|it| it.is_about_the_caller() || it == RequestError::AuthFailed);
+        if error.code() == Code::InvalidArgument && !is_about_user {
+            self.client.shared.run_log.report(NAME, format!("a valid call on {} failed: {error}", self.name));
+        }
+    }
+
     /// Resolves when the session is lost.
     async fn until_lost(&self, ttl: i64) {
         let run_log = &self.client.shared.run_log;

@@ -17,6 +17,7 @@ pub(crate) mod keys;
 pub mod leases;
 pub mod location;
 mod locks;
+mod privileged;
 pub mod scripted;
 mod target;
 mod transactions;

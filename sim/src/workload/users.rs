@@ -237,7 +237,7 @@ impl Client {
         rejection
     }
 
-    fn tell(&self, event: AuthEvent) {
+    pub(super) fn tell(&self, event: AuthEvent) {
         self.shared.run_log.observe(Observation::Users(Box::new(event)));
     }
 }

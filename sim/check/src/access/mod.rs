@@ -15,6 +15,7 @@
 //! | Unauthenticated | The token is missing or expired, or predates a password change, restart or snapshot. |
 //! | Login | In some era, the password is right if the login succeeded, or wrong if it failed. |
 //! | Response or error of an Auth RPC | What it says is true in some era. |
+//! | An administrative RPC was authorized for a caller other than root | Authentication is disabled in some era. |
 
 mod rights;
 
@@ -65,6 +66,9 @@ pub enum AuthEvent {
     WatchEnded(OpId, Option<Rejection>),
     /// The response to an Auth RPC that was sent at this time, in nanoseconds, states a fact.
     Stated(u64, Fact),
+    /// A call of this RPC, which the caller may use only while authentication is disabled, has ended. The flag says whether the member
+    /// authorized it. It was reported with `Calls` as a read, which is serializable if the member may use its own copy of the users.
+    Privileged(OpId, &'static str, bool),
 }
 
 #[doc(hidden)]
@@ -163,6 +167,12 @@ impl Access {
                 self.calls.remove(&op);
                 None
             }
+            AuthEvent::Privileged(op, rpc, is_authorized) => self.calls.remove(&op).and_then(|call| {
+                let is_local = matches!(&call.request, Request::Range(range) if range.serializable);
+                let eras = &self.eras[if is_local { self.local_era(&call) } else { call.era }..];
+                (is_authorized && eras.iter().all(|era| era.rights.enabled))
+                    .then(|| format!("{} authorized {rpc} for a caller who may not use it", call.member))
+            }),
             AuthEvent::WatchEnded(op, Some(rejection)) => {
                 return self.returned(at, op, &Outcome::DefinitelyNot(rejection), truth);
             }
@@ -198,6 +208,12 @@ impl Access {
         self.applied_by.remove(&member);
     }
 
+    /// Records that the member has finished its startup. Until then, it judges the age of a token by its wall clock, which may differ
+    /// from that of the member that issued the token.
+    pub fn started(&mut self, at: Moment, member: MemberId) {
+        self.forgot.insert(member, at.nanos);
+    }
+
     /// Records that the member has applied the entry at `index`.
     pub fn reached(&mut self, member: MemberId, index: Index) {
         self.applied_by.insert(member, index);
@@ -221,10 +237,7 @@ impl Access {
         let is_known = !matches!(outcome, Outcome::Unknown(_));
         let Some(call) = is_known.then(|| self.calls.remove(&op)).flatten() else { return Ok(()) };
         let is_local = call.request.is_serializable() || call.request == Request::LeaseLeases;
-        // A member that restarts during the call can serve it from an older state.
-        let has_restarted = self.forgot.get(&call.member).is_some_and(|forgot| call.sent <= *forgot);
-        let local_era = if has_restarted || self.may_forward { 0 } else { call.local_era };
-        let mut eras = if is_local { local_era } else { call.era }..self.eras.len();
+        let mut eras = if is_local { self.local_era(&call) } else { call.era }..self.eras.len();
         let (holds, what) = match outcome {
             Outcome::Ok(header, body) => {
                 let before = |wrote: bool| Some(Revision(header.revision.0 - i64::from(wrote)));
@@ -280,6 +293,12 @@ impl Access {
             _ => return Ok(()),
         };
         call.verdict(at, op, holds, what)
+    }
+
+    /// Returns the oldest era from which a member may serve a call locally. After a restart, that can be any era.
+    fn local_era(&self, call: &Call) -> usize {
+        let has_restarted = self.forgot.get(&call.member).is_some_and(|forgot| call.sent <= *forgot);
+        if has_restarted || self.may_forward { 0 } else { call.local_era }
     }
 
     fn precedes_rollback(&self, nanos: u64) -> bool {

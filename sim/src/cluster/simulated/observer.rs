@@ -177,6 +177,9 @@ impl MemberObserver {
             });
         }
         for stored in durable {
+            if let Stored::Entry { index, .. } | Stored::Snapshot { index, .. } = stored {
+                self.change(|seen| seen.durable = seen.durable.max(index.0));
+            }
             self.run_log.observe(Observation::Durable { member: self.number, stored });
         }
     }

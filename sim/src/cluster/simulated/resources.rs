@@ -90,6 +90,8 @@ struct Process {
     unused: BTreeMap<u32, u32>,
     /// The number of holds that had been taken at the last checkpoint, unless one was active.
     holds_taken: Option<u64>,
+    /// The applied index at the time when the last checkpoint became durable.
+    applied_at_checkpoint: u64,
 }
 
 impl Probe {
@@ -110,6 +112,7 @@ impl Probe {
         let intervals = |segment| process.unused.get(&segment).map_or(0, |before| before + was_free);
         process.unused = unused.map(|it| (it.segment, intervals(it.segment))).collect();
         process.holds_taken = (active == 0).then_some(taken);
+        process.applied_at_checkpoint = inspector.shared().applied_index().0;
     }
 
     fn is_overdue(&self, segment: u32) -> bool {
@@ -159,6 +162,7 @@ pub fn excesses(machine: &Machine<SimHost>, clients: Clients, run_log: &RunLog) 
     // A member that has rejoined keeps its corrupt files for the operator.
     files.retain(|(path, _)| !(path.ends_with(ASIDE) && machine.rejoins()));
     let start_records = data::check_files(&mut findings, &files, &inspector, &state, &machine.observer.resources);
+    data::check_required_files(&mut findings, &files, machine, &state);
     for (file, count) in tasks(machine.number) {
         findings.at_most(
             format_args!("tasks spawned in {file}"),

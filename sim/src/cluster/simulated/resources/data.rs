@@ -10,8 +10,15 @@ use evenkeel_check::history::KeyRange;
 use evenkeel_check::model::Model;
 use evenkeel_check::{LeaseId, Revision};
 use evenkeel_mvcc::Store;
+use evenkeel_storage::guard::GUARD;
 
-use super::{Findings, Probe, rules};
+use super::{Findings, Machine, Probe, SimHost, rules};
+
+/// A checkpoint that falls due while the previous one still frees segments needs a further entry. This many entries may have been
+/// applied in that time.
+const LATE_ENTRIES_MAX: u64 = 100;
+/// A large store takes a checkpoint only after one entry for this many versions.
+const VERSIONS_PER_ENTRY: u64 = 16;
 
 /// Checks the key index, the size of the store and the keys of each lease.
 pub(super) fn check_store(findings: &mut Findings, store: &Store, model: Option<&Model>) {
@@ -95,4 +102,26 @@ pub(super) fn check_files(
         findings.at_most(format_args!("files named {kind}"), count, rules::files_due(kind));
     }
     start_records
+}
+
+/// Checks that the directory has a recent checkpoint, and the file that keeps etcd from erasing it.
+pub(super) fn check_required_files(
+    findings: &mut Findings,
+    files: &[(String, u64)],
+    machine: &Machine<SimHost>,
+    state: &State,
+) {
+    // A member that starts on a full disk cannot create the guard.
+    if machine.disk.counters().errors == 0 {
+        findings.exactly("guard files", files.iter().filter(|(path, _)| path == GUARD).count(), 1);
+    }
+    let index = |path: &str| u64::from_str_radix(path.strip_prefix("checkpoint/")?.strip_suffix(".ckpt")?, 16).ok();
+    let checkpoint = files.iter().filter_map(|(path, _)| index(path)).max().unwrap_or(0);
+    let since = checkpoint.max(machine.observer.resources.0.lock().expect("one thread").applied_at_checkpoint);
+    let due = machine.config.snapshot_count.max(state.store.usage().versions / VERSIONS_PER_ENTRY) + LATE_ENTRIES_MAX;
+    findings.at_most(
+        "entries since the last checkpoint",
+        state.store.applied().0.saturating_sub(since) as usize,
+        due as usize,
+    );
 }
