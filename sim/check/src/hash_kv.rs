@@ -5,7 +5,9 @@
 
 use std::collections::BTreeMap;
 
+use crate::history::KeyRange;
 use crate::ids::*;
+use crate::model::Model;
 use crate::violation::{Related, Verdict, Violation};
 
 /// The checker's name.
@@ -22,6 +24,15 @@ pub struct HashKv {
     pub compacted: Revision,
     /// The hash.
     pub hash: u32,
+}
+
+impl HashKv {
+    /// Returns whether all members must agree on this hash. As in etcd, a compaction at a revision without live keys changes the hash
+    /// of that revision if there was an earlier compaction, and a member may not have applied it yet.
+    pub(crate) fn is_comparable(&self, truth: &Model) -> bool {
+        let is_known = (truth.oldest()..=truth.head()).contains(&self.revision);
+        self.compacted <= Revision(0) || !is_known || truth.rows(&KeyRange::all(), self.revision).next().is_some()
+    }
 }
 
 /// The number of responses that are kept for comparison with later ones.

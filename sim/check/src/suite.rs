@@ -234,6 +234,11 @@ impl Checkers {
         self.raft.leader_of(term)
     }
 
+    /// Returns the configuration of the checkers.
+    pub fn config(&self) -> &Config {
+        &self.config
+    }
+
     /// Returns the revision below which the history may have been compacted.
     pub fn possibly_compacted(&self) -> Revision {
         self.linearizable.possibly_compacted()
@@ -348,6 +353,7 @@ impl Checkers {
                 }
             }
             Locks(event) => self.lock_event(at, *event),
+            Hashed(hash) if !hash.is_comparable(self.linearizable.model()) => {}
             Hashed(hash) => {
                 self.hashes.drain(..self.hashes.len().saturating_sub(hash_kv::KEPT));
                 self.hashes.push(hash);

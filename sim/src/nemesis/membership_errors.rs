@@ -50,11 +50,8 @@ impl Nemesis {
         let (machine, took) = (self.cluster.machine(from), self.run_log.now() - sent);
         let standing = machine.observer.standing();
         let has_won = standing.term.0 == term + 1 && standing.leader == Some(NodeId(self.cluster.names().id(to)));
-        if !ActiveCluster::IS_REAL
-            && error.contains("took too long")
-            && has_won
-            && took < machine.config.election_timeout / 2
-        {
+        let election_timeout = Duration::from_nanos(self.run_log.lock().oracles.config().election_timeout_nanos);
+        if !ActiveCluster::IS_REAL && error.contains("took too long") && has_won && took < election_timeout / 2 {
             let message = format!("a transfer to n{to} failed with \"{error}\", but n{to} had won after {took:.1?}");
             self.run_log.report(rejections::NAME, message);
         }

@@ -33,4 +33,5 @@ mod restore;
 #[cfg(madsim)]
 mod side_cluster;
 pub mod steps;
+#[cfg(madsim)]
 mod wrong_flags;
