@@ -16,7 +16,7 @@
 //! | Corrupt data | Corruption was injected, and for a range it was injected on this member |
 //! | A member prevents a new data format | It is down, or the cluster was not steady. No member runs an older build |
 //! | `connection reset` | The member's process has ended at some time before |
-//! | A timeout, a leader change or a broken connection | The cluster was not steady: see [`Limits::settle_nanos`] |
+//! | A timeout, a leader change or a broken connection | The cluster was not steady: see [`Limits::settle_nanos`]. A Raft snapshot also explains a timeout |
 //!
 //! The quota is also checked in the other direction, and so is the NOSPACE alarm (`quota.rs`). Other checkers cover the
 //! errors that follow from keys, leases and users.
@@ -101,6 +101,8 @@ pub struct Rejections {
     limits: Limits,
     /// The last time at which each condition held, which is `u64::MAX` while it does.
     held: BTreeMap<(Condition, MemberId), u64>,
+    /// When each member last replaced its state with a Raft snapshot.
+    installed: BTreeMap<MemberId, u64>,
     /// Since when the cluster has not been steady.
     unsteady_since: u64,
     admissions: Admissions,
@@ -124,6 +126,7 @@ impl Rejections {
         Rejections {
             limits,
             held: [((Condition::Fault, MemberId::ANY), 0)].into(),
+            installed: BTreeMap::new(),
             unsteady_since: 0,
             admissions: Admissions::default(),
             watches: BTreeMap::new(),
@@ -202,6 +205,7 @@ impl Rejections {
                 let last = self.held.entry((Condition::Fault, MemberId::ANY)).or_default();
                 *last = now.max(*last);
             }
+            Observation::StateReplaced { member, .. } => _ = self.installed.insert(member, now),
             Observation::Applied { member, ref applied } => _ = self.revisions.insert(member, applied.revision),
             Observation::Call { op, member, ref request, .. } => {
                 let (cost, revision) = (quota::cost(request), self.revisions.get(&member).copied().unwrap_or_default());
@@ -246,6 +250,10 @@ impl Rejections {
 
     fn has_stopped(&self, member: MemberId) -> bool {
         self.stopped.iter().any(|stopped| [*stopped, MemberId::ANY].contains(&member))
+    }
+
+    fn has_installed_snapshot(&self, member: MemberId, since: u64) -> bool {
+        self.installed.iter().any(|(it, at)| [*it, MemberId::ANY].contains(&member) && since <= *at)
     }
 
     fn was_unsteady(&self, sent: u64) -> bool {
@@ -338,6 +346,9 @@ impl Rejections {
             return None;
         } else if says("authentication timed out") {
             // This is not a member's error. The caller's own deadline has passed while the client library was logging in.
+            return None;
+        } else if says("timed out") && self.has_installed_snapshot(error.member, sent) {
+            // A member never learns the result of an entry that reaches it inside a Raft snapshot.
             return None;
         } else if ["timed out", "leader changed", "connect", "unhealthy cluster"].into_iter().any(says) {
             let is_transient = self.was_unsteady(sent) || held(Condition::Leaderless, MemberId::ANY);

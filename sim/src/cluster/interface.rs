@@ -148,14 +148,16 @@ pub trait Cluster {
     }
 
     /// Updates the member list of a machine that is configured to join, because the membership may have changed.
-    /// `joining` is the machine that is currently being added, if any.
-    fn rejoin(&self, number: u64, joining: Option<u64>) {
+    /// `joining` is the machine that is currently being added, if any. Returns whether the list has changed.
+    fn rejoin(&self, number: u64, joining: Option<u64>) -> bool {
         let mut options = self.machine(number).start_options();
+        let before = options.members.clone();
         if options.joins {
             // Include a member whose `MemberAdd` request may still be in flight, as `etcdctl member list` would.
             let joining = joining.filter(|joining| self.names().id(*joining) != 0);
             options.members = self.numbers().chain([number]).chain(joining).collect();
         }
+        options.members != before
     }
 
     /// Erases the machine's data, and configures its next process to replace the previous member.

@@ -155,6 +155,12 @@ pub(super) fn limits(table: &mut Table, choices: &mut Choices) {
     if drawn.iter().any(|limit| limit == "burst = 1") {
         drawn.retain(|limit| limit != "log_queue = 1");
     }
+    // A follower drops the appends that exceed its inbox, so a leader with a much larger window makes almost no progress.
+    if let Some(bytes) = drawn.iter().find_map(|limit| limit.strip_prefix("inbox_bytes = ")).map(str::to_owned)
+        && !drawn.iter().any(|limit| limit.starts_with("inflight_bytes"))
+    {
+        drawn.push(format!("inflight_bytes = {bytes}"));
+    }
     if few_pieces {
         table.remove("snapshot_piece");
     }

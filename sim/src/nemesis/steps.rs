@@ -273,6 +273,12 @@ impl Nemesis {
                 // The process has exited, for example after a disk fault. An operator would restart it.
                 self.cluster.kill(machine.number, Crash::Kill);
                 self.cluster.start(machine.number);
+            } else if !machine.has_data()
+                && self.cluster.rejoin(machine.number, *self.joining.lock().expect("one thread"))
+            {
+                // The process cannot join with an outdated --initial-cluster, which is a fault too.
+                self.cluster.kill(machine.number, Crash::Kill);
+                self.cluster.start(machine.number);
             }
         }
         self.run_log.observe(Observation::Calm);

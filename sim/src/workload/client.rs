@@ -30,6 +30,9 @@ const WATCHES_MAX: u64 = 3;
 const MOVES: f64 = 0.05;
 /// If a response takes longer than this, the client sends its next request without waiting for it.
 const LATE_AFTER: Duration = Duration::from_millis(50);
+/// The longest pause after a connection reset. After a power loss, a client may have a dead connection to every member, and a slow
+/// client would otherwise need many turns to find that out.
+const RESET_PAUSE_MAX: Duration = Duration::from_millis(300);
 /// The maximum number of late operations in one group. It is divided evenly among the group's clients.
 const LATE_MAX: u64 = 64;
 /// The maximum number of retries of a read.
@@ -303,7 +306,11 @@ impl Client {
         let mut due = self.shared.run_log.now();
         while !self.stopped() {
             due += self.between("pace", interval / 2, interval * 3 / 2);
-            let moves = match self.answered(member).await {
+            let ended = self.answered(member).await;
+            if ended == Some(Outcome::Unknown(UnknownReason::ConnectionReset)) {
+                due = due.min(self.shared.run_log.now() + RESET_PAUSE_MAX);
+            }
+            let moves = match ended {
                 Some(ended) => matches!(ended, Outcome::Unknown(_)) || self.chance("move", MOVES),
                 None => {
                     self.id = ClientId(self.id.0 + CLIENT_ID_STRIDE);
