@@ -116,6 +116,10 @@ impl Raft {
         if matches!(self.stand, RoleState::Leader(_)) {
             return;
         }
+        if self.missing.is_some() && !self.may_campaign() {
+            // Forget the silent leader, because only a member without one asks whether its loss was harmless.
+            return self.become_follower(self.hard_state.term);
+        }
         if !self.may_campaign() {
             return self.restart_election_clock();
         }

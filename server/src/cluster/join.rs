@@ -219,7 +219,7 @@ pub async fn existing(config: &Config, env: &Env, cluster_id: u64) -> Result<(Id
             (adopted, round) = (Some(Config { initial_cluster: members, ..config.clone() }), round + 1);
             continue;
         }
-        let has_leader = !survey.confirmed_by.is_empty();
+        let (has_leader, surveyed) = (!survey.confirmed_by.is_empty(), env.clock.monotonic());
         let error = match survey.found {
             Err(error) => error,
             Ok(found) if wants_replacement && has_leader && found.needs_replacement() => {
@@ -255,7 +255,8 @@ pub async fn existing(config: &Config, env: &Env, cluster_id: u64) -> Result<(Id
         if round >= if waits_for_leader { REPLACE_ROUNDS } else { ROUNDS } {
             return Err(error);
         }
-        env.clock.sleep(ROUND_PAUSE).await;
+        // A request that timed out has waited long enough, and the others may need the next one to elect a leader.
+        env.clock.sleep(ROUND_PAUSE.saturating_sub(env.clock.monotonic() - surveyed)).await;
     }
 }
 

@@ -67,11 +67,14 @@ pub const NOT_A_MEMBER: &str = "this process is not a member of the cluster: the
                                 --initial-cluster-state existing";
 
 /// Computes a member ID as etcd does: the first eight bytes of the SHA-1 of the sorted peer URLs, the cluster token
-/// and, for a member that is added after bootstrap, the time of its addition in seconds.
+/// and, for a member that is added after bootstrap, the time of its addition.
+///
+/// etcd uses whole seconds. A request that is lost and repeated within a second would then reuse an ID under which a process
+/// may have started already.
 pub fn member_id(peer_urls: &[String], token: &str, added: Option<Duration>) -> u64 {
     let mut urls: Vec<&str> = peer_urls.iter().map(String::as_str).collect();
     urls.sort_unstable();
-    let added = added.map_or_else(String::new, |at| at.as_secs().to_string());
+    let added = added.map_or_else(String::new, |at| at.as_nanos().to_string());
     first_eight(Sha1::digest(urls.concat() + token + &added).as_slice())
 }
 

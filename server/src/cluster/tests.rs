@@ -379,13 +379,11 @@ fn a_configuration_that_says_nothing_about_members_changes_none() {
     assert!(apply::apply(&mut cluster, &garbage).is_err());
 }
 
-/// As etcd 3.7.3 computes it: no token, and the second.
 #[test]
-fn the_id_of_a_later_member_depends_on_the_second() {
+fn a_repeated_addition_gets_a_new_id() {
     let urls = ["http://127.0.0.1:12380".to_owned()];
-    let at = |seconds| member_id(&urls, "", Some(Duration::from_secs(seconds)));
-    assert_ne!(at(1_700_000_000), at(1_700_000_001));
-    assert_eq!(at(1_700_000_000), member_id(&urls, "1700000000", None));
+    let at = |millis| member_id(&urls, "", Some(Duration::from_millis(millis)));
+    assert_ne!(at(1_700_000_000_000), at(1_700_000_000_001));
 }
 
 #[test]

@@ -16,7 +16,7 @@ use std::io;
 use std::time::Duration;
 
 use evenkeel_proto::peer::query::Question;
-use evenkeel_proto::peer::{Query, QueryAnswer, WhoIsThere};
+use evenkeel_proto::peer::{Query, QueryAnswer, Replace, WhoIsThere};
 use evenkeel_proto::store as pb;
 use evenkeel_raft::{Entry, Index, Payload};
 use evenkeel_storage::checkpoint::CHECKPOINT_DIR;
@@ -36,7 +36,9 @@ pub const ASIDE: &str = ".damaged";
 const STAYS: &str = "this member cannot rejoin automatically";
 const NOTE: &str = "rejoining";
 /// How many times to query the peers. They may be holding an election, if this member was the leader.
-const ROUNDS: u32 = 3;
+const ROUNDS: u32 = 5;
+/// How long to wait for one peer's response.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The membership as reported by a peer, with this member's old ID in `from`.
 pub struct Plan(QueryAnswer);
@@ -156,10 +158,15 @@ async fn confirmed_members(config: &Config, env: &Env, ids: Ids, urls: &[String]
     for _ in (0..ROUNDS).filter(|_| !urls.is_empty()) {
         env.clock.sleep(std::mem::replace(&mut pause, config.election_timeout)).await;
         for url in urls {
-            if let Ok(answer) = query::ask(&*env.network, url, &question).await
-                && answer.confirmed
-            {
+            let Ok(answer) = query::ask_within(env, url, &question, QUERY_TIMEOUT).await else { continue };
+            if answer.confirmed {
                 return Some(answer);
+            }
+            // A peer whose last write was torn cannot vote until it knows that this member's log is gone.
+            let own = &config.initial_advertise_peer_urls;
+            if answer.members.iter().any(|member| member.id == ids.member && address::same(own, &member.peer_urls)) {
+                let replace = Some(Question::Replace(Replace { peer_urls: own.clone() }));
+                _ = query::ask_within(env, url, &Query { question: replace, ..question.clone() }, QUERY_TIMEOUT).await;
             }
         }
     }

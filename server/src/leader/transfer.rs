@@ -111,9 +111,10 @@ impl LeaderTransfer {
             "leadership transfer starting"
         );
         let given_up = async {
-            // If the transfer ends and this member is still the leader in the same term, the transfer was aborted.
+            // If the transfer ends and this member is still the leader in the same term, the transfer was aborted. If another
+            // transfer replaces it, the first transferee may still win.
             let mut transferring = self.consensus.transferring().subscribe();
-            let _ = transferring.wait_for(|now| *now != Some(to)).await;
+            let _ = transferring.wait_for(Option::is_none).await;
             if self.consensus.leader_term() != leader_term {
                 std::future::pending().await
             }

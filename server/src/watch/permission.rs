@@ -22,8 +22,11 @@ pub(super) struct WatchPermission {
 
 impl WatchPermission {
     /// Records the caller and the key range of an authorized request.
-    pub(super) fn new(caller: &Caller, request: &pb::WatchCreateRequest) -> WatchPermission {
+    pub(super) fn new(caller: &Caller, request: &pb::WatchCreateRequest, published: &Published) -> WatchPermission {
+        let is_checked = published.auth().is_some_and(|auth| auth.is_enabled());
         let caller = match caller {
+            // Without authentication, the token may be invalid for its user. The client must log in again later.
+            Caller::User(_, Proof::Login(_) | Proof::Signed(_)) if !is_checked => Caller::Nobody,
             Caller::User(name, Proof::Login(at) | Proof::Signed(at)) => {
                 Caller::User(name.clone(), Proof::Watching(*at))
             }

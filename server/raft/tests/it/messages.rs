@@ -254,6 +254,18 @@ fn member_with_missing_entries_votes_as_if_it_had_them_until_they_are_back() {
 }
 
 #[test]
+fn member_with_missing_entries_forgets_a_silent_leader() {
+    let mut raft = follower(config());
+    append(&mut raft, 3, (0, 0), &[3], 0);
+    raft.set_missing_entries(MissingEntries { last: position(3, 3), is_certain: false });
+    assert_eq!(raft.soft_state().leader, Some(LEADER));
+    for _ in 0..2 * config().election_ticks {
+        raft.step(Input::Tick);
+    }
+    assert_eq!((raft.soft_state().role, raft.soft_state().leader), (Role::Follower, None));
+}
+
+#[test]
 fn only_a_certain_loss_is_reported_as_part_of_the_log() {
     for (is_certain, reported) in [(false, position(0, 0)), (true, position(3, 3))] {
         let mut raft = follower(config());
