@@ -84,6 +84,8 @@ impl Integrity {
                 Verdict::Outvoted if self.replace_state(&poll).await => continue,
                 Verdict::Agreed if states == self.shared.recent_hashes().states() => {
                     tracing::info!("a majority confirmed this member's data; serving clients again");
+                    // A compaction may have removed the difference, in which case its cached hash is wrong.
+                    self.shared.hashes.forget();
                     return self.context.damage.set_differs(false);
                 }
                 Verdict::Agreed if self.make_durable(log).await => {
