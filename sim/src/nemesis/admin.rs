@@ -360,8 +360,25 @@ impl Nemesis {
 
     /// Removes a member. Its process is expected to exit on its own.
     async fn remove(&self, number: u64, insist: bool) -> Result<(), String> {
-        self.cluster.names().removal_requested(number);
-        let id = self.cluster.names().id(number);
+        let names = self.cluster.names();
+        names.removal_requested(number);
+        let id = names.id(number);
+        self.remove_id(number, id, insist).await?;
+        // An earlier `replace` step may have given the machine a new member meanwhile.
+        if names.id(number) != id {
+            return Box::pin(self.remove(number, insist)).await;
+        }
+        names.left(number);
+        self.leaving.lock().expect("one thread").insert(number, self.run_log.now());
+        // If the member was a replacement that had not been promoted yet, its predecessor is still listed.
+        let members = names.configuration().members();
+        for old in names.ids(number).into_iter().filter(|old| *old != id && members.contains(&NodeId(*old))) {
+            self.remove_id(number, old, true).await?;
+        }
+        Ok(())
+    }
+
+    async fn remove_id(&self, number: u64, id: u64, insist: bool) -> Result<(), String> {
         let ask = |connection: Connection| async move {
             self.justified((number, Some(id)), false, connection.member_remove(pb::MemberRemoveRequest { id })).await
         };
@@ -371,12 +388,6 @@ impl Nemesis {
             (Err(_), true) if self.settled(|member| member.id() == id).await == Some(false) => {}
             (Err(reason), _) => return Err(reason),
         }
-        // An earlier `replace` step may have given the machine a new member meanwhile.
-        if self.cluster.names().id(number) != id {
-            return Box::pin(self.remove(number, insist)).await;
-        }
-        self.cluster.names().left(number);
-        self.leaving.lock().expect("one thread").insert(number, self.run_log.now());
         Ok(())
     }
 

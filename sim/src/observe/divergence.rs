@@ -32,6 +32,8 @@ pub struct Divergence {
     wrong: BTreeSet<(u64, u128)>,
     /// The other members' hashes since the first divergence, by index.
     right: BTreeMap<u64, u128>,
+    /// All members whose state has diverged in this run.
+    affected: BTreeSet<u64>,
     /// The members that have received a corrupt Raft snapshot.
     bad_snapshots: BTreeSet<u64>,
     /// The other members that have doubted their own state since the last injection.
@@ -62,6 +64,7 @@ impl Divergence {
             self.bad_snapshots.insert(member);
         } else {
             (self.member, self.is_wrong, self.excused_until) = (Some(member), true, Some(Duration::MAX));
+            self.affected.insert(member);
             self.doubters.clear();
         }
         true
@@ -75,6 +78,11 @@ impl Divergence {
     /// Like [`Divergence::excuses`], for a watch that this member serves.
     pub fn excuses_watch(&self, member: u64, opened: Duration) -> bool {
         self.member == Some(member) && self.excuses(opened)
+    }
+
+    /// Returns whether the member's state has diverged at any time in this run.
+    pub fn has_ever_diverged(&self, member: u64) -> bool {
+        self.affected.contains(&member)
     }
 
     /// Returns whether the member is the one whose state diverged most recently.

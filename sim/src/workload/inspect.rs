@@ -106,6 +106,9 @@ impl Client {
                 response => response?,
             };
             let (revision, compacted) = (Revision(response.hash_revision()), Revision(response.compact_version()));
+            // A compaction can remove a difference before it is detected, but the cached hash of that compaction still shows it.
+            let may_be_cached = revision <= run_log.lock().oracles.possibly_compacted();
+            let was_wrong = was_wrong || may_be_cached && run_log.divergence().has_ever_diverged(member.0);
             if !was_wrong && run_log.is_checked(sent) {
                 run_log.observe(Observation::Hashed(HashKv { member, revision, compacted, hash: response.hash() }));
             }

@@ -201,11 +201,11 @@ impl Cluster for SimCluster {
     }
 
     fn client_options(&self, name: Option<&str>) -> ConnectOptions {
-        ConnectOptions::new().with_connector(self.net.streams().connector(None, name))
+        self.base_options().with_connector(self.net.streams().connector(None, name))
     }
 
     fn client_options_at(&self, number: u64, name: Option<&str>) -> ConnectOptions {
-        ConnectOptions::new().with_connector(self.net.streams().connector_at(station(number), name))
+        self.base_options().with_connector(self.net.streams().connector_at(station(number), name))
     }
 
     fn spawn<F>(&self, task: F) -> JoinHandle<F::Output>
@@ -425,6 +425,13 @@ impl Cluster for SimCluster {
 }
 
 impl SimCluster {
+    /// A handshake with a machine that then loses power ends only at the connect timeout, which must therefore be shorter than the time
+    /// that the checks allow for recovery.
+    fn base_options(&self) -> ConnectOptions {
+        let recovery = self.machine(1).config.election_timeout * availability::ELECTIONS_MAX as u32;
+        ConnectOptions::new().with_connect_timeout((recovery + Duration::from_secs(1)).min(Duration::from_secs(5)))
+    }
+
     /// Returns the leader if, by etcd's rule, it currently has no reason to reject a new member with "unhealthy
     /// cluster".
     fn healthy_leader(&self) -> Option<u64> {
