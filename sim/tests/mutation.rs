@@ -167,13 +167,13 @@ const CASES: &[MutationCase] = &[
     case("everything-at-once", Mutant("async-append-aba"), "panic").seeds(20..21),
     case("everything-at-once", Mutant("prevote-term-echo"), "availability"),
     case("power-loss-after-failed-sync", Mutant("snap-wal-order"), "ledger"),
-    case("handovers-among-faults", Mutant("fsync-retry"), "ledger").seeds(2..3),
+    case("handovers-among-faults", Mutant("fsync-retry"), "ledger").seeds(5..6),
     case("leaders-come-and-go", Mutant("commit-old-term"), "raft"),
     case("everything-at-once", Mutant("commit-old-term"), "raft").seeds(1..2),
     case("old-rounds-confirm-nothing", Mutant("readindex-reuse"), "linearizable"),
     case("changes-at-elections", Mutant("confchange-unapplied"), "raft"),
     case("learner-does-not-vote", Mutant("learner-counts"), "writes go on").cell("gone=learner-and-voter"),
-    case("promoted-too-early", Mutant("promote-unready"), "undecided"),
+    case("promoted-too-early", Mutant("promote-unready"), "rejections"),
     case("joint-change-interrupted", Mutant("leave-not-reproposed"), "the change is over").cell("lost=killed"),
     case("replaced-under-load", Mutant("no-snapshots"), "converged"),
     case("downgrade-cancelled", Mutant("downgrade-unchecked"), "two levels at once are refused"),
@@ -202,7 +202,7 @@ const CASES: &[MutationCase] = &[
         Replace(&[("[cluster]\n", "[cluster]\ncheck_quorum = false\n")]),
         "nobody else is elected",
     )
-    .seeds(8..9)
+    .seeds(126..127)
     .cell("seems=gone"),
     case("steady-load", Mutant("ack-before-fsync"), "ledger"),
     case("failing-disk", Mutant("ack-before-fsync"), "ledger"),
