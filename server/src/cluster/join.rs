@@ -363,7 +363,12 @@ async fn survey(config: &Config, env: &Env, cluster_id: u64, timeout: Duration) 
 }
 
 /// The first outcome within `timeout`. The query is repeated meanwhile, so that a lost one costs only [`ROUND_PAUSE`].
-async fn ask_repeatedly(env: &Env, url: &str, question: &Query, timeout: Duration) -> Result<QueryAnswer, String> {
+pub(crate) async fn ask_repeatedly(
+    env: &Env,
+    url: &str,
+    question: &Query,
+    timeout: Duration,
+) -> Result<QueryAnswer, String> {
     let mut attempts = FuturesUnordered::new();
     loop {
         attempts.push(query::ask_within(env, url, question, timeout));

@@ -39,6 +39,8 @@ const NOTE: &str = "rejoining";
 const ROUNDS: u32 = 5;
 /// How long to wait for one peer's response.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long to wait after telling a peer that this member's log is gone. The response is not needed.
+const NOTICE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The membership as reported by a peer, with this member's old ID in `from`.
 pub struct Plan(QueryAnswer);
@@ -158,7 +160,7 @@ async fn confirmed_members(config: &Config, env: &Env, ids: Ids, urls: &[String]
     for _ in (0..ROUNDS).filter(|_| !urls.is_empty()) {
         env.clock.sleep(std::mem::replace(&mut pause, config.election_timeout)).await;
         for url in urls {
-            let Ok(answer) = query::ask_within(env, url, &question, QUERY_TIMEOUT).await else { continue };
+            let Ok(answer) = join::ask_repeatedly(env, url, &question, QUERY_TIMEOUT).await else { continue };
             if answer.confirmed {
                 return Some(answer);
             }
@@ -166,7 +168,7 @@ async fn confirmed_members(config: &Config, env: &Env, ids: Ids, urls: &[String]
             let own = &config.initial_advertise_peer_urls;
             if answer.members.iter().any(|member| member.id == ids.member && address::same(own, &member.peer_urls)) {
                 let replace = Some(Question::Replace(Replace { peer_urls: own.clone() }));
-                _ = query::ask_within(env, url, &Query { question: replace, ..question.clone() }, QUERY_TIMEOUT).await;
+                _ = query::ask_within(env, url, &Query { question: replace, ..question.clone() }, NOTICE_TIMEOUT).await;
             }
         }
     }
