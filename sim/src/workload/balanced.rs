@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use evenkeel::error::RequestError;
-use evenkeel_check::history::{Header, WatchRequest};
+use evenkeel_check::history::WatchRequest;
 use evenkeel_check::{MemberId, Observation, Revision, StreamId, WatchKey};
 use evenkeel_client::raw::Channel;
 use evenkeel_client::{ConnectOptions, Error};
@@ -117,16 +117,17 @@ impl Client {
         let signed =
             |header: Option<&pb::ResponseHeader>| convert::header(header, |it| self.shared.names.responder(it));
         let opened = run_log.now();
-        let is_excused = |header: &Header| run_log.divergence().excuses_watch(header.member.0, opened);
+        // The library may have taken its position from a diverged member's progress notification, which it does not pass on.
+        let is_excused = || run_log.divergence().excuses(opened);
         let (watcher, mut answers) = self.balancer().watch(create).await?;
         let mut last = signed(Some(watcher.header()));
-        if is_excused(&last) {
+        if is_excused() {
             return Ok(());
         }
         run_log.observe(Observation::WatchCreated { watch, watch_id: 0, header: last });
         let (compacted, reason) = loop {
             let answer = match answers.message().await {
-                Ok(Some(answer)) if is_excused(&signed(answer.header.as_ref())) => return Ok(()),
+                Ok(Some(_)) if is_excused() => return Ok(()),
                 Ok(Some(answer)) if answer.canceled && self.watch_ended(watch, &answer.cancel_reason).is_some() => {
                     run_log.happened("watch_cancelled", None);
                     return Ok(());
