@@ -151,8 +151,11 @@ pub(super) fn limits(table: &mut Table, choices: &mut Choices) {
     let has = |name: &str| drawn.iter().any(|limit: &String| limit.starts_with(name));
     let (narrow, few_pieces) = (has("inflight_"), has("snapshot_pieces"));
     drawn.retain(|limit| !(narrow && limit.starts_with("append_bytes")));
-    // A member that handles its inputs singly and cannot queue them for the WAL needs one fsync for each entry.
-    if drawn.iter().any(|limit| limit == "burst = 1") {
+    // A member that handles few inputs at a time and cannot queue them for the WAL needs an fsync for almost every entry.
+    if drawn
+        .iter()
+        .any(|limit| limit.strip_prefix("burst = ").and_then(|it| it.parse().ok()).is_some_and(|it: u64| it < 8))
+    {
         drawn.retain(|limit| limit != "log_queue = 1");
     }
     // A follower drops the appends that exceed its inbox, so a leader with a much larger window makes almost no progress.
