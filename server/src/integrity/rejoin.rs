@@ -1,9 +1,12 @@
 //! Automatic rejoin of a member whose WAL or checkpoint is unreadable. The member has lost its votes and the entries
 //! that it acknowledged, so it joins under a new ID, as with `--replace`.
 //!
-//! This happens only if the cluster has a leader without this member. Nothing is deleted: the old files are renamed
-//! with the suffix [`ASIDE`]. While such files exist the member does not rejoin again, because a disk that keeps
-//! failing needs an operator's attention.
+//! This happens only if the cluster has a leader without this member. Until then, the member does not tell its peers
+//! that its log is gone. A peer that has lost its last write may be waiting for exactly that report, and this member's
+//! WAL may hold the only other copy of that write. Only an operator may give it up, with `--replace`.
+//!
+//! Nothing is deleted: the old files are renamed with the suffix [`ASIDE`]. While such files exist the member does not
+//! rejoin again, because a disk that keeps failing needs an operator's attention.
 //!
 //! The steps are:
 //!
@@ -16,7 +19,7 @@ use std::io;
 use std::time::Duration;
 
 use evenkeel_proto::peer::query::Question;
-use evenkeel_proto::peer::{Query, QueryAnswer, Replace, WhoIsThere};
+use evenkeel_proto::peer::{Query, QueryAnswer, WhoIsThere};
 use evenkeel_proto::store as pb;
 use evenkeel_raft::{Entry, Index, Payload};
 use evenkeel_storage::checkpoint::CHECKPOINT_DIR;
@@ -24,7 +27,7 @@ use evenkeel_storage::wal::{Dump, Dumped, WAL_DIR};
 use evenkeel_storage::{Disk, LogStart, OpenMode, ReadPriority};
 use prost::Message;
 
-use crate::cluster::{apply, join, query};
+use crate::cluster::{apply, join};
 use crate::config::Config;
 use crate::env::Env;
 use crate::error::ServeError;
@@ -36,11 +39,9 @@ pub const ASIDE: &str = ".damaged";
 const STAYS: &str = "this member cannot rejoin automatically";
 const NOTE: &str = "rejoining";
 /// How many times to query the peers. They may be holding an election, if this member was the leader.
-const ROUNDS: u32 = 5;
+const ROUNDS: u32 = 3;
 /// How long to wait for one peer's response.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long to wait after telling a peer that this member's log is gone. The response is not needed.
-const NOTICE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The membership as reported by a peer, with this member's old ID in `from`.
 pub struct Plan(QueryAnswer);
@@ -70,7 +71,11 @@ impl Plan {
                 true => {
                     tracing::warn!("{STAYS}: it knows no other member; if there is one, add it to --initial-cluster")
                 }
-                false => tracing::error!(asked = ?urls, "{STAYS}: none of the other members has a leader"),
+                false => tracing::error!(
+                    asked = ?urls,
+                    "{STAYS}: none of the other members has a leader. If they are all running and wait for this \
+                     member, replace it with --replace"
+                ),
             }
             return None;
         };
@@ -160,15 +165,10 @@ async fn confirmed_members(config: &Config, env: &Env, ids: Ids, urls: &[String]
     for _ in (0..ROUNDS).filter(|_| !urls.is_empty()) {
         env.clock.sleep(std::mem::replace(&mut pause, config.election_timeout)).await;
         for url in urls {
-            let Ok(answer) = join::ask_repeatedly(env, url, &question, QUERY_TIMEOUT).await else { continue };
-            if answer.confirmed {
+            if let Ok(answer) = join::ask_repeatedly(env, url, &question, QUERY_TIMEOUT).await
+                && answer.confirmed
+            {
                 return Some(answer);
-            }
-            // A peer whose last write was torn cannot vote until it knows that this member's log is gone.
-            let own = &config.initial_advertise_peer_urls;
-            if answer.members.iter().any(|member| member.id == ids.member && address::same(own, &member.peer_urls)) {
-                let replace = Some(Question::Replace(Replace { peer_urls: own.clone() }));
-                _ = query::ask_within(env, url, &Query { question: replace, ..question.clone() }, NOTICE_TIMEOUT).await;
             }
         }
     }

@@ -173,6 +173,11 @@ pub trait Cluster {
         false
     }
 
+    /// If the machine's automatic rejoin is waiting for a leader, makes its next process replace the member instead, and returns true.
+    fn abandon_rejoin(&self, _number: u64) -> bool {
+        false
+    }
+
     /// Sets the release of the machine's next process.
     fn set_release(&self, number: u64, release: Release) {
         self.machine(number).start_options().release = release;

@@ -266,22 +266,24 @@ impl Nemesis {
                 // decision to the step that is adding it.
             } else if !self.cluster.names().present().contains(&machine.number) {
                 self.cluster.kill(machine.number, Crash::Kill);
-            } else if !machine.is_meant_to_run() {
-                self.cluster.rejoin(machine.number, *self.joining.lock().expect("one thread"));
-                self.cluster.start(machine.number);
-            } else if !machine.is_up() {
-                // The process has exited, for example after a disk fault. An operator would restart it.
-                self.cluster.kill(machine.number, Crash::Kill);
-                self.cluster.start(machine.number);
-            } else if !machine.has_data()
-                && self.cluster.rejoin(machine.number, *self.joining.lock().expect("one thread"))
-            {
-                // The process cannot join with an outdated --initial-cluster, which is a fault too.
-                self.cluster.kill(machine.number, Crash::Kill);
-                self.cluster.start(machine.number);
+            } else {
+                self.restart_if_stuck(machine.number);
             }
         }
         self.run_log.observe(Observation::Calm);
+    }
+
+    /// Restarts a member that is down or that cannot finish its startup, as an operator would.
+    fn restart_if_stuck(&self, number: u64) {
+        let machine = self.cluster.machine(number);
+        let is_blocked = self.cluster.abandon_rejoin(number);
+        // A process cannot join with an outdated --initial-cluster.
+        let was_outdated = (!machine.is_up() || !machine.has_data())
+            && self.cluster.rejoin(number, *self.joining.lock().expect("one thread"));
+        if !machine.is_up() || is_blocked || was_outdated {
+            self.cluster.kill(number, Crash::Kill);
+            self.cluster.start(number);
+        }
     }
 
     /// Shuts a member down gracefully and waits for it to exit. If all faults end first, kills the member, because

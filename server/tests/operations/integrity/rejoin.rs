@@ -78,6 +78,36 @@ async fn without_a_majority_of_others_nothing_is_touched() {
 }
 
 #[tokio::test]
+async fn a_corrupt_member_does_not_let_the_others_drop_a_write_that_only_its_wal_has() {
+    let mut cluster = filled(3, "--election-timeout=500").await;
+    let leader = leader(&cluster);
+    cluster.nodes.swap(0, leader);
+    let [corrupt, torn, lagging] = &mut cluster.nodes[..] else { unreachable!() };
+    lagging.kill();
+    end_file_covers(torn, "last").await;
+    let end_file = torn.data().join("member/wal-end");
+    let older_end = std::fs::read(&end_file).unwrap();
+    rpc(corrupt).ok("KV/Put", &format!("key: 'new' value: '{}'", value("new"))).await;
+    corrupt.kill();
+    torn.kill();
+    // With the older end file, the corrupt write cannot be told from a torn one.
+    std::fs::write(end_file, older_end).unwrap();
+    spoil(torn, "new");
+    spoil_checkpoint(corrupt);
+    torn.start();
+    lagging.start();
+    torn.logged("votes only for a member that has them");
+    assert!(is_refused(corrupt).contains("replace it with --replace"));
+    // Flipping the bit again repairs the checkpoint.
+    spoil_checkpoint(corrupt);
+    start(corrupt);
+    for node in [torn, lagging] {
+        node.logged(READY);
+        until("the member has the write", async || has(node, "new").await == Ok(true)).await;
+    }
+}
+
+#[tokio::test]
 async fn a_log_on_another_disk_stays_there() {
     let mut cluster = filled(3, "").await;
     let elsewhere = cluster.directory().join("elsewhere");

@@ -246,7 +246,7 @@ impl Cluster for SimCluster {
         let machine = self.machine(number);
         assert!(!machine.is_up(), "n{number} is already running");
         self.discard_dropped(machine);
-        self.undo_failed_rejoin(machine);
+        self.replace_if_abandoned(machine);
         let seed = self.draws.draw(self.draws.label(&format!("node/n{number}/seed")));
         let env = Env {
             disk: machine.disk.mount(),
@@ -295,7 +295,9 @@ impl Cluster for SimCluster {
                         ServeError::Refused(_) | ServeError::Config(_) | ServeError::Listen(_) => {}
                     }
                     observer.refused(&error.to_string());
-                    rejoin.lock().expect("one thread").iter_mut().for_each(|rejoin| rejoin.has_failed = true);
+                    if let (ServeError::Damaged(_), Some(rejoin)) = (error, &mut *rejoin.lock().expect("one thread")) {
+                        *rejoin = rejoin::Rejoin::Abandoned;
+                    }
                 }
             }
             let _ = has_ended.send(true);
@@ -372,6 +374,10 @@ impl Cluster for SimCluster {
 
     fn will_rejoin(&self, number: u64) -> bool {
         self.corrupt_checkpoints(number)
+    }
+
+    fn abandon_rejoin(&self, number: u64) -> bool {
+        self.abandon_blocked_rejoin(number)
     }
 
     /// Under load, the members may never have the same commit index and state at any one moment. It is therefore enough

@@ -1,21 +1,20 @@
 //! Corrupts a member's checkpoints, so that it must rejoin the cluster automatically under a new ID.
 //!
-//! That needs a leader. If the member gives up before the cluster has begun to replace it, the fault is undone, as if an
-//! operator had restored a good copy of the files. Otherwise a torn write on another member could block elections forever.
+//! That needs a leader, and a torn write on another member can block the election. If the member gives up, the operator follows the
+//! manual and replaces it with `--replace`.
 
 use evenkeel_raft::NodeId;
 
 use super::{SimCluster, SimHost};
-use crate::cluster::{Cluster, Machine};
+use crate::cluster::{Cluster, Host, Machine};
 
-/// An injected corruption.
-pub(super) struct Rejoin {
-    /// The ID of the corrupt member.
-    id: u64,
-    /// The files and offsets of the flipped bits.
-    flipped: Vec<(String, u64)>,
-    /// Whether a process has refused to start since.
-    pub has_failed: bool,
+/// The state of a member whose checkpoints were corrupted.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Rejoin {
+    /// The member is to rejoin automatically, or has done so.
+    Automatic,
+    /// The member or the operator has given up, so the next process replaces the member.
+    Abandoned,
 }
 
 impl SimHost {
@@ -23,33 +22,39 @@ impl SimHost {
     pub fn rejoins(&self) -> bool {
         self.rejoin.lock().expect("one thread").is_some()
     }
-
-    fn flip(&self, bits: &[(String, u64)]) {
-        bits.iter().for_each(|(path, offset)| _ = self.disk.rot(path, *offset, 1));
-    }
 }
 
 impl SimCluster {
     /// Returns false if the member could not rejoin: it does so only once, and only as a listed voter.
     pub(super) fn corrupt_checkpoints(&self, number: u64) -> bool {
         let (machine, id) = (self.machine(number), self.names.id(number));
-        let checkpoints = machine.disk.files().into_iter().filter(|(path, _)| path.ends_with(".ckpt"));
-        let flipped: Vec<_> = checkpoints.map(|(path, len)| (path, len - 1)).collect();
+        let checkpoints: Vec<_> =
+            machine.disk.files().into_iter().filter(|(path, _)| path.ends_with(".ckpt")).collect();
         let is_listed = self.names.configuration().voters.contains(&NodeId(id)) && !self.names.may_change();
-        if flipped.is_empty() || !is_listed || machine.rejoins() {
+        if checkpoints.is_empty() || !is_listed || machine.rejoins() {
             return false;
         }
-        machine.flip(&flipped);
-        *machine.rejoin.lock().expect("one thread") = Some(Rejoin { id, flipped, has_failed: false });
+        checkpoints.iter().for_each(|(path, len)| _ = machine.disk.rot(path, len - 1, 1));
+        *machine.rejoin.lock().expect("one thread") = Some(Rejoin::Automatic);
         machine.observer.forget_restored();
         self.will_join(number);
         true
     }
 
-    pub(super) fn undo_failed_rejoin(&self, machine: &Machine<SimHost>) {
-        let has_failed = |rejoin: &mut Rejoin| rejoin.has_failed && rejoin.id == self.names.id(machine.number);
-        if let Some(rejoin) = machine.rejoin.lock().expect("one thread").take_if(has_failed) {
-            machine.flip(&rejoin.flipped);
+    /// Gives up a rejoin that is unfinished while there is no leader. Returns whether there was one.
+    pub(super) fn abandon_blocked_rejoin(&self, number: u64) -> bool {
+        let machine = self.machine(number);
+        let is_blocked = machine.rejoins() && !machine.has_data() && self.leader().is_none();
+        if is_blocked {
+            *machine.rejoin.lock().expect("one thread") = Some(Rejoin::Abandoned);
+        }
+        is_blocked
+    }
+
+    pub(super) fn replace_if_abandoned(&self, machine: &Machine<SimHost>) {
+        let rejoin = *machine.rejoin.lock().expect("one thread");
+        if rejoin == Some(Rejoin::Abandoned) && !machine.has_data() {
+            self.will_replace(machine.number);
         }
     }
 }
