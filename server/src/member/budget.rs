@@ -3,6 +3,7 @@
 //! Bytes are counted in two ways. Anything large is *reserved* in a [`Pool`] before it is allocated, and waits while the pool is
 //! full. Anything small is *charged* after it was allocated, and is limited by the [share](Budget::share) of its connection,
 //! which shrinks as the budget fills. The pools add up to less than the budget, so large requests cannot starve small ones.
+//! When charges take more than the pools leave, the pools shrink, so that the budget holds whichever kind comes first.
 //!
 //! A task that holds a reservation may wait only for a later pool, in the order of [`Pool`]. This rules out deadlocks. Waiting
 //! reservations are served by self-clocked fair queuing, so a connection that asks for little overtakes one that asks for much.
@@ -57,6 +58,10 @@ const POOL_DIVISORS: [usize; 4] = [8, 4, 16, 4];
 const CLASS_BYTES: [usize; 2] = [512 << 10, 2 << 20];
 /// Each spare part is the size of its pool divided by this, in addition to the pool.
 const SPARE_DIVISOR: usize = 16;
+/// The pools and their spare parts take less than this fraction of the bytes that they are sized from.
+const POOLS_FRACTION: (usize, usize) = (4, 5);
+/// Charges shrink the pools by at most this factor.
+const SHRINK_MAX: usize = 8;
 
 impl Pool {
     /// The pool for a response of this length.
@@ -75,8 +80,13 @@ pub struct Budget {
     watch_bytes: AtomicUsize,
     /// All other bytes that are reserved or charged.
     used: AtomicUsize,
+    /// The part of `used` that is reserved in pools.
+    reserved: AtomicUsize,
     accounts: AtomicUsize,
-    /// The highest values that `used` and `accounts` have had.
+    /// The bytes of `used` that may lie beyond the limit: each [`Overdraft`], and the amount by which a reservation that runs alone
+    /// in a spare part exceeds that part.
+    allowed_excess: AtomicUsize,
+    /// The highest values that `used`, without `allowed_excess`, and `accounts` have had.
     peak_used: AtomicUsize,
     peak_accounts: AtomicUsize,
     pools: [Mutex<Queue>; 4],
@@ -100,14 +110,16 @@ struct Queue {
     waiting: [BTreeMap<Ticket, (usize, oneshot::Sender<()>)>; CLASS_BYTES.len() + 1],
     /// Reservations that have waited and were granted from a spare part, until their owner has noticed that.
     diverted: BTreeSet<Ticket>,
-    /// The largest reservation so far.
-    largest: usize,
+    /// The most by which one reservation has exceeded the shared part.
+    oversized: usize,
 }
 
 #[derive(Default)]
 struct Part {
     size: usize,
     used: usize,
+    /// What a spare part contributes to [`Budget::allowed_excess`].
+    excess: usize,
 }
 
 impl Part {
@@ -174,7 +186,8 @@ impl Budget {
         watch_bytes_max: usize,
         metrics: Option<LimitMetrics>,
     ) -> Arc<Budget> {
-        let [watch_bytes, used, accounts, peak_used, peak_accounts] = [0; 5].map(AtomicUsize::new);
+        let [watch_bytes, used, reserved, accounts, allowed_excess, peak_used, peak_accounts] =
+            [0; 7].map(AtomicUsize::new);
         let pools = Default::default();
         Arc::new(Budget {
             limit,
@@ -182,7 +195,9 @@ impl Budget {
             watch_bytes_max,
             watch_bytes,
             used,
+            reserved,
             accounts,
+            allowed_excess,
             peak_used,
             peak_accounts,
             pools,
@@ -231,6 +246,13 @@ impl Budget {
         self.limit.saturating_sub(self.watch_bytes.load(Relaxed)).max(self.request_bytes_min)
     }
 
+    /// The bytes of which the pools are fractions.
+    fn pool_base(&self) -> usize {
+        let (bytes, charged) =
+            (self.request_bytes(), self.used.load(Relaxed).saturating_sub(self.reserved.load(Relaxed)));
+        (bytes.saturating_sub(charged) / POOLS_FRACTION.0 * POOLS_FRACTION.1).clamp(bytes / SHRINK_MAX, bytes)
+    }
+
     /// Charges the fixed cost of a watcher or a watch stream, unless too little would remain for requests.
     pub(crate) fn try_charge_watch(self: &Arc<Budget>, bytes: usize) -> Option<WatchCharge> {
         let add = |before: usize| Some(before + bytes).filter(|after| *after <= self.watch_bytes_max);
@@ -257,7 +279,7 @@ impl Budget {
             let change = after.wrapping_sub(before);
             let used = self.used.fetch_add(change, Relaxed).wrapping_add(change);
             if self.peak_used.load(Relaxed) < used {
-                self.peak_used.fetch_max(used, Relaxed);
+                self.peak_used.fetch_max(used.saturating_sub(self.allowed_excess.load(Relaxed)), Relaxed);
             }
             self.metrics.iter().for_each(|metrics| metrics.used.add(after as i64 - before as i64));
         }
@@ -269,25 +291,26 @@ impl Budget {
 
     fn queue(&self, pool: Pool) -> MutexGuard<'_, Queue> {
         let mut queue = self.pools[pool as usize].lock().expect("not poisoned");
-        queue.set_size(self.request_bytes() / POOL_DIVISORS[pool as usize]);
+        queue.set_size(self.pool_base() / POOL_DIVISORS[pool as usize]);
         queue
     }
 
-    /// Returns the resources of the budget. Its limit is not exact: a reservation that is larger than its pool runs
-    /// alone, and each connection has a minimum share.
+    /// Returns the resources of the budget. Its limit is not exact: a reservation that is larger than its pool or
+    /// spare part runs alone, each connection has a minimum share, and an [`Overdraft`] never waits.
     pub(super) fn usage(&self) -> [Usage; 6] {
         let (mut reserved, mut waiting, mut oversized) = (0, 0, 0);
         for pool in &self.pools {
             let queue = pool.lock().expect("not poisoned");
             reserved += queue.shared.used + queue.spare.iter().map(|spare| spare.used).sum::<usize>();
             waiting += queue.diverted.len() + queue.waiting.iter().map(BTreeMap::len).sum::<usize>();
-            oversized += queue.largest.saturating_sub(queue.shared.size);
+            oversized += queue.oversized;
         }
         let limit = self.limit + oversized + self.peak_accounts.load(Relaxed) * SHARE_MIN;
+        let current_limit = limit + self.allowed_excess.load(Relaxed);
         [
-            Usage::of("bytes_in_flight", self.used.load(Relaxed)).at_most(limit),
+            Usage::of("bytes_in_flight", self.used.load(Relaxed)).at_most(current_limit),
             Usage::of("peak_bytes_in_flight", self.peak_used.load(Relaxed)).at_most(limit),
-            Usage::of("reserved_bytes", reserved).at_most(limit),
+            Usage::of("reserved_bytes", reserved).at_most(current_limit),
             Usage::of("waiting_reservations", waiting),
             Usage::of("watcher_bytes", self.watch_bytes()).at_most(self.watch_bytes_max),
             Usage::of("client_connections", self.accounts.load(Relaxed)),
@@ -300,9 +323,14 @@ impl Budget {
     }
 
     fn adjust_part(&self, queue: &mut Queue, spare: Option<usize>, before: usize, after: usize) {
-        queue.largest = queue.largest.max(after);
+        queue.oversized = queue.oversized.max(after.saturating_sub(queue.shared.size));
+        self.reserved.fetch_add(after.wrapping_sub(before), Relaxed);
         let part = queue.part(spare);
         part.used = part.used - before + after;
+        if let Some(class) = spare {
+            let excess = part.used.min(CLASS_BYTES[class]).saturating_sub(part.size);
+            self.allowed_excess.fetch_add(excess.wrapping_sub(std::mem::replace(&mut part.excess, excess)), Relaxed);
+        }
         self.adjust(before, after);
     }
 
@@ -331,6 +359,15 @@ impl Drop for WatchCharge {
     fn drop(&mut self) {
         let before = self.budget.watch_bytes.fetch_sub(self.bytes, Relaxed);
         self.budget.report_watch_bytes(before, before - self.bytes);
+    }
+}
+
+/// A charge that is granted even if the budget is full. Its holder must limit how many there can be.
+pub(crate) struct Overdraft(Arc<Account>, Reservation);
+
+impl Drop for Overdraft {
+    fn drop(&mut self) {
+        self.0.budget.allowed_excess.fetch_sub(self.1.bytes(), Relaxed);
     }
 }
 
@@ -399,6 +436,12 @@ impl Account {
     pub fn charge(self: &Arc<Account>, bytes: usize) -> Reservation {
         self.budget.adjust(0, bytes);
         self.reservation(None, bytes, None, None)
+    }
+
+    /// Counts bytes for work that other clients must not be able to delay. Shares and pools shrink until they are released.
+    pub(crate) fn overdraw(self: &Arc<Account>, bytes: usize) -> Overdraft {
+        self.budget.allowed_excess.fetch_add(bytes, Relaxed);
+        Overdraft(self.clone(), self.charge(bytes))
     }
 
     /// Counts bytes, unless they would take the connection's charges over its share.
@@ -557,6 +600,39 @@ mod tests {
         let queue = budget.queue(Pool::Large);
         assert!(queue.diverted.is_empty() && queue.spare.iter().all(|spare| spare.used == 0));
         assert_eq!((budget.used.load(Relaxed), queue.shared.used), (0, 0));
+    }
+
+    #[test]
+    fn the_limit_allows_for_oversized_spare_reservations_and_overdrafts_only_while_they_last() {
+        let budget = Budget::new(8 * MIB, None);
+        let account = budget.account();
+        let is_within_limit =
+            || budget.usage().iter().all(|usage| usage.limit.is_none_or(|limit| usage.value <= limit));
+        let fill = |pool| [2 * MIB, 2 * MIB, MIB / 2].map(|bytes| account.try_reserve(pool, bytes).unwrap());
+        let reservations = [Pool::Rows, Pool::Large].map(fill);
+        assert!(8 * MIB < budget.used.load(Relaxed) && is_within_limit());
+        let overdraft = account.overdraw(4 * MIB);
+        assert!(is_within_limit());
+        drop((reservations, overdraft));
+        drop(account.charge(9 * MIB));
+        assert!(!is_within_limit());
+    }
+
+    #[test]
+    fn reservations_that_follow_charges_stay_within_the_budget() {
+        const BUDGET: usize = 64 * MIB;
+        for charged in (0..=BUDGET * 7 / 8).step_by(BUDGET / 16) {
+            let budget = Budget::new(BUDGET, None);
+            let account = budget.account();
+            let _charge = account.charge(charged);
+            let fill = |pool| Vec::from_iter(std::iter::from_fn(|| account.try_reserve(pool, UNRESERVED_BYTES)));
+            let pools = [Pool::Requests, Pool::Rows, Pool::Large].map(fill);
+            assert!(budget.used.load(Relaxed) <= BUDGET, "after a charge of {charged}");
+            assert!(
+                charged > BUDGET / 5 || BUDGET / 4 <= pools[2].len() * UNRESERVED_BYTES,
+                "the pools keep their size"
+            );
+        }
     }
 
     #[test]

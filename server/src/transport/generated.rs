@@ -22,7 +22,8 @@ use super::connection::{ClientInfo, request_of};
 use crate::error::RequestError;
 use crate::member::budget::{Account, Reservation, SMALL_BYTES, UNRESERVED_BYTES};
 
-/// The memory that a snapshot download's task holds in addition to the chunk being sent.
+/// The memory that a snapshot download's task holds in addition to the chunk being sent. A backup must work while other clients fill the
+/// budget, so it does not wait for this memory. The number of concurrent backups is limited instead.
 const SNAPSHOT_BYTES: usize = 4 << 20;
 
 type Responding = BoxFuture<'static, Result<Response<Body>, Infallible>>;
@@ -59,7 +60,7 @@ fn in_turn(allowance: Arc<ResponseAllowance>, work: Work, is_snapshot: bool) -> 
         let mut snapshot = None;
         let work = work.map(move |piece| match piece {
             Piece::Message(message) if is_snapshot => {
-                snapshot.get_or_insert_with(|| allowance.account.charge(SNAPSHOT_BYTES));
+                snapshot.get_or_insert_with(|| allowance.account.overdraw(SNAPSHOT_BYTES));
                 Piece::Message(message)
             }
             Piece::Message(message) if message.memory.bytes() == 0 => charged(message, &allowance.account),
