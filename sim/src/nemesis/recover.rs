@@ -236,12 +236,13 @@ impl Rehearsal<'_> {
         &self,
         directory: Directory,
         report: &Report,
-        (kept, highest): (Index, Index),
+        (mut kept, highest): (Index, Index),
     ) -> Result<(), String> {
         if directory.has_other_members() {
             let unforced = directory.accept_loss(false).await;
             require(!matches!(unforced, Ok(Some(_))), || "`accept-loss` ignores the other members".into())?;
         }
+        let blocking_entry = async || Ok::<_, String>(Directory::read(self.disk.mount()).await?.blocking_entry().await);
         let accept = async || Directory::read(self.disk.mount()).await?.accept_loss(true).await;
         let power_lasts = Duration::from_micros(self.side.below("power", INTERRUPT_MICROS_MAX));
         let accepted = tokio::select! {
@@ -250,20 +251,23 @@ impl Rehearsal<'_> {
             () = self.nemesis.run_log.time().sleep(power_lasts) => None,
         };
         self.disk.crash(Crash::PowerLoss(Keep::Nothing));
+        let is_interrupted = accepted.is_none();
         if let Some(Some(accepted)) = accepted {
             let lost = Some((accepted.last.index.0 + 1, accepted.highest.0)).filter(|(first, last)| first <= last);
             require(report.verdict < Verdict::Degraded || lost == report.lost_entries, || {
                 format!("`accept-loss` drops the entries {lost:?}, but `check` had reported {report:?}")
             })?;
-        } else if accepted.is_none() {
+        }
+        // The first run may reveal an entry that needs a lost value, which only a second run discards. An interrupted run may
+        // have been complete, so that its repetition is that second run.
+        if is_interrupted {
+            kept = blocking_entry().await?.map_or(kept, |index| kept.min(index.prev()));
             accept().await.map_err(|error| format!("`accept-loss` fails after a power loss: {error}"))?;
         }
-        // The first run may reveal an entry that needs a lost value, which only a second run discards.
-        let blocking = Directory::read(self.disk.mount()).await?.blocking_entry().await;
-        if blocking.is_some() {
+        if let Some(index) = blocking_entry().await? {
+            kept = kept.min(index.prev());
             accept().await?;
         }
-        let kept = blocking.map_or(kept, |index| kept.min(index.prev()));
         let (directory, after) = check(&self.disk).await?;
         let last = directory.last().await?.index;
         // If a truncated file has lost only zeros, the repair can make a further batch readable.

@@ -16,12 +16,11 @@ use crate::cluster::connection::{Connection, Credentials};
 /// The access checker knows such a call by the time at which it was sent, plus this.
 const OPS: u64 = 1 << 61;
 /// The errors that a member may return only to an authorized caller.
-const AFTER_AUTHORIZATION: [&str; 6] = [
+const AFTER_AUTHORIZATION: [&str; 5] = [
     "member not found",
     "Peer URLs already exists",
     "bad leader transferee",
     "invalid downgrade target version",
-    "user name not found",
     "role name not found",
 ];
 /// The RPCs that any user may call, but no anonymous client. A member authorizes them with its own copy of the users.
@@ -58,19 +57,22 @@ impl Client {
         let peer_url = self.shared.permanent_peer_url.as_ref();
         all.retain(|rpc| *rpc != "MemberAdd" || peer_url.is_some());
         let (rpc, sent) = (all[self.below("privileged", all.len() as u64) as usize], self.shared.run_log.now());
-        let connection = match FOR_USERS.contains(&rpc) || self.chance("privileged", 0.3) {
-            true => self.pinned(member).with(Credentials::Token(None)),
-            false => self.credentials(member).0,
+        let (connection, login) = match FOR_USERS.contains(&rpc) || self.chance("privileged", 0.3) {
+            true => (self.pinned(member).with(Credentials::Token(None)), None),
+            false => self.credentials(member),
         };
         let op = OpId(OPS + sent.as_nanos() as u64);
         let read = Range { serializable: !LINEARIZABLE.contains(&rpc), ..Range::of(KeyRange::all()) };
-        self.tell(AuthEvent::Calls(op, member, Request::Range(read), None));
+        self.tell(AuthEvent::Calls(op, member, Request::Range(read), login));
         let outcome =
             connection.bounded(Box::pin(send(&connection, rpc, peer_url)), self.group.knobs.timeout.to_std()).await;
-        let is_authorized = outcome.is_some_and(|outcome| {
-            outcome.err().is_none_or(|status| AFTER_AUTHORIZATION.iter().any(|text| status.message().contains(text)))
+        self.tell(match outcome.filter(|_| self.shared.run_log.is_checked(sent)) {
+            Some(Err(status)) if status.message().contains("user name not found") => AuthEvent::UserNotFound(op, rpc),
+            Some(Err(status)) => {
+                AuthEvent::Privileged(op, rpc, AFTER_AUTHORIZATION.iter().any(|text| status.message().contains(text)))
+            }
+            outcome => AuthEvent::Privileged(op, rpc, outcome.is_some()),
         });
-        self.tell(AuthEvent::Privileged(op, rpc, is_authorized && self.shared.run_log.is_checked(sent)));
     }
 }
 

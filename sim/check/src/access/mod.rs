@@ -69,6 +69,9 @@ pub enum AuthEvent {
     /// A call of this RPC, which the caller may use only while authentication is disabled, has ended. The flag says whether the member
     /// authorized it. It was reported with `Calls` as a read, which is serializable if the member may use its own copy of the users.
     Privileged(OpId, &'static str, bool),
+    /// Such a call has ended with "user name not found". As in etcd, that error rejects a caller whose own user does not exist, so it
+    /// proves that the call was authorized only if the caller is anonymous or its user exists.
+    UserNotFound(OpId, &'static str),
 }
 
 #[doc(hidden)]
@@ -167,11 +170,9 @@ impl Access {
                 self.calls.remove(&op);
                 None
             }
-            AuthEvent::Privileged(op, rpc, is_authorized) => self.calls.remove(&op).and_then(|call| {
-                let is_local = matches!(&call.request, Request::Range(range) if range.serializable);
-                let eras = &self.eras[if is_local { self.local_era(&call) } else { call.era }..];
-                (is_authorized && eras.iter().all(|era| era.rights.enabled))
-                    .then(|| format!("{} authorized {rpc} for a caller who may not use it", call.member))
+            AuthEvent::Privileged(op, rpc, is_authorized) => self.privileged(op, rpc, |_, _| is_authorized),
+            AuthEvent::UserNotFound(op, rpc) => self.privileged(op, rpc, |call, rights| {
+                call.login.as_ref().is_none_or(|login| rights.is_true(&Fact::HasUser(login.user.clone(), true)))
             }),
             AuthEvent::WatchEnded(op, Some(rejection)) => {
                 return self.returned(at, op, &Outcome::DefinitelyNot(rejection), truth);
@@ -200,6 +201,16 @@ impl Access {
             }
         };
         wrong.map_or(Ok(()), |message| Err(Violation::new(NAME, at, message)))
+    }
+
+    /// Describes the violation if, in every era that may have decided the call, authentication is enabled and the outcome means that
+    /// the call was authorized.
+    fn privileged(&mut self, op: OpId, rpc: &str, is_authorized: impl Fn(&Call, &Rights) -> bool) -> Option<String> {
+        let call = self.calls.remove(&op)?;
+        let is_local = matches!(&call.request, Request::Range(range) if range.serializable);
+        let eras = &self.eras[if is_local { self.local_era(&call) } else { call.era }..];
+        (eras.iter().all(|era| era.rights.enabled && is_authorized(&call, &era.rights)))
+            .then(|| format!("{} authorized {rpc} for a caller who may not use it", call.member))
     }
 
     /// Records that the member has started or installed a Raft snapshot, after which it may reject earlier tokens.

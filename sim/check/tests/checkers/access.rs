@@ -82,3 +82,13 @@ fn an_old_password_opens_nothing_and_a_watch_ends_with_its_role() {
         [true, false]
     );
 }
+
+#[test]
+fn user_not_found_proves_authorization_only_if_the_caller_exists() {
+    let deleted = Login { user: "deleted".into(), ..login("one", 10) };
+    for (caller, is_right) in [(None, false), (Some(login("one", 10)), false), (Some(deleted), true)] {
+        let (oracle, read) = (&mut oracle(), Request::Range(Range::of(KeyRange::all())));
+        assert!(holds(oracle, 20, AuthEvent::Calls(OpId(1), MemberId(1), read, caller.clone())));
+        assert_eq!(holds(oracle, 21, AuthEvent::UserNotFound(OpId(1), "UserGet")), is_right, "{caller:?}");
+    }
+}
