@@ -95,7 +95,8 @@ impl LeaderTransfer {
         let (began, chosen) = oneshot::channel();
         failpoint!(self.context, "transfer.before");
         self.consensus.try_send_input(Input::Transfer { to, began })?;
-        let Ok(Some(to)) = chosen.await else {
+        // The driver drops the request only when it ends, for example after a disk error.
+        let Some(to) = chosen.await.map_err(|_| RequestError::Stopped)? else {
             return Err(if self.consensus.leader_term().is_some() {
                 RequestError::BadLeaderTransferee
             } else {
