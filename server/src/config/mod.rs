@@ -159,6 +159,12 @@ impl Config {
         let ticks = self.election_timeout.as_millis() / self.heartbeat_interval.as_millis().max(1);
         u32::try_from(ticks).unwrap_or(u32::MAX).max(2)
     }
+
+    /// How often a member whose disk is full checks for free space. A cluster with a short election timeout is expected to
+    /// recover quickly from this fault too.
+    pub(crate) fn free_space_interval(&self) -> Duration {
+        self.election_timeout.clamp(Duration::from_millis(50), Duration::from_secs(1))
+    }
 }
 
 /// `--initial-cluster-state`.

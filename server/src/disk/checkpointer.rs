@@ -41,8 +41,8 @@ const VERSIONS_PER_ENTRY: u64 = 16;
 const REST: Duration = Duration::from_secs(3);
 /// A `snapshot_count` below this value is followed exactly, and is not scaled with the size of the store.
 const STRETCHED_COUNT_MIN: u64 = 10_000;
-/// How often a checkpoint is retried when the disk is full.
-const ROOM_INTERVAL: Duration = Duration::from_secs(2);
+/// When the disk is full, a checkpoint is retried after this many checks for free space.
+const CHECKS_PER_RETRY: u32 = 2;
 
 /// Schedules and runs checkpoints, one at a time.
 pub struct Checkpointer {
@@ -168,7 +168,7 @@ async fn take(stored: Arc<Checkpoints>, log: WeakLog, mut state: BlockingDrop<St
             if stored.context.space.room() < FreeSpace::Low {
                 return;
             }
-            stored.context.timer(ROOM_INTERVAL).await;
+            stored.context.timer(CHECKS_PER_RETRY * stored.context.config.free_space_interval()).await;
             if !stored.shared.is_swept() {
                 continue;
             }
@@ -201,7 +201,7 @@ async fn save(
     while written.as_ref().is_err_and(lacks_room) {
         drop(state);
         log.give_room().await;
-        stored.context.timer(ROOM_INTERVAL).await;
+        stored.context.timer(CHECKS_PER_RETRY * stored.context.config.free_space_interval()).await;
         (state, unused) = stored.shared.checkpoint_state();
         written = checkpoint::write(stored, &state).await;
         // A migration has written this state meanwhile, so no release follows.

@@ -12,8 +12,7 @@
 //!
 //! One attempt is not enough, because the network may lose messages even without an active fault, and a put is
 //! forwarded to the leader only once. An attempt counts only when a quorum of voters and the member itself have both
-//! been running for ten election timeouts. An attempt on a member also counts only [`DISK_RECOVERY_NANOS`] after a disk
-//! was full.
+//! been running for ten election timeouts.
 
 use std::collections::BTreeMap;
 
@@ -30,10 +29,6 @@ pub const ELECTIONS_MAX: u64 = 10;
 
 /// The additional time within which every member must have served a request.
 pub const SERVE_GRACE_NANOS: u64 = 2 * NANOS_PER_SECOND;
-
-/// The time that a member needs to recover from a full disk, however short the election timeout is. It retries a checkpoint every two
-/// seconds, and its leader retries a Raft snapshot every second.
-pub const DISK_RECOVERY_NANOS: u64 = 3 * NANOS_PER_SECOND;
 
 /// The number of puts, or of reads, that must be attempted before a member or the cluster counts as unavailable.
 pub const TRIES: usize = 3;
@@ -93,8 +88,6 @@ pub struct Availability {
     /// Only the voters of these configurations are expected to serve requests.
     configurations: Configurations,
     outages: [Outage; QuorumRequest::ALL.len()],
-    /// When the members have had time to recover from the last full disk.
-    disks_recovered_nanos: u64,
     /// No deadline can pass before this time.
     next_check_nanos: u64,
 }
@@ -112,7 +105,6 @@ impl Availability {
             members: BTreeMap::new(),
             configurations: Configurations::new(Configuration::bootstrap(voters)),
             outages: Default::default(),
-            disks_recovered_nanos: 0,
             next_check_nanos: u64::MAX,
         }
     }
@@ -146,11 +138,6 @@ impl Availability {
         self.outages = Default::default();
         self.members.values_mut().for_each(MemberStatus::reset_trials);
         self.next_check_nanos = at.nanos + self.elections();
-    }
-
-    /// Records that no disk is full any more.
-    pub fn disks_freed(&mut self, at: Moment) {
-        self.disks_recovered_nanos = at.nanos + DISK_RECOVERY_NANOS;
     }
 
     /// Records that a member's process has started.
@@ -201,9 +188,7 @@ impl Availability {
             return;
         }
         let tried = &mut standing.trials[asked as usize].tried;
-        if settled.max(standing.since_nanos + elections).max(self.disks_recovered_nanos) <= at.nanos
-            && tried.len() < TRIES
-        {
+        if settled.max(standing.since_nanos + elections) <= at.nanos && tried.len() < TRIES {
             tried.push(at);
         }
         if settled.max(unserved.nanos + elections) <= at.nanos && outage.retried.len() < TRIES {

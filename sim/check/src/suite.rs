@@ -347,9 +347,6 @@ impl Checkers {
             Observation::Condition { member, condition: self::Condition::Down, holds: false } => {
                 self.access.started(at, member)
             }
-            Observation::Condition { condition: self::Condition::DiskFull, holds: false, .. } => {
-                self.availability.disks_freed(at);
-            }
             Observation::Condition { condition, .. } => {
                 if matches!(condition, self::Condition::DiskFull | self::Condition::Corrupt) {
                     self.access.may_forward();

@@ -19,8 +19,6 @@ use crate::disk::log::LogWork;
 use crate::member::space::FreeSpace;
 use crate::peers::message;
 
-/// The interval between checks for free space.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// The delay before the next check if the last one found space.
 const NEXT_LOOK: Duration = Duration::from_millis(10);
 /// How long the WAL leaves space unclaimed after giving it up for a checkpoint.
@@ -149,13 +147,14 @@ impl LogTask {
         left.into_iter().rev().for_each(|work| self.held.works.push_front(work));
         self.held.stuck = true;
         self.held.reason = reason;
-        self.held.look_at = self.context.now() + LOOK_INTERVAL;
+        self.held.look_at = self.context.now() + self.context.config.free_space_interval();
     }
 
     /// Tries to allocate space for the next segment. If that succeeds, the held work is retried.
     pub(super) async fn look_for_room(&mut self) -> Result<(), Halt> {
         let found = self.wal.retry_preallocation().await?;
-        self.held.look_at = self.context.now() + if found { NEXT_LOOK } else { LOOK_INTERVAL };
+        self.held.look_at =
+            self.context.now() + if found { NEXT_LOOK } else { self.context.config.free_space_interval() };
         if !self.wal.lacks_next_segment() {
             self.held.stuck = false;
         }

@@ -87,23 +87,6 @@ fn nothing_is_demanded_while_a_fault_is_on() {
 }
 
 #[test]
-fn attempts_on_a_member_count_only_three_seconds_after_a_full_disk() {
-    let mut story = Story::new();
-    let (member, condition) = (MemberId::ANY, rejections::Condition::DiskFull);
-    story.see(1.0, Observation::Calm);
-    story.elected(1.5);
-    story.see(11.0, Observation::Condition { member, condition, holds: false });
-    for second in 11..20 {
-        story.put(second as f64, second as f64 + 0.1, 1, true);
-        story.put(second as f64 + 0.2, second as f64 + 0.3, 3, false);
-        if second < 18 {
-            story.says("");
-        }
-    }
-    story.says("n3 has served no put");
-}
-
-#[test]
 fn a_member_that_acknowledges_no_put_is_caught() {
     let mut story = Story::new();
     story.see(1.0, Observation::Calm);
