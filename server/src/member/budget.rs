@@ -5,6 +5,8 @@
 //! which shrinks as the budget fills. The pools add up to less than the budget, so large requests cannot starve small ones.
 //! When charges take more than the pools leave, the pools shrink, so that the budget holds whichever kind comes first.
 //!
+//! Backups have a pool of their own that never shrinks, so other clients cannot prevent a backup.
+//!
 //! A task that holds a reservation may wait only for a later pool, in the order of [`Pool`]. This rules out deadlocks. Waiting
 //! reservations are served by self-clocked fair queuing, so a connection that asks for little overtakes one that asks for much.
 //!
@@ -30,6 +32,10 @@ use crate::metrics::limits::LimitMetrics;
 pub const UNRESERVED_BYTES: usize = 4 << 10;
 /// A response of this size is reserved in [`Pool::Small`].
 pub const SMALL_BYTES: usize = 64 << 10;
+/// The memory that a backup holds in addition to the chunk being sent.
+pub(crate) const BACKUP_BYTES: usize = 4 << 20;
+/// The size of [`Pool::Backups`] is limited to this many backups.
+const BACKUPS_MAX: usize = 4;
 /// No connection has a smaller share.
 const SHARE_MIN: usize = 64 << 10;
 /// A request of this size is never rejected as too large, however small the budget is.
@@ -50,15 +56,18 @@ pub enum Pool {
     Small,
     /// Larger responses, and parts of responses.
     Large,
+    /// Running backups.
+    Backups,
 }
 
+const POOLS: usize = 5;
 /// Each pool is the budget divided by this.
-const POOL_DIVISORS: [usize; 4] = [8, 4, 16, 4];
+const POOL_DIVISORS: [usize; POOLS] = [8, 4, 16, 4, 8];
 /// The largest reservation of each size class that has a spare part in every pool.
 const CLASS_BYTES: [usize; 2] = [512 << 10, 2 << 20];
 /// Each spare part is the size of its pool divided by this, in addition to the pool.
 const SPARE_DIVISOR: usize = 16;
-/// The pools and their spare parts take less than this fraction of the bytes that they are sized from.
+/// The pools that shrink and their spare parts take less than this fraction of the bytes that they are sized from.
 const POOLS_FRACTION: (usize, usize) = (4, 5);
 /// Charges shrink the pools by at most this factor.
 const SHRINK_MAX: usize = 8;
@@ -83,13 +92,12 @@ pub struct Budget {
     /// The part of `used` that is reserved in pools.
     reserved: AtomicUsize,
     accounts: AtomicUsize,
-    /// The bytes of `used` that may lie beyond the limit: each [`Overdraft`], and the amount by which a reservation that runs alone
-    /// in a spare part exceeds that part.
+    /// The bytes of `used` that may lie beyond the limit, which is the sum of all [`Part::excess`].
     allowed_excess: AtomicUsize,
     /// The highest values that `used`, without `allowed_excess`, and `accounts` have had.
     peak_used: AtomicUsize,
     peak_accounts: AtomicUsize,
-    pools: [Mutex<Queue>; 4],
+    pools: [Mutex<Queue>; POOLS],
     metrics: Option<LimitMetrics>,
 }
 
@@ -110,15 +118,13 @@ struct Queue {
     waiting: [BTreeMap<Ticket, (usize, oneshot::Sender<()>)>; CLASS_BYTES.len() + 1],
     /// Reservations that have waited and were granted from a spare part, until their owner has noticed that.
     diverted: BTreeSet<Ticket>,
-    /// The most by which one reservation has exceeded the shared part.
-    oversized: usize,
 }
 
 #[derive(Default)]
 struct Part {
     size: usize,
     used: usize,
-    /// What a spare part contributes to [`Budget::allowed_excess`].
+    /// The amount by which a single reservation exceeds the part, for as long as the part is overfull.
     excess: usize,
 }
 
@@ -238,7 +244,12 @@ impl Budget {
 
     fn free(&self) -> usize {
         let bytes = self.request_bytes();
-        (bytes - bytes / 8).saturating_sub(self.used.load(Relaxed))
+        (bytes - bytes / 8 - self.backup_bytes()).saturating_sub(self.used.load(Relaxed))
+    }
+
+    /// The size of [`Pool::Backups`].
+    fn backup_bytes(&self) -> usize {
+        (self.request_bytes() / POOL_DIVISORS[Pool::Backups as usize]).min(BACKUPS_MAX * BACKUP_BYTES)
     }
 
     /// The part of the budget that watchers and watch streams have not taken.
@@ -246,11 +257,12 @@ impl Budget {
         self.limit.saturating_sub(self.watch_bytes.load(Relaxed)).max(self.request_bytes_min)
     }
 
-    /// The bytes of which the pools are fractions.
+    /// The bytes of which the other pools are fractions.
     fn pool_base(&self) -> usize {
         let (bytes, charged) =
             (self.request_bytes(), self.used.load(Relaxed).saturating_sub(self.reserved.load(Relaxed)));
-        (bytes.saturating_sub(charged) / POOLS_FRACTION.0 * POOLS_FRACTION.1).clamp(bytes / SHRINK_MAX, bytes)
+        let rest = bytes.saturating_sub(charged + self.backup_bytes());
+        (rest / POOLS_FRACTION.0 * POOLS_FRACTION.1).clamp(bytes / SHRINK_MAX, bytes)
     }
 
     /// Charges the fixed cost of a watcher or a watch stream, unless too little would remain for requests.
@@ -291,21 +303,23 @@ impl Budget {
 
     fn queue(&self, pool: Pool) -> MutexGuard<'_, Queue> {
         let mut queue = self.pools[pool as usize].lock().expect("not poisoned");
-        queue.set_size(self.pool_base() / POOL_DIVISORS[pool as usize]);
+        queue.set_size(match pool {
+            Pool::Backups => self.backup_bytes(),
+            _ => self.pool_base() / POOL_DIVISORS[pool as usize],
+        });
         queue
     }
 
     /// Returns the resources of the budget. Its limit is not exact: a reservation that is larger than its pool or
-    /// spare part runs alone, each connection has a minimum share, and an [`Overdraft`] never waits.
+    /// spare part runs alone, and each connection has a minimum share.
     pub(super) fn usage(&self) -> [Usage; 6] {
-        let (mut reserved, mut waiting, mut oversized) = (0, 0, 0);
+        let (mut reserved, mut waiting) = (0, 0);
         for pool in &self.pools {
             let queue = pool.lock().expect("not poisoned");
             reserved += queue.shared.used + queue.spare.iter().map(|spare| spare.used).sum::<usize>();
             waiting += queue.diverted.len() + queue.waiting.iter().map(BTreeMap::len).sum::<usize>();
-            oversized += queue.oversized;
         }
-        let limit = self.limit + oversized + self.peak_accounts.load(Relaxed) * SHARE_MIN;
+        let limit = self.limit + self.peak_accounts.load(Relaxed) * SHARE_MIN;
         let current_limit = limit + self.allowed_excess.load(Relaxed);
         [
             Usage::of("bytes_in_flight", self.used.load(Relaxed)).at_most(current_limit),
@@ -323,12 +337,11 @@ impl Budget {
     }
 
     fn adjust_part(&self, queue: &mut Queue, spare: Option<usize>, before: usize, after: usize) {
-        queue.oversized = queue.oversized.max(after.saturating_sub(queue.shared.size));
         self.reserved.fetch_add(after.wrapping_sub(before), Relaxed);
         let part = queue.part(spare);
         part.used = part.used - before + after;
-        if let Some(class) = spare {
-            let excess = part.used.min(CLASS_BYTES[class]).saturating_sub(part.size);
+        let excess = part.excess.max(after.saturating_sub(part.size)).min(part.used.saturating_sub(part.size));
+        if excess != part.excess {
             self.allowed_excess.fetch_add(excess.wrapping_sub(std::mem::replace(&mut part.excess, excess)), Relaxed);
         }
         self.adjust(before, after);
@@ -362,20 +375,11 @@ impl Drop for WatchCharge {
     }
 }
 
-/// A charge that is granted even if the budget is full. Its holder must limit how many there can be.
-pub(crate) struct Overdraft(Arc<Account>, Reservation);
-
-impl Drop for Overdraft {
-    fn drop(&mut self) {
-        self.0.budget.allowed_excess.fetch_sub(self.1.bytes(), Relaxed);
-    }
-}
-
 /// One connection's account in the budget.
 pub struct Account {
     budget: Arc<Budget>,
     /// Bytes that it has reserved or waits for, by pool.
-    claimed: [AtomicUsize; 4],
+    claimed: [AtomicUsize; POOLS],
     charged: AtomicUsize,
 }
 
@@ -436,12 +440,6 @@ impl Account {
     pub fn charge(self: &Arc<Account>, bytes: usize) -> Reservation {
         self.budget.adjust(0, bytes);
         self.reservation(None, bytes, None, None)
-    }
-
-    /// Counts bytes for work that other clients must not be able to delay. Shares and pools shrink until they are released.
-    pub(crate) fn overdraw(self: &Arc<Account>, bytes: usize) -> Overdraft {
-        self.budget.allowed_excess.fetch_add(bytes, Relaxed);
-        Overdraft(self.clone(), self.charge(bytes))
     }
 
     /// Counts bytes, unless they would take the connection's charges over its share.
@@ -603,7 +601,7 @@ mod tests {
     }
 
     #[test]
-    fn the_limit_allows_for_oversized_spare_reservations_and_overdrafts_only_while_they_last() {
+    fn the_limit_allows_for_oversized_reservations_only_while_they_last() {
         let budget = Budget::new(8 * MIB, None);
         let account = budget.account();
         let is_within_limit =
@@ -611,11 +609,28 @@ mod tests {
         let fill = |pool| [2 * MIB, 2 * MIB, MIB / 2].map(|bytes| account.try_reserve(pool, bytes).unwrap());
         let reservations = [Pool::Rows, Pool::Large].map(fill);
         assert!(8 * MIB < budget.used.load(Relaxed) && is_within_limit());
-        let overdraft = account.overdraw(4 * MIB);
+        let oversized = account.try_reserve(Pool::Requests, 6 * MIB).unwrap();
         assert!(is_within_limit());
-        drop((reservations, overdraft));
+        drop((reservations, oversized));
         drop(account.charge(9 * MIB));
         assert!(!is_within_limit());
+    }
+
+    #[test]
+    fn backups_fit_into_a_budget_that_other_clients_have_filled() {
+        for (limit, expected) in [(32 * MIB, 1), (128 * MIB, 4), (1024 * MIB, 4)] {
+            let budget = Budget::new(limit, None);
+            let clients = Vec::from_iter((0..64).map(|_| budget.account()));
+            let (operator, bytes) = (budget.account(), SMALL_BYTES);
+            let charge = |client| Vec::from_iter(std::iter::from_fn(|| Account::try_charge(client, bytes)));
+            let fill = |pool| Vec::from_iter(std::iter::from_fn(|| clients[0].try_reserve(pool, bytes)));
+            let _held =
+                ([Pool::Requests, Pool::Rows, Pool::Large].map(fill), Vec::from_iter(clients.iter().map(charge)));
+            assert!(budget.is_crowded());
+            let backups = Vec::from_iter(std::iter::from_fn(|| operator.try_reserve(Pool::Backups, BACKUP_BYTES)));
+            assert_eq!(backups.len(), expected);
+            assert!(budget.used.load(Relaxed) <= limit, "a budget of {limit}");
+        }
     }
 
     #[test]
@@ -629,7 +644,7 @@ mod tests {
             let pools = [Pool::Requests, Pool::Rows, Pool::Large].map(fill);
             assert!(budget.used.load(Relaxed) <= BUDGET, "after a charge of {charged}");
             assert!(
-                charged > BUDGET / 5 || BUDGET / 4 <= pools[2].len() * UNRESERVED_BYTES,
+                charged > BUDGET / 16 || BUDGET / 4 <= pools[2].len() * UNRESERVED_BYTES,
                 "the pools keep their size"
             );
         }
@@ -652,7 +667,7 @@ mod tests {
         let (greedy, modest) = (budget.account(), budget.account());
         let _pools = [Pool::Small, Pool::Large].map(|pool| greedy.try_reserve(pool, 4 * MIB).unwrap());
         let charges = Vec::from_iter(std::iter::from_fn(|| greedy.try_charge(MIB)));
-        assert_eq!(charges.len(), 3, "half of what was free");
+        assert_eq!(charges.len(), 2, "half of what was free");
         let _rest = greedy.charge(3 * MIB);
         assert!(budget.is_crowded() && greedy.try_reserve(Pool::Small, UNIT).is_none());
         assert!(modest.try_reserve(Pool::Small, SMALL_BYTES).is_some() && modest.try_charge(MIB).is_some());

@@ -1,7 +1,8 @@
 //! The `Snapshot` stream, which `etcdctl snapshot save` uses.
 //!
 //! Unlike other streams, this one is pushed by a task. No WAL segment is freed during a backup, and only a separate
-//! task can time out a client that has stopped reading.
+//! task can time out a client that has stopped reading. The transport limits the number of concurrent backups, by reserving
+//! their memory in [`Pool::Backups`](crate::member::budget::Pool::Backups).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use bytes::Bytes;
 use evenkeel_auth::Caller;
 use evenkeel_proto::etcdserverpb as pb;
 use sha2::{Digest, Sha256};
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
 
 use super::Dependencies;
@@ -21,8 +22,6 @@ use crate::error::RequestError;
 use crate::member::Context;
 use crate::state::shared::Shared;
 
-/// The maximum number of concurrent backups on one member.
-const BACKUPS_MAX: usize = 4;
 /// A backup is aborted if its client reads no chunk for this long.
 const STALL_MAX: Duration = Duration::from_secs(120);
 /// The number of chunks that are prepared before the client reads them.
@@ -33,7 +32,6 @@ pub(super) struct Backups {
     context: Arc<Context>,
     shared: Arc<Shared>,
     consensus: Arc<Consensus>,
-    room: Arc<Semaphore>,
 }
 
 /// The chunks of one backup in progress.
@@ -44,17 +42,10 @@ pub(super) struct Pieces {
 
 impl Backups {
     pub(super) fn new(parts: &Dependencies<'_>) -> Backups {
-        let room = parts.context.resources.semaphore("backups", BACKUPS_MAX);
-        Backups {
-            context: parts.context.clone(),
-            shared: parts.shared.clone(),
-            consensus: parts.consensus.clone(),
-            room,
-        }
+        Backups { context: parts.context.clone(), shared: parts.shared.clone(), consensus: parts.consensus.clone() }
     }
 
     pub(super) async fn begin(self: Arc<Self>, caller: Caller) -> Result<Pieces, Status> {
-        let room = self.room.clone().try_acquire_owned().map_err(|_| RequestError::TooManyRequests)?;
         let ((to, pieces), (ended, outcome)) = (mpsc::channel(PIECES_AHEAD), oneshot::channel());
         tokio::spawn(async move {
             let outcome = tokio::select! {
@@ -63,7 +54,6 @@ impl Backups {
                 () = self.context.lifecycle.draining() => Err(RequestError::Stopped),
                 sent = self.send(&caller, &to) => sent,
             };
-            drop(room);
             let _ = ended.send(
                 outcome.inspect_err(|error| tracing::warn!(%error, "failed to send database snapshot to client")),
             );

@@ -20,11 +20,7 @@ use super::ResponseAllowance;
 use super::call::{Encoded, Piece, Requests, Route, Work, malformed_request, spawn_call};
 use super::connection::{ClientInfo, request_of};
 use crate::error::RequestError;
-use crate::member::budget::{Account, Reservation, SMALL_BYTES, UNRESERVED_BYTES};
-
-/// The memory that a snapshot download's task holds in addition to the chunk being sent. A backup must work while other clients fill the
-/// budget, so it does not wait for this memory. The number of concurrent backups is limited instead.
-const SNAPSHOT_BYTES: usize = 4 << 20;
+use crate::member::budget::{Account, BACKUP_BYTES, Pool, Reservation, SMALL_BYTES, UNRESERVED_BYTES};
 
 type Responding = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 
@@ -49,26 +45,27 @@ pub fn unary(mut server: impl Generated, headers: &Headers, client_info: &Client
     }))
 }
 
-/// Runs `work` under the concurrency limit for infrequent calls. The permit is held until the last response has been
-/// consumed.
+/// Runs `work` under the concurrency limit for infrequent calls. The permit, and the memory of a backup, are held until
+/// the last response has been consumed.
 fn in_turn(allowance: Arc<ResponseAllowance>, work: Work, is_snapshot: bool) -> Work {
     let begun = async move {
         let turn = match allowance.rare_turn().await {
             Ok(turn) => turn,
             Err(error) => return stream::iter([Piece::Failed(error.into())]).boxed(),
         };
-        let mut snapshot = None;
+        let memory = match is_snapshot {
+            true => allowance.account.clone().reserve(Pool::Backups, BACKUP_BYTES).await,
+            false => Reservation::default(),
+        };
         let work = work.map(move |piece| match piece {
-            Piece::Message(message) if is_snapshot => {
-                snapshot.get_or_insert_with(|| allowance.account.overdraw(SNAPSHOT_BYTES));
-                Piece::Message(message)
+            Piece::Message(message) if !is_snapshot && message.memory.bytes() == 0 => {
+                charged(message, &allowance.account)
             }
-            Piece::Message(message) if message.memory.bytes() == 0 => charged(message, &allowance.account),
             other => other,
         });
         spawn_call(work.boxed())
             .inspect(move |_| {
-                let _kept = &turn;
+                let _kept = (&turn, &memory);
             })
             .boxed()
     };

@@ -69,7 +69,7 @@ impl Calls {
     fn lacks_for_responses(&self) -> bool {
         let account = &self.client_info.call_info.allowance.account;
         account.budget().is_crowded()
-            || [Pool::Rows, Pool::Small, Pool::Large].into_iter().any(|pool| account.contends_for(pool))
+            || [Pool::Rows, Pool::Small, Pool::Large, Pool::Backups].into_iter().any(|pool| account.contends_for(pool))
     }
 
     fn lacks_for_requests(&self) -> bool {

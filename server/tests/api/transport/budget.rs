@@ -222,6 +222,19 @@ fn clients_that_stall_lose_their_memory_to_one_that_needs_it_and_are_told_why() 
 }
 
 #[test]
+fn four_unread_backups_hold_memory_and_yield_it_to_a_backup_that_waits() {
+    let cluster = ours("--max-bytes-in-flight=134217728 --unsafe-no-fsync");
+    fill(&cluster, 10);
+    let backup = misbehavior::calls("Maintenance/Snapshot", None, 1, &message(&pb::SnapshotRequest {}), END_STREAM, 0);
+    let _stalled = unread(&cluster, 6, &backup);
+    until("two backups wait", || 2 <= metric(&cluster, "evenkeel_limit_reached_total"));
+    assert!(metric(&cluster, "evenkeel_limit_used") < 20 << 20);
+    let response = Client::to(&cluster).call("Maintenance/Snapshot", &[], &message(&pb::SnapshotRequest {}));
+    assert_eq!(response.status(), "200 0");
+    assert!(10_000_000 < response.body.len());
+}
+
+#[test]
 fn a_connection_whose_only_call_stalls_inside_a_message_is_closed_without_trailers() {
     let cluster = filled(10);
     let range = message(&pb::RangeRequest { limit: 30, ..all() });

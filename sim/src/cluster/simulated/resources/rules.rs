@@ -9,7 +9,6 @@ pub(super) fn is_listed(exceptions: Exceptions, name: &str) -> bool {
 
 /// The resources that must be free as soon as the clients' calls have ended, although their connections are still open.
 pub(super) const HELD_BY_CALLS: &[&str] = &[
-    "backups",
     "logins",
     "long_reads",
     "reserved_bytes",
