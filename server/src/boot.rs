@@ -20,6 +20,7 @@ use crate::config::{ClusterState, Config};
 use crate::disk::checkpoint;
 use crate::env::{Env, Event};
 use crate::error::ServeError;
+use crate::integrity::contradiction;
 use crate::integrity::rejoin::{ASIDE, Plan};
 use crate::integrity::wal;
 use crate::member::{Ids, failpoint, space};
@@ -59,6 +60,9 @@ pub async fn boot(config: &Config, env: &Env) -> Result<Booted, ServeError> {
         tracing::warn!(
             "the disk is too full to create the file member/snap; if etcd is started on this directory, it erases it"
         );
+    }
+    if contradiction::prevents_start(config, &*env.disk).await.map_err(|e| bad_data(config, e))? {
+        return Err(bad_data(config, contradiction::LEADER_LACKS_ENTRIES));
     }
     if config.checks.rejoin
         && let Some(plan) = Plan::unfinished(&*env.disk).await.map_err(|e| bad_data(config, e))?
@@ -163,6 +167,7 @@ async fn recover(config: &Config, env: &Env, ids: Ids, found: checkpoint::Loaded
     failpoint!(env, "boot.wal_read");
     if config.force_new_cluster {
         force_new::begin(ids, config, &found.state, &mut wal, &mut recovered).await?;
+        contradiction::resolve(&*env.disk).await.map_err(|e| bad_data(config, e))?;
     }
     // After this member was removed, it may have become a cluster of its own through --force-new-cluster.
     let newest = force_new::newest_configuration(&found.state, &recovered);

@@ -2,7 +2,7 @@
 //!
 //! - Entries are compared one by one, and the log is truncated only at the first *conflict*. A delayed or duplicate
 //!   append therefore removes nothing and cannot invalidate an earlier acknowledgement.
-//! - A committed entry is never truncated. An append that would do so comes from a faulty leader and is ignored.
+//! - A committed entry is never truncated. An append that would do so is a contradiction (`contradiction.rs`).
 //! - The commit index follows the leader's, but never passes the last entry that the current append proves to match.
 //! - An append that only updates the commit index gets no response if it matches. The follower has already acknowledged
 //!   its entries, or will when they are durable, and the leader recovers a lost acknowledgement after the next
@@ -30,6 +30,13 @@ impl Raft {
             let (hint_index, hint_term) = (self.log.base(), Term(0));
             return self.send(leader, Body::AppendRejected { prev_index, hint_index, hint_term, needs_snapshot: true });
         }
+        let mut overlap = entries.iter().take_while(|entry| entry.index <= self.committed);
+        if self.contradicts_committed(prev_index, prev_term)
+            || overlap.any(|entry| self.contradicts_committed(entry.index, entry.term))
+        {
+            self.contradicted_by = Some(leader);
+            return;
+        }
         let last_new = Index(prev_index.0 + entries.len() as u64);
         if prev_index < self.log.base() {
             // Entries covered by a checkpoint are committed, so they match. Continue from the base.
@@ -42,12 +49,13 @@ impl Raft {
         if self.log.term_at(prev_index) != Some(prev_term) {
             return self.reject(leader, prev_index, prev_term);
         }
-        let conflict = entries.iter().position(|entry| self.log.term_at(entry.index) != Some(entry.term));
+        let conflict = entries.iter().position(|entry| self.log.get(entry.index) != Some(entry));
         mutant!(self.config.mutants, TruncOnStaleAppend,
             differs !entries.is_empty() && conflict != Some(0) && last_new < self.log.last() => let conflict = Some(0));
         if let Some(new) = conflict {
             let keep = entries[new].index.prev();
             if keep < self.committed {
+                self.contradicted_by = Some(leader);
                 return;
             }
             if keep < self.log.last() {

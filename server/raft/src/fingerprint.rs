@@ -13,7 +13,7 @@ use crate::role::{RoleState, Ticks};
 impl Hash for Raft {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         let Raft { config, configurations, hard_state, stand, ticks, random: _, log, pending_writes, .. } = self;
-        (configurations, hard_state, stand, log, pending_writes, self.missing).hash(hasher);
+        (configurations, hard_state, stand, log, pending_writes, self.missing, self.contradicted_by).hash(hasher);
         let Raft { committed, delivered, applied, messages, read_states, snapshots_wanted, told: _, .. } = self;
         (committed, delivered, applied, messages, read_states, snapshots_wanted).hash(hasher);
         let Ticks { elapsed, timeout: _, since_heartbeat, leaderless: _, suspicion } = ticks;

@@ -45,6 +45,7 @@ mod append;
 mod check;
 mod config;
 pub mod configuration;
+mod contradiction;
 mod election;
 mod fingerprint;
 mod held;
@@ -103,6 +104,8 @@ pub struct Raft {
     candidacy: Candidacy,
     /// See `loss.rs`.
     missing: Option<MissingEntries>,
+    /// See `contradiction.rs`.
+    contradicted_by: Option<NodeId>,
 
     log: Log,
     pending_writes: PendingWrites,
@@ -149,6 +152,7 @@ impl Raft {
             ticks: Ticks::default(),
             candidacy: Candidacy::default(),
             missing: None,
+            contradicted_by: None,
             pending_writes: PendingWrites::new(log.last(), hard_state),
             log,
             committed: applied,

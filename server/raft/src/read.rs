@@ -51,11 +51,11 @@ impl Raft {
             RoleState::Leader(_) => self.queue_read(None, context),
             RoleState::Follower(FollowerState { leader: Some(leader), forwarded }) => {
                 if forwarded.len() >= self.config.max_waiting_reads
-                    && let Some(context) = forwarded.pop_front()
+                    && let Some((context, _)) = forwarded.pop_front()
                 {
                     self.read_states.push(ReadState::Dropped { context });
                 }
-                forwarded.push_back(context);
+                forwarded.push_back((context, self.committed));
                 let leader = *leader;
                 self.send(leader, Body::ReadRequest { context });
             }
@@ -135,9 +135,14 @@ impl Raft {
     pub(crate) fn read_answered(&mut self, from: NodeId, context: ReadContext, index: Index) {
         let RoleState::Follower(FollowerState { leader, forwarded }) = &mut self.stand else { return };
         if *leader == Some(from)
-            && let Some(at) = forwarded.iter().position(|&asked| asked == context)
+            && let Some(at) = forwarded.iter().position(|(asked, _)| *asked == context)
+            && let Some((_, committed_before)) = forwarded.remove(at)
         {
-            forwarded.remove(at);
+            // A read index covers everything that was committed before the request, and is an entry of the leader's term.
+            if index < committed_before || self.contradicts_committed(index, self.hard_state.term) {
+                self.contradicted_by = Some(from);
+                return self.read_states.push(ReadState::Dropped { context });
+            }
             self.read_states.push(ReadState::Confirmed { context, index });
         }
     }

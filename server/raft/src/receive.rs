@@ -15,7 +15,7 @@ const NUMBER_MAX: u64 = 1 << 62;
 
 impl Raft {
     pub(crate) fn receive(&mut self, from: NodeId, message: Message) {
-        if from == NodeId(0) || from == self.config.id || !is_possible(&message) {
+        if from == NodeId(0) || from == self.config.id || !is_possible(&message) || self.contradicted_by.is_some() {
             return;
         }
         let Message { term, body } = message;

@@ -19,7 +19,7 @@ use crate::read::WaitingRead;
 use crate::ready::{ReadState, Role, SoftState};
 use crate::replication::LeaderState;
 use crate::transfer::{SUSPICION_CAMPAIGNS, SUSPICION_TICKS};
-use crate::types::{NodeId, Term};
+use crate::types::{Index, NodeId, Term};
 
 #[derive(Clone, Debug, Hash)]
 pub(crate) enum RoleState {
@@ -35,8 +35,8 @@ pub(crate) type Votes = BTreeMap<NodeId, bool>;
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct FollowerState {
     pub(crate) leader: Option<NodeId>,
-    /// Read batches that were forwarded to the leader, oldest first.
-    pub(crate) forwarded: VecDeque<ReadContext>,
+    /// Read batches that were forwarded to the leader, oldest first, each with the commit index at that time.
+    pub(crate) forwarded: VecDeque<(ReadContext, Index)>,
 }
 
 impl RoleState {
@@ -94,7 +94,7 @@ impl Raft {
     pub(crate) fn set_role(&mut self, stand: RoleState) {
         match mem::replace(&mut self.stand, stand) {
             RoleState::Follower(following) => {
-                let dropped = following.forwarded.into_iter().map(|context| ReadState::Dropped { context });
+                let dropped = following.forwarded.into_iter().map(|(context, _)| ReadState::Dropped { context });
                 self.read_states.extend(dropped);
             }
             RoleState::Leader(leading) => {

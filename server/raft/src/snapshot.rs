@@ -20,6 +20,10 @@ use crate::types::{Index, NodeId, SnapshotMeta};
 impl Raft {
     pub(crate) fn snapshot_arrived(&mut self, leader: NodeId, meta: SnapshotMeta) {
         let joins = self.configuration().voters.is_empty();
+        if !joins && self.contradicts_committed(meta.index, meta.term) {
+            self.contradicted_by = Some(leader);
+            return;
+        }
         if meta.index <= self.committed && !joins {
             return self.accept(leader, self.committed);
         }

@@ -5,6 +5,7 @@
 //! |---|---|---|
 //! | a value on disk fails its checksum | any read, and `scrub` | `values`: fetch it from any member |
 //! | the state differs from the majority's | `compare` | `state`: install a Raft snapshot from the leader |
+//! | the leader lacks committed entries | Raft | `contradiction`: none; the member stops and keeps its data |
 //! | the WAL's last batch is unreadable | startup ([`wal`]) | the leader sends the entries again |
 //! | the WAL or the checkpoint is unreadable | startup | [`rejoin`]: join as a new member |
 //!
@@ -15,6 +16,7 @@
 //! Imports `cluster` and everything below it.
 
 mod compare;
+pub(crate) mod contradiction;
 pub mod rejoin;
 mod scrub;
 mod state;

@@ -19,6 +19,8 @@ pub struct Corruption {
 struct Known {
     values: Values,
     differs: bool,
+    /// The leader lacks entries that this member has committed.
+    is_contradicted: bool,
 }
 
 /// The condition of the values on a member's disk.
@@ -35,7 +37,7 @@ pub enum Values {
 
 impl Known {
     fn withholds(&self) -> bool {
-        self.differs || self.values == Values::Withheld
+        self.differs || self.is_contradicted || self.values == Values::Withheld
     }
 }
 
@@ -74,6 +76,14 @@ impl Corruption {
     /// Records whether this member's state differs from that of the other members.
     pub fn set_differs(&self, differs: bool) {
         self.change(|known| known.differs = differs);
+    }
+
+    /// Records that the leader lacks entries that this member has committed, and returns whether that is new. The member
+    /// withholds its data until it stops.
+    pub(crate) fn set_contradicted(&self) -> bool {
+        let was_known = self.known.borrow().is_contradicted;
+        self.change(|known| known.is_contradicted = true);
+        !was_known
     }
 
     /// Records the condition of this member's values.

@@ -81,6 +81,63 @@ fn committed_entries_are_never_cut() {
     assert_eq!((terms(&raft), settle(&mut raft)), (vec![1, 1, 2], vec![]));
 }
 
+/// A follower that has committed entries of the terms 1, 1, 2 and 3, and has compacted the first two.
+fn with_committed_entries() -> Raft {
+    let mut raft = follower(config());
+    append(&mut raft, 3, (0, 0), &[1, 1, 2, 3], 4);
+    settle(&mut raft);
+    raft.step(Input::Applied { index: Index(4) });
+    raft.step(Input::Compact { upto: Index(2) });
+    raft
+}
+
+#[test]
+fn append_that_contradicts_committed_entries_is_reported_and_ends_all_communication() {
+    let appends: [((u64, u64), &[u64], bool); 8] = [
+        ((0, 0), &[1, 1, 2, 3, 4], false),
+        ((1, 1), &[], false),
+        ((9, 3), &[4], false),
+        ((0, 0), &[4], true),
+        ((1, 1), &[4, 4, 4, 4], true),
+        ((3, 2), &[4], true),
+        ((3, 1), &[], true),
+        ((9, 2), &[4], true),
+    ];
+    for (prev, entries, contradicts) in appends {
+        let mut raft = with_committed_entries();
+        append(&mut raft, 4, prev, entries, 0);
+        assert_eq!(raft.contradicting_leader(), contradicts.then_some(LEADER), "{prev:?} {entries:?}");
+        append(&mut raft, 4, (4, 3), &[4], 5);
+        assert_eq!((settle(&mut raft).is_empty(), raft.committed() == Index(4)), (contradicts, contradicts));
+    }
+}
+
+#[test]
+fn entry_of_the_same_term_with_another_payload_is_a_conflict() {
+    let other = Entry { term: Term(3), index: Index(2), payload: Payload::Data(Arc::from(&b"other"[..])) };
+    for (commit, contradicting, kept) in [(1, None, 2), (2, Some(LEADER), 3)] {
+        let mut raft = follower(config());
+        append(&mut raft, 3, (0, 0), &[3, 3, 3], commit);
+        settle(&mut raft);
+        let (prev_index, prev_term, entries) = (Index(1), Term(3), vec![other.clone()]);
+        receive(&mut raft, 3, Body::AppendRequest { prev_index, prev_term, entries, commit: Index(0), quiet: false });
+        assert_eq!((raft.contradicting_leader(), raft.last_index()), (contradicting, Index(kept)));
+    }
+}
+
+#[test]
+fn read_index_that_contradicts_committed_entries_confirms_no_read() {
+    for (term, index, is_confirmed) in [(3, 4, true), (4, 5, true), (3, 3, false), (4, 4, false)] {
+        let (mut raft, context) = (with_committed_entries(), ReadContext(1));
+        receive(&mut raft, term, Body::Heartbeat { commit: Index(0), round: Round(2) });
+        raft.step(Input::Read { context });
+        receive(&mut raft, term, Body::ReadResponse { context, index: Index(index) });
+        let reads = raft.take_ready().unwrap().reads;
+        assert_eq!(reads.iter().any(|read| matches!(read, ReadState::Confirmed { .. })), is_confirmed);
+        assert_eq!(raft.contradicting_leader().is_none(), is_confirmed);
+    }
+}
+
 #[test]
 fn only_one_leader_is_heard_in_a_term() {
     let mut raft = follower(config());

@@ -10,6 +10,7 @@ use evenkeel_raft::ready::Input as RaftInput;
 use super::Driver;
 use crate::cluster::{query, version};
 use crate::env::Inbound;
+use crate::integrity::contradiction;
 use crate::member::space::FreeSpace;
 use crate::peers::message;
 use crate::pipeline::parking::Parked;
@@ -66,6 +67,9 @@ impl Driver {
             message::Content::Raft(message) => {
                 self.raft.step(RaftInput::Message { from, message });
                 self.loss.report_revealed_loss(&self.raft);
+                if self.raft.contradicting_leader().is_some() && self.context.damage.set_contradicted() {
+                    tokio::spawn(contradiction::stop(self.context.clone()));
+                }
             }
             message::Content::SnapshotChunk(chunk) => self.receiver.chunk(from, chunk),
             message::Content::SnapshotAck(ack) => self.transfers.acknowledged(from, ack),

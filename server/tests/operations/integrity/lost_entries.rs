@@ -115,6 +115,59 @@ async fn a_follower_that_is_rolled_back_is_repaired_and_both_sides_say_so() {
     until("the repair is counted", async || metric(follower, "evenkeel_repairs_total") == 1.0).await;
 }
 
+/// Returns a cluster whose first two members have elected a leader without the key `lost`, because one of them was rolled back.
+/// The third member has applied that key, and has just stopped for that reason.
+async fn with_a_write_lost_by_a_rollback() -> Cluster {
+    let mut cluster = filled(3, "--election-timeout=500").await;
+    let (leader, copy) = (leader(&cluster), cluster.directory().join("copy"));
+    cluster.nodes.swap(2, leader);
+    let [rolled_back, lagging, witness] = &mut cluster.nodes[..] else { unreachable!() };
+    rolled_back.terminate();
+    assert!(support::run(Command::new("cp").arg("-a").arg(rolled_back.data()).arg(&copy)).status.success());
+    start(rolled_back);
+    lagging.kill();
+    rpc(witness).ok("KV/Put", &format!("key: 'lost' value: '{}'", value("lost"))).await;
+    witness.pause();
+    rolled_back.kill();
+    rolled_back.wipe();
+    std::fs::rename(copy, rolled_back.data()).unwrap();
+    lagging.start();
+    start(rolled_back);
+    rpc(rolled_back).ok("KV/Put", &format!("key: 'new' value: '{}'", value("new"))).await;
+    witness.resume();
+    for _ in 0..2 {
+        let (status, log) = witness.ends();
+        assert!(status.code() == Some(1) && log.contains("the leader lacks entries that this member has committed"));
+        witness.start();
+    }
+    witness.ends();
+    cluster
+}
+
+#[tokio::test]
+async fn a_member_whose_committed_entries_the_leader_lacks_stops_and_can_be_replaced() {
+    let mut cluster = with_a_write_lost_by_a_rollback().await;
+    let witness = &mut cluster.nodes[2];
+    witness.wipe();
+    witness.add("--initial-cluster-state=existing");
+    witness.add("--replace");
+    start(witness);
+    until("the member has the new write", async || has(witness, "new").await == Ok(true)).await;
+    assert_eq!(has(witness, "lost").await, Ok(false));
+}
+
+#[tokio::test]
+async fn a_member_whose_committed_entries_the_leader_lacks_keeps_them_for_a_new_cluster() {
+    let mut cluster = with_a_write_lost_by_a_rollback().await;
+    cluster.nodes[..2].iter_mut().for_each(Node::kill);
+    let witness = &mut cluster.nodes[2];
+    witness.add("--force-new-cluster");
+    start(witness);
+    witness.add("--force-new-cluster=false");
+    restart(witness);
+    assert_eq!((has(witness, "lost").await, has(witness, "new").await), (Ok(true), Ok(false)));
+}
+
 #[tokio::test]
 async fn etcd_exits_without_harm_on_our_directories() {
     let Some(etcd) = support::reference("etcd") else { return };
