@@ -83,7 +83,8 @@ fn in_doubt(id: u64) -> ServeError {
 fn not_replaced(id: u64, reason: &str) -> ServeError {
     ServeError::Refused(format!(
         "--replace cannot replace member {id:x}: {reason}. The other voters must be a quorum without it: start them, \
-         or, if they are lost too, start one that has data with --force-new-cluster"
+         or, if they are lost too, start one that has data with --force-new-cluster. If they are running and one of them \
+         logs that it may have lost acknowledged entries, follow the advice in that message first"
     ))
 }
 

@@ -77,8 +77,9 @@ async fn without_a_majority_of_others_nothing_is_touched() {
     assert!(files(node, "wal", ".damaged").is_empty());
 }
 
-#[tokio::test]
-async fn a_corrupt_member_does_not_let_the_others_drop_a_write_that_only_its_wal_has() {
+/// Returns a cluster without a leader. Its first member has refused to start, the second one has a torn last write with the key `new`,
+/// and the third one never received that write.
+async fn with_a_corrupt_member_and_a_torn_write() -> Cluster {
     let mut cluster = filled(3, "--election-timeout=500").await;
     let leader = leader(&cluster);
     cluster.nodes.swap(0, leader);
@@ -98,6 +99,25 @@ async fn a_corrupt_member_does_not_let_the_others_drop_a_write_that_only_its_wal
     lagging.start();
     torn.logged("votes only for a member that has them");
     assert!(is_refused(corrupt).contains("replace it with --replace"));
+    cluster
+}
+
+#[tokio::test]
+async fn replacing_the_corrupt_member_gives_up_a_write_that_only_its_wal_has() {
+    let mut cluster = with_a_corrupt_member_and_a_torn_write().await;
+    let corrupt = &mut cluster.nodes[0];
+    corrupt.wipe();
+    corrupt.add("--initial-cluster-state=existing");
+    corrupt.add("--replace");
+    start(corrupt);
+    is_whole_and_votes(&cluster, 0).await;
+    assert_eq!(has(&cluster.nodes[0], "new").await, Ok(false));
+}
+
+#[tokio::test]
+async fn a_corrupt_member_does_not_let_the_others_drop_a_write_that_only_its_wal_has() {
+    let mut cluster = with_a_corrupt_member_and_a_torn_write().await;
+    let [corrupt, torn, lagging] = &mut cluster.nodes[..] else { unreachable!() };
     // Flipping the bit again repairs the checkpoint.
     spoil_checkpoint(corrupt);
     start(corrupt);
