@@ -1,8 +1,8 @@
 //! The `Snapshot` stream, which `etcdctl snapshot save` uses.
 //!
 //! Unlike other streams, this one is pushed by a task. No WAL segment is freed during a backup, and only a separate
-//! task can time out a client that has stopped reading. The transport limits the number of concurrent backups, by reserving
-//! their memory in [`Pool::Backups`](crate::member::budget::Pool::Backups).
+//! task can time out a client that has stopped reading. The number of concurrent backups is limited by
+//! their memory, which they reserve in [`Pool::Backups`](crate::member::budget::Pool::Backups).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,9 @@ use crate::consensus::Consensus;
 use crate::disk::backup::save::Backup;
 use crate::error::RequestError;
 use crate::member::Context;
+use crate::member::budget::Reservation;
 use crate::state::shared::Shared;
+use crate::transport::ResponseAllowance;
 
 /// A backup is aborted if its client reads no chunk for this long.
 const STALL_MAX: Duration = Duration::from_secs(120);
@@ -38,6 +40,8 @@ pub(super) struct Backups {
 pub(super) struct Pieces {
     pieces: mpsc::Receiver<pb::SnapshotResponse>,
     outcome: oneshot::Receiver<Result<(), RequestError>>,
+    /// Prepared chunks outlive the task, so their memory is held until the stream ends.
+    _memory: Reservation,
 }
 
 impl Backups {
@@ -45,7 +49,20 @@ impl Backups {
         Backups { context: parts.context.clone(), shared: parts.shared.clone(), consensus: parts.consensus.clone() }
     }
 
-    pub(super) async fn begin(self: Arc<Self>, caller: Caller) -> Result<Pieces, Status> {
+    pub(super) async fn begin(
+        self: Arc<Self>,
+        caller: Caller,
+        allowance: &ResponseAllowance,
+    ) -> Result<Pieces, Status> {
+        let memory = match allowance.try_backup() {
+            Some(memory) => memory,
+            None => {
+                // A waiting backup can end a stalled one, so only an authorized caller may wait.
+                self.catch_up().await;
+                self.shared.state().authorise(&caller, &pb::SnapshotRequest {})?;
+                allowance.backup(&self.context).await?
+            }
+        };
         let ((to, pieces), (ended, outcome)) = (mpsc::channel(PIECES_AHEAD), oneshot::channel());
         tokio::spawn(async move {
             let outcome = tokio::select! {
@@ -58,12 +75,17 @@ impl Backups {
                 outcome.inspect_err(|error| tracing::warn!(%error, "failed to send database snapshot to client")),
             );
         });
-        Ok(Pieces { pieces, outcome })
+        Ok(Pieces { pieces, outcome, _memory: memory })
+    }
+
+    /// Waits until this member has the latest writes, and returns whether a leader has confirmed that.
+    async fn catch_up(&self) -> bool {
+        self.consensus.standing().leader.is_some() && self.consensus.read_barrier().await.is_ok()
     }
 
     async fn send(&self, caller: &Caller, to: &mpsc::Sender<pb::SnapshotResponse>) -> Result<(), RequestError> {
         // Continue without a leader, so that the last surviving member can still be backed up after quorum loss.
-        if self.consensus.standing().leader.is_none() || self.consensus.read_barrier().await.is_err() {
+        if !self.catch_up().await {
             tracing::warn!("no leader confirms this member's state: the snapshot may lack the latest writes");
         }
         let (began, (state, hold)) = (self.context.now(), self.shared.held_state());

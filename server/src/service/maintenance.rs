@@ -27,6 +27,7 @@ use crate::release::Release;
 use crate::state::quota::used_bytes;
 use crate::state::shared::Shared;
 use crate::state::{State, hash_kv};
+use crate::transport::CallInfo;
 
 const SERVICE: &str = "etcdserverpb.Maintenance";
 
@@ -249,7 +250,11 @@ impl Maintenance for MaintenanceService {
 
     async fn snapshot(&self, request: Request<pb::SnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {
         let method = Method::server_stream(SERVICE, "Snapshot").judged(AuthConsistency::Locally).on_learners();
-        rpc::streaming(&self.gate, method, request, |_, client, _| self.backups.clone().begin(client.caller)).await
+        let allowance = CallInfo::of(&request).allowance;
+        rpc::streaming(&self.gate, method, request, |_, client, _| {
+            self.backups.clone().begin(client.caller, &allowance)
+        })
+        .await
     }
 
     async fn move_leader(

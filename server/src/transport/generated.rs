@@ -20,7 +20,7 @@ use super::ResponseAllowance;
 use super::call::{Encoded, Piece, Requests, Route, Work, malformed_request, spawn_call};
 use super::connection::{ClientInfo, request_of};
 use crate::error::RequestError;
-use crate::member::budget::{Account, BACKUP_BYTES, Pool, Reservation, SMALL_BYTES, UNRESERVED_BYTES};
+use crate::member::budget::{Account, Reservation, SMALL_BYTES, UNRESERVED_BYTES};
 
 type Responding = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 
@@ -45,17 +45,13 @@ pub fn unary(mut server: impl Generated, headers: &Headers, client_info: &Client
     }))
 }
 
-/// Runs `work` under the concurrency limit for infrequent calls. The permit, and the memory of a backup, are held until
-/// the last response has been consumed.
+/// Runs `work` under the concurrency limit for infrequent calls. The permit is held until the last response has been
+/// consumed. A snapshot download has reserved the memory for its messages.
 fn in_turn(allowance: Arc<ResponseAllowance>, work: Work, is_snapshot: bool) -> Work {
     let begun = async move {
         let turn = match allowance.rare_turn().await {
             Ok(turn) => turn,
             Err(error) => return stream::iter([Piece::Failed(error.into())]).boxed(),
-        };
-        let memory = match is_snapshot {
-            true => allowance.account.clone().reserve(Pool::Backups, BACKUP_BYTES).await,
-            false => Reservation::default(),
         };
         let work = work.map(move |piece| match piece {
             Piece::Message(message) if !is_snapshot && message.memory.bytes() == 0 => {
@@ -65,7 +61,7 @@ fn in_turn(allowance: Arc<ResponseAllowance>, work: Work, is_snapshot: bool) -> 
         });
         spawn_call(work.boxed())
             .inspect(move |_| {
-                let _kept = (&turn, &memory);
+                let _kept = &turn;
             })
             .boxed()
     };

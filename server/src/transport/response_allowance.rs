@@ -15,7 +15,7 @@ use super::call::MessageSource;
 use crate::config::capacity::Capacity;
 use crate::error::RequestError;
 use crate::member::Context;
-use crate::member::budget::{Account, Budget, Pool, Reservation, SMALL_BYTES, UNRESERVED_BYTES};
+use crate::member::budget::{Account, BACKUP_BYTES, Budget, Pool, Reservation, SMALL_BYTES, UNRESERVED_BYTES};
 
 /// The largest response of each size class but the last.
 const CLASS_BYTES: [usize; 2] = [SMALL_BYTES, 1 << 20];
@@ -137,6 +137,16 @@ impl ResponseAllowance {
                 None => Box::pin(self.reserve(context, &self.rows, bytes, Pool::Rows, bytes)).await,
             },
         }
+    }
+
+    /// Reserves the memory of a backup, if that is possible without waiting.
+    pub(crate) fn try_backup(&self) -> Option<Reservation> {
+        self.account.try_reserve(Pool::Backups, BACKUP_BYTES)
+    }
+
+    /// Reserves the memory of a backup.
+    pub(crate) async fn backup(&self, context: &Context) -> Result<Reservation, RequestError> {
+        self.wait(context, self.account.clone().reserve(Pool::Backups, BACKUP_BYTES)).await
     }
 
     fn class_of(&self, len: usize) -> &Arc<Semaphore> {

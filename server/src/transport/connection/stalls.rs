@@ -1,8 +1,8 @@
 //! Takes memory back from clients that have stopped reading or sending, but only while other calls need it.
 //!
 //! A connection that holds such memory is reviewed once a second. A stream has stalled if almost none of its bytes moved since the
-//! last review. It is ended if the member was short of the memory at both reviews, or if it has kept calls of its own connection
-//! waiting for [`CLOGGED_MAX`]. If the socket itself takes nothing, no status would arrive, so the connection is closed.
+//! last review. It is ended if the member was short of the memory at both reviews, or if it has kept another backup or calls of its own
+//! connection waiting for [`CLOGGED_MAX`]. If the socket itself takes nothing, no status would arrive, so the connection is closed.
 //!
 //! A stream that stalled between two messages ends with `Unavailable`. In the middle of a message, grpc-go ignores the status in the
 //! trailers and reports `Internal: unexpected EOF`, and a streaming call would accept a padded message as a real one. However, grpc-go
@@ -69,7 +69,7 @@ impl Calls {
     fn lacks_for_responses(&self) -> bool {
         let account = &self.client_info.call_info.allowance.account;
         account.budget().is_crowded()
-            || [Pool::Rows, Pool::Small, Pool::Large, Pool::Backups].into_iter().any(|pool| account.contends_for(pool))
+            || [Pool::Rows, Pool::Small, Pool::Large].into_iter().any(|pool| account.contends_for(pool))
     }
 
     fn lacks_for_requests(&self) -> bool {
@@ -86,7 +86,9 @@ impl Calls {
         if is_urgent && is_slow && self.review.is_blocked {
             return Err(self.http2.abort(Error::Stalled));
         }
-        if is_short || 0 < self.client_info.call_info.allowance.waiting() {
+        let allowance = &self.client_info.call_info.allowance;
+        // A slow backup is not ended in a hurry, because the kernel's buffers can hide its progress for many seconds.
+        if is_short || 0 < allowance.waiting() || allowance.account.contends_for(Pool::Backups) {
             self.end_unread(if is_urgent { REVIEW_INTERVAL } else { CLOGGED_MAX }, is_slow, now)?;
         }
         let is_urgent = self.review.lacked_for_requests && self.lacks_for_requests();

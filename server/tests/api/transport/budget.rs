@@ -226,12 +226,28 @@ fn four_unread_backups_hold_memory_and_yield_it_to_a_backup_that_waits() {
     let cluster = ours("--max-bytes-in-flight=134217728 --unsafe-no-fsync");
     fill(&cluster, 10);
     let backup = misbehavior::calls("Maintenance/Snapshot", None, 1, &message(&pb::SnapshotRequest {}), END_STREAM, 0);
-    let _stalled = unread(&cluster, 6, &backup);
-    until("two backups wait", || 2 <= metric(&cluster, "evenkeel_limit_reached_total"));
+    let _stalled = unread(&cluster, 5, &backup);
+    until("the fifth backup waits", || 1 <= metric(&cluster, "evenkeel_limit_reached_total"));
     assert!(metric(&cluster, "evenkeel_limit_used") < 20 << 20);
+    let began = Instant::now();
     let response = Client::to(&cluster).call("Maintenance/Snapshot", &[], &message(&pb::SnapshotRequest {}));
+    assert!(Duration::from_secs(10) < began.elapsed(), "a backup may pause for a while");
     assert_eq!(response.status(), "200 0");
     assert!(10_000_000 < response.body.len());
+}
+
+#[test]
+fn a_backup_without_a_login_is_rejected_without_waiting_for_memory() {
+    let cluster = filled(10);
+    let request = message(&pb::SnapshotRequest {});
+    let _stalled = unread(&cluster, 1, &misbehavior::calls("Maintenance/Snapshot", None, 1, &request, END_STREAM, 0));
+    until("the backup runs", || 4 << 20 <= metric(&cluster, "evenkeel_limit_used"));
+    let mut client = Client::to(&cluster);
+    client.ok("Auth/UserAdd", "name: 'root' password: 'p'");
+    client.ok("Auth/UserGrantRole", "user: 'root' role: 'root'");
+    client.ok("Auth/AuthEnable", "");
+    assert_eq!(client.call("Maintenance/Snapshot", &[], &request).status(), "200 3 etcdserver: user name is empty");
+    assert_eq!(metric(&cluster, "evenkeel_limit_reached_total"), 0);
 }
 
 #[test]
