@@ -90,6 +90,8 @@ pub(super) fn lose_entries(draft: &mut Draft, frame: &Frame, choices: &mut Choic
         draft.steps.insert(0, step.with("for", ms(2_000.0 + 3.0 * frame.election_ms)));
         Draft::set_limit(&mut draft.cluster, "following_patience", 1_000);
         Draft::set_limit(&mut draft.cluster, "append_bytes", 16 << 10);
+        // Small appends and a small window together carry less than the clients write. A small inbox requires a small window.
+        Draft::lift_limits(&mut draft.cluster, &["inflight_appends", "inflight_bytes", "inbox_bytes"]);
     }
 }
 

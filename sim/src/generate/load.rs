@@ -152,6 +152,8 @@ const ACKS_MIN: f64 = 15.0;
 const ACKS_SHARE_MIN: f64 = 0.1;
 /// The additional operations required for the fault-free phase, in milliseconds of workload.
 const ACKS_CALM_MS: f64 = 1_000.0;
+/// The round trips of a forwarded request: from the client to a follower, to the leader, and to a quorum.
+const FORWARDED_ROUND_TRIPS: f64 = 3.0;
 
 /// An upper bound on the length of a generated run.
 const RUN_MAX: &str = "3600s";
@@ -171,12 +173,17 @@ pub(super) fn slowest_calls_ms(clients: &[Table]) -> f64 {
 /// `until_ms`. The fault-free phase then continues until the expectation is met or `within` expires, so a working
 /// cluster can make up for the faults and a broken one cannot.
 pub(super) fn minimum(clients: &[Table], cluster: &Table, verbs: &[&str], until_ms: f64, within: &str) -> Table {
-    // A client waits for each response, so it cannot send more than one request per round trip, whatever its rate.
-    let per_client = least_latency_ms(cluster).map_or(f64::INFINITY, |latency| 1_000.0 / (2.0 * latency));
+    let worth_ms = ACKS_CALM_MS + ACKS_SHARE_MIN * until_ms;
+    // A client waits for each response, so the latency limits its rate. A working cluster must be able to meet the
+    // expectation in half of the fault-free phase, even if every request is forwarded to the leader.
+    let per_client = latency_ms(cluster).map_or(f64::INFINITY, |(least, most)| {
+        let calm_ms = super::scenario::millis(within).unwrap_or(f64::INFINITY);
+        let reachable = calm_ms / 2.0 / (FORWARDED_ROUND_TRIPS * (least + most));
+        (1_000.0 / (2.0 * least)).min(reachable * 1_000.0 / worth_ms)
+    });
     let number = |client: &Table, key: &str| client.get(key)?.parse::<f64>().ok();
     let rate = |client| Some(number(client, "rate")?.min(number(client, "count").unwrap_or(1.0) * per_client));
     let rates = clients.iter().filter_map(rate);
-    let worth_ms = ACKS_CALM_MS + ACKS_SHARE_MIN * until_ms;
     let acks_min = (rates.sum::<f64>() * worth_ms / 1_000.0).max(ACKS_MIN).round();
     let acks: Vec<String> =
         clients.iter().filter_map(|client| client.get_text("id")).map(|id| format!("acks({id})")).collect();
@@ -190,10 +197,12 @@ pub(super) fn minimum(clients: &[Table], cluster: &Table, verbs: &[&str], until_
     table.with("within", within).text("that", format!("({}) in 0s..{RUN_MAX}", parts.join(" && ")))
 }
 
-/// Returns the minimum network latency, or `None` if it is less than a millisecond.
-fn least_latency_ms(cluster: &Table) -> Option<f64> {
+/// Returns the minimum and the maximum network latency, or `None` if the minimum is less than a millisecond.
+fn latency_ms(cluster: &Table) -> Option<(f64, f64)> {
     let (_, latency) = cluster.get("net")?.split_once("latency = \"")?;
-    super::scenario::millis(latency.split('"').next()?.split("..").next()?)
+    let mut bounds = latency.split('"').next()?.split("..").map(super::scenario::millis);
+    let least = bounds.next()??;
+    Some((least, bounds.next().flatten().unwrap_or(least)))
 }
 
 #[cfg(test)]
@@ -203,9 +212,9 @@ mod tests {
     #[test]
     fn a_run_that_did_nothing_is_named() {
         let cluster = Table::new().with("net", r#"{ latency = "8ms..31ms", loss = 0.01 }"#);
-        for (rate, acks) in [(2.0, 15), (50.0, 100), (500.0, 125)] {
+        for (rate, acks) in [(2.0, 15), (10.0, 20), (500.0, 34)] {
             let client = Table::new().text("id", "w").with("rate", rate);
-            let expect = minimum(&[client], &cluster, &["cut", "restart"], 10_000.0, "\"8s\"");
+            let expect = minimum(&[client], &cluster, &["cut", "restart"], 10_000.0, "\"8000ms\"");
             let faults = "count(elected) >= 1 && count(cut) + count(restart) >= 1";
             assert_eq!(expect.get_text("that"), Some(&*format!("(acks(w) >= {acks} && {faults}) in 0s..3600s")));
         }

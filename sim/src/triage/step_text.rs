@@ -211,6 +211,9 @@ impl<'a> Arguments<'a> {
             Some("promote") => format!("an operator requests the promotion of {node}"),
             Some("remove") => format!("an operator requests the removal of {node}"),
             Some("update") => format!("{node} change{s} addresses"),
+            _ if self.of("rejoin") == Some("true") => {
+                format!("the checkpoint of {node} is corrupted, which forces a rejoin")
+            }
             _ => format!("{node} {} replaced and given an empty disk", if are { "are" } else { "is" }),
         }
     }
