@@ -39,7 +39,10 @@ impl Raft {
         if own_term < term {
             self.become_follower(term);
         }
-        self.show_active(from);
+        // After a voter was rolled back, a term can have a second leader. Its messages must not count for check-quorum.
+        if !is_from_leader(&body) {
+            self.show_active(from);
+        }
         self.handle(from, body);
     }
 
@@ -87,10 +90,14 @@ impl Raft {
     /// Tells the leader of an older term about the current term. Otherwise that leader and a member that returns with a
     /// newer term would ignore each other forever.
     fn notify_stale_leader(&mut self, from: NodeId, body: &Body) {
-        if matches!(body, Body::AppendRequest { .. } | Body::Heartbeat { .. } | Body::Snapshot { .. }) {
+        if is_from_leader(body) {
             self.send(from, Body::AppendAccepted { matched: Index(0) });
         }
     }
+}
+
+fn is_from_leader(body: &Body) -> bool {
+    matches!(body, Body::AppendRequest { .. } | Body::Heartbeat { .. } | Body::Snapshot { .. })
 }
 
 /// Whether a correct member could send this.

@@ -241,6 +241,23 @@ fn answer_to_a_round_never_begun_confirms_nothing() {
 }
 
 #[test]
+fn second_leader_of_the_same_term_does_not_count_for_check_quorum() {
+    let mut raft = follower(config());
+    raft.step(Input::Campaign);
+    for pre_vote in [true, false] {
+        receive(&mut raft, 4, Body::VoteResponse { pre_vote, granted: true });
+        settle(&mut raft);
+    }
+    assert_eq!(raft.soft_state().role, Role::Leader);
+    for _ in 0..2 * config().election_ticks {
+        receive(&mut raft, 4, Body::Heartbeat { commit: Index(0), round: Round(1) });
+        raft.step(Input::Tick);
+        settle(&mut raft);
+    }
+    assert_ne!(raft.soft_state().role, Role::Leader);
+}
+
+#[test]
 fn learner_that_may_have_been_promoted_votes_when_asked() {
     let mut raft = follower(Config::new(NodeId(9), 7));
     let body = Body::VoteRequest { pre_vote: false, last_index: Index(9), last_term: Term(3), force: true };
