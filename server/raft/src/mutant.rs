@@ -211,6 +211,7 @@ mutant_table! {
     ForceNewDropsLog, "force-new-drops-log", "--force-new-cluster drops the entries after the checkpoint";
     RejoinKeepsMarker, "rejoin-keeps-marker", "a member that has rejoined keeps the marker file of the rejoin";
     StalledUploadStays, "stalled-upload-stays", "an unfinished request keeps its memory while other requests wait for it";
+    LaggingLeaderStays, "lagging-leader-stays", "a leader whose disk falls further and further behind keeps its leadership";
 }
 
 /// The set of mutants enabled in one member. Without the `mutants` feature, this type has no size.

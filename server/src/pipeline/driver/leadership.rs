@@ -13,7 +13,7 @@ use crate::member::space::FreeSpace;
 use crate::pipeline::parking::Parked;
 
 impl Driver {
-    /// Transfers leadership if the leader's disk has stalled.
+    /// Transfers leadership if the leader's disk has stalled, or has fallen far behind the disks of its followers.
     ///
     /// Followers can commit without the leader's disk, so Raft would never detect the stall, but the leader would apply
     /// nothing and renew no leases. It cannot be elected again while the stall lasts, because its own vote must be
@@ -21,18 +21,22 @@ impl Driver {
     pub(super) fn transfer_if_disk_hangs(&mut self, now: Duration) {
         self.completed(); // The process itself may have been paused, and not the disk.
         let timeout = self.context.config.limits.disk_patience;
-        let hangs = self.writes.is_stalled(timeout, now);
+        let is_stalled = self.writes.is_stalled(timeout, now);
+        let lags = self.writes.is_lagging(timeout, now) && self.raft.persisted() < self.raft.committed();
+        mutant!(self.context.config.mutants, LaggingLeaderStays, differs lags && !is_stalled => let lags = false);
         // A full disk is handled in `disk_full.rs`.
         let full = self.context.space.room() == FreeSpace::None;
-        if !hangs || full || self.raft.soft_state().role != Role::Leader || self.raft.transferring().is_some() {
+        if !(is_stalled || lags)
+            || full
+            || self.raft.soft_state().role != Role::Leader
+            || self.raft.transferring().is_some()
+        {
             return;
         }
         if let Some(to) = transfer::successor(&self.raft, self.roster.contacts(), now, |_| false) {
             let seconds = timeout.as_secs();
-            tracing::error!(
-                %to,
-                "no WAL write has completed for {seconds} s; transferring leadership. Check this member's disk"
-            );
+            let problem = if is_stalled { "no WAL write has completed" } else { "a WAL write has been waiting" };
+            tracing::error!(%to, "{problem} for {seconds} s; transferring leadership. Check this member's disk");
             self.writes.restart_timeout(now); // If the transfer fails, serve requests until the next attempt.
             self.transfer(Some(to), oneshot::channel().0);
         }
