@@ -1,4 +1,5 @@
-//! The mutants that `sim mutants --gate` must detect: every known bug, and each mutant that no scenario detects.
+//! The mutants that `sim mutants --gate` must detect: every known bug, each mutant that no scenario detects, and those
+//! that test the generated runs with a single fault.
 
 use evenkeel_raft::Mutant;
 
@@ -14,7 +15,7 @@ const DETECTIONS: &[(Mutant, u64, &str)] = &[
     (Mutant::WatchTimeTravel, 86, "watch"),
     (Mutant::WatchStarvedLoss, 11, "watch"),
     (Mutant::ProgressUnsynced, 1317, "watch"),
-    (Mutant::CompactDropsTombstone, 63, "state-hash"),
+    (Mutant::CompactDropsTombstone, 67, "resources"),
     (Mutant::RevDecrease, 6, "state-hash"),
     (Mutant::SingleNodeAck, 24, "ledger"),
     (Mutant::TxnStrip, 1, "state-hash"),
@@ -41,6 +42,14 @@ const DETECTIONS: &[(Mutant, u64, &str)] = &[
     (Mutant::QuotaReachedEarly, 6, "rejections"),
     (Mutant::AbandonedProposalStays, 0, "resources"),
     (Mutant::FailedSnapshotKeepsHold, 75, "resources"),
+    (Mutant::NoSuspicion, 149, "single fault: a failover is fast"),
+    (Mutant::NoHandover, 28, "single fault: the outage is brief"),
+    (Mutant::SyncInDriver, 71, "single fault: the leader stays"),
+    (Mutant::TransferForEver, 63, "single fault: no valid request fails"),
+    (Mutant::ReadThroughLog, 101, "single fault: nothing is appended"),
+    (Mutant::LearnerCounts, 59, "single fault: the outage is brief"),
+    (Mutant::SnapshotRestart, 211, "single fault: the snapshot arrives"),
+    (Mutant::LaggingLeaderStays, 144, "single fault: the number of elections"),
 ];
 
 /// Returns the first seed to try and the check that must fail, if the gate must detect this mutant.

@@ -176,6 +176,7 @@ pub const CATALOG: &[MutantInfo] = &[
     own(Mutant::SessionIgnoresPause),
     own(Mutant::AbandonedProposalStays),
     own(Mutant::FailedSnapshotKeepsHold),
+    own(Mutant::LaggingLeaderStays),
     benign(Mutant::BenignSmallBatches),
     benign(Mutant::BenignExtraHeartbeat),
     benign(Mutant::BenignYield),

@@ -116,6 +116,9 @@ const PREFERRING: Profile = Profile { plain: 0.0, special: 0.0, ..SWARM };
 /// seeds.
 pub(super) const SPECIAL: [&str; 4] = ["power", "membership", "watch", "lease"];
 
+/// The profile whose runs come from `single_fault.rs`, which ignores the other fields.
+pub(super) const SINGLE_FAULT: &str = "single-fault";
+
 /// Enables the common features in every seed. About two thirds of swarm seeds omit at least one of any two common
 /// features, and so miss the bugs that need both.
 pub(super) const PLAIN: Profile = Profile {
@@ -211,6 +214,11 @@ pub const PROFILES: &[Profile] = &[
         about: "rolling upgrades and downgrades under load",
         nodes: &[(2, 1.0), (3, 4.0), (5, 1.0)],
         families: &[(Family::Releases, 1.0), (Family::Membership, 0.1)],
+        ..PREFERRING
+    },
+    Profile {
+        name: SINGLE_FAULT,
+        about: "one fault at a time, with strict limits on its effect on clients",
         ..PREFERRING
     },
 ];

@@ -6,7 +6,8 @@ use evenkeel_scenario::cluster::MutantList;
 use super::choice::{Choices, ms};
 use super::draft::{Draft, Table};
 use super::knobs::{Frame, cluster};
-use super::profile::{Family, PLAIN, Profile, SPECIAL};
+use super::profile::{Family, PLAIN, Profile, SINGLE_FAULT, SPECIAL};
+use super::single_fault;
 use super::{corruption, faults, load, locks, misbehavior, operations, quota, recovery, users};
 
 /// The ID, and failure signature, of the expectation that a run did a minimum amount of work.
@@ -27,6 +28,9 @@ const FULL_RECOVERY_FRACTION: f64 = 0.2;
 const JOIN_MS: f64 = 12_000.0;
 /// The time allowed for a rolling upgrade.
 const ROLL_MS: f64 = 60_000.0;
+
+/// The fraction of the default profile's runs that have a single fault and strict expectations.
+const SINGLE_FAULT_FRACTION: f64 = 0.1;
 
 /// The selectors that choose members by their current role.
 const ROLES: [&str; 3] = ["leader", "follower", "minority"];
@@ -55,6 +59,10 @@ pub fn parse(draft: &Draft) -> Scenario {
 pub fn draft(profile: &Profile, seed: u64, planted: &MutantList) -> Draft {
     let choices = &mut Choices::new(seed, profile.name);
     let name = format!("{}-{seed}", profile.name);
+    if profile.name == SINGLE_FAULT || 0.0 < profile.special && choices.chance("single", SINGLE_FAULT_FRACTION) {
+        let cluster = planted.toml().map_or_else(Table::new, |plants| Table::new().with("mutants", plants));
+        return single_fault::generate(Draft { name, seed, cluster, ..Draft::default() }, choices);
+    }
     let profile = if choices.chance("plain", profile.plain) {
         &PLAIN
     } else if choices.chance("special", profile.special) {
@@ -140,6 +148,7 @@ pub(super) fn reconcile(draft: &mut Draft) {
         Draft::lift_limits(&mut draft.cluster, &["watch_streams", "watchers"]);
     }
     super::bandwidth::keep_recoverable(draft);
+    single_fault::remove_expectations(draft);
     let Draft { cluster, clients, steps, expects, .. } = draft;
     corruption::limit_to_one_disk(steps);
     recovery::keep_repairable(cluster, steps);
@@ -308,6 +317,15 @@ mod tests {
             watched += usize::from(ends.is_some_and(|ends| ends.get_text("never") == Some("exit(code != 0)")));
         }
         assert!(50 < watched, "{watched} of {SEEDS}");
+    }
+
+    #[test]
+    fn small_appends_are_never_combined_with_few_appends_in_flight() {
+        for seed in (0..SEEDS).chain([17_011_563]) {
+            let cluster = draft(&Profile::default(), seed, &nothing()).cluster;
+            let limits = cluster.get("limits").unwrap_or_default();
+            assert!(!(limits.contains("append_bytes") && limits.contains("inflight_appends")), "{seed}");
+        }
     }
 
     #[test]

@@ -1,0 +1,295 @@
+//! Generates runs with a single kind of fault on an otherwise healthy cluster, and strict expectations about its effect on clients.
+//!
+//! When faults overlap, a checker can only require that the cluster recovers eventually. A broken mechanism that only shortens an
+//! outage, such as fast failover or a leadership transfer, then goes unnoticed. With one fault, the size of the outage is known.
+//!
+//! Times are in election timeouts. The network and the disks are fast compared with that, so an outage of one election timeout is
+//! clearly different from a few round trips.
+
+use super::choice::{Choices, ms};
+use super::draft::{Draft, Table};
+use super::load;
+use super::scenario::reconcile;
+
+/// The prefix of the IDs of the strict expectations.
+const STRICT: &str = "single fault: ";
+/// When the fault begins. The cluster has elected a leader and set its version by then.
+const START: f64 = 5.0;
+/// The number of requests per election timeout.
+const REQUESTS: f64 = 40.0;
+/// The longest latency of a message or an fsync.
+const LATENCY_MAX: f64 = 1.0 / 80.0;
+/// An outage that is shorter than this did not wait for an election timeout.
+const BRIEF_OUTAGE: f64 = 0.8;
+/// A request that is faster than this did not wait for an election timeout.
+const BRIEF_REQUEST: f64 = 0.5;
+/// The time in which the throttled link carries a Raft snapshot.
+const SNAPSHOT_SECONDS: u64 = 3;
+
+/// Adds a fault and its expectations to the run.
+type Fault = fn(&mut Run, &mut Choices);
+
+const FAULTS: [(&str, Fault); 13] = [
+    ("the leader is killed", leader_is_killed),
+    ("the leader is shut down", leader_is_shut_down),
+    ("leadership is transferred", leadership_is_transferred),
+    ("the transferee is partitioned", transferee_is_partitioned),
+    ("a follower fails", follower_fails),
+    ("a learner and a voter are partitioned", learner_and_voter_are_partitioned),
+    ("the leader's disk is slow", leader_disk_is_slow),
+    ("the leader's disk hangs", leader_disk_hangs),
+    ("the leader's disk is full", leader_disk_is_full),
+    ("a snapshot crosses a thin link", |run, choices| snapshot_is_sent(run, false, choices)),
+    ("a snapshot crosses a flapping link", |run, choices| snapshot_is_sent(run, true, choices)),
+    ("clients only read", clients_only_read),
+    ("the leader's disk cannot keep up", leader_disk_cannot_keep_up),
+];
+
+/// A run under construction.
+struct Run {
+    draft: Draft,
+    election_ms: f64,
+    /// The period to which the expectations apply. The faults end with it.
+    period: (f64, f64),
+}
+
+/// Generates the run. `draft` has only its name, its seed and its mutants.
+pub(super) fn generate(mut draft: Draft, choices: &mut Choices) -> Draft {
+    let tick_ms = choices.log_whole("single/tick", 50, 150);
+    let election_ms = 10.0 * tick_ms as f64;
+    let mut latency = |label| {
+        let micros = 1_000.0 * choices.log(label, 1.0, LATENCY_MAX * election_ms);
+        format!("\"{}us..{}us\"", (micros / 4.0).round(), micros.round())
+    };
+    draft.cluster.set("net", format!("{{ latency = {} }}", latency("single/net")));
+    draft.cluster.set("disk", format!("{{ fsync = {} }}", latency("single/disk")));
+    draft.cluster.set("nodes", choices.pick("single/nodes", &[3, 3, 4, 5, 7]));
+    draft.cluster.set("tick", ms(tick_ms as f64));
+    draft.cluster.set("snapshot_count", choices.log_whole("single/snapshot_count", 20, 1_000));
+    let clients = Table::new().text("id", "w").with("mix", "{ put = 3, get = 1, txn_cas = 1, invalid = 0.1 }");
+    draft.clients.push(clients.with("rate", (REQUESTS * 1_000.0 / election_ms).round()).with("count", 4));
+
+    let (about, add_fault) = choices.pick("single/fault", &FAULTS);
+    draft.about = format!("Generated: {about}.");
+    let mut run = Run { draft, election_ms, period: (START, START + 8.0) };
+    add_fault(&mut run, choices);
+    run.finish()
+}
+
+/// Removes the strict expectations, which do not hold if a mutation adds other faults.
+pub(super) fn remove_expectations(draft: &mut Draft) {
+    draft.expects.retain(|expect| !expect.get_text("id").is_some_and(|id| id.starts_with(STRICT)));
+}
+
+impl Run {
+    fn time(&self, elections: f64) -> String {
+        format!("{}ms", (elections * self.election_ms).round())
+    }
+
+    fn range(&self, from: f64, to: f64) -> String {
+        format!("{}..{}", self.time(from), self.time(to))
+    }
+
+    fn step(&self, at: f64, verb: &str) -> Table {
+        Table::new().text("at", self.time(at)).text("do", verb)
+    }
+
+    fn add(&mut self, step: Table) {
+        self.draft.steps.push(step);
+    }
+
+    fn repeat(&mut self, step: Table, every: f64, times: u32) {
+        self.add(step.with("repeat", format!("{{ every = \"{}\", times = {times} }}", self.time(every))));
+    }
+
+    /// Gives a follower the name `F`, and connects the clients to the leader.
+    fn choose_follower(&mut self) {
+        self.add(self.step(START - 0.5, "bind").text("F", "random(follower)"));
+        self.draft.clients[0].set("on", "\"leader\"");
+    }
+
+    /// Expects that `probe`, measured over the period, satisfies `bound`.
+    fn expect(&mut self, id: &str, probe: &str, bound: &str) {
+        self.expect_at_end(id, format!("({probe} in {}) {bound}", self.range(self.period.0, self.period.1)));
+    }
+
+    fn expect_at_end(&mut self, id: &str, condition: String) {
+        self.draft.expects.push(Table::new().text("id", format!("{STRICT}{id}")).text("at_end", condition));
+    }
+
+    fn expect_served_within(&mut self, latency: f64) {
+        self.expect("no valid request fails", "errors(w)", "subset ['invalid']");
+        self.expect("no request is slow", "latency(w, max)", &format!("< {}", self.time(latency)));
+        // A request that never ends has neither a latency nor an error.
+        self.expect_outage_below(latency.max(BRIEF_OUTAGE));
+    }
+
+    fn expect_outage_below(&mut self, limit: f64) {
+        self.expect("the outage is brief", "max_unavail(w)", &format!("< {}", self.time(limit)));
+    }
+
+    fn expect_elections(&mut self, count: u32) {
+        self.expect("the number of elections", "count(elected)", &format!("== {count}"));
+    }
+
+    fn expect_leader_stays(&mut self) {
+        self.expect("the leader stays", "count(step_down(any))", "== 0");
+    }
+
+    fn finish(mut self) -> Draft {
+        self.add(self.step(self.period.1, "quiesce"));
+        let (until_ms, calm_ms) = (self.period.1 * self.election_ms, 10.0 * self.election_ms + 4_000.0);
+        let mut draft = self.draft;
+        draft.run = Table::new().with("for", ms(until_ms + calm_ms + 2_000.0)).text("settle", "1.5s");
+        let idle = load::minimum(&draft.clients, &draft.cluster, &[], until_ms, &ms(calm_ms));
+        let strict = std::mem::replace(&mut draft.expects, vec![idle]);
+        let cluster = draft.cluster.clone();
+        reconcile(&mut draft);
+        // The settings suit the one fault, and need no allowance for others.
+        draft.cluster = cluster;
+        draft.expects.extend(strict);
+        draft
+    }
+}
+
+/// Fast failover can lose a race, but not three times in a row.
+fn leader_is_killed(run: &mut Run, _: &mut Choices) {
+    const EVERY: f64 = 4.0;
+    run.period.1 = START + 3.0 * EVERY;
+    let restart = run.step(START, "restart").text("node", "leader").text("kind", "kill");
+    run.repeat(restart.text("down", run.range(1.0, 2.0)), EVERY, 3);
+    let is_brief = [START, START + EVERY, START + 2.0 * EVERY]
+        .map(|at| format!("max_unavail(w) in {} < {}", run.range(at, at + EVERY), run.time(BRIEF_OUTAGE)));
+    run.expect_at_end("a failover is fast", is_brief.join(" || "));
+    run.expect("no request times out", "errors(w)", "subset ['invalid', 'unavailable', 'connection_reset']");
+}
+
+fn leader_is_shut_down(run: &mut Run, _: &mut Choices) {
+    // Fast failover would hide a missing leadership transfer.
+    run.draft.cluster.set("switches", "[\"no-fast-failover\"]");
+    let restart = run.step(START, "restart").text("node", "leader").text("kind", "clean");
+    run.repeat(restart.text("down", run.range(0.1, 1.0)), 4.0, 2);
+    run.expect_outage_below(BRIEF_OUTAGE);
+    run.expect(
+        "no accepted request fails",
+        "errors(w)",
+        "subset ['invalid', 'unavailable', 'connection_reset', 'stopped']",
+    );
+}
+
+/// Proposals wait during a transfer, and are passed on to the new leader.
+fn leadership_is_transferred(run: &mut Run, _: &mut Choices) {
+    run.period.1 = START + 5.0;
+    run.repeat(run.step(START, "transfer"), 1.0, 5);
+    run.expect_elections(5);
+    run.expect_served_within(BRIEF_REQUEST);
+}
+
+/// The leader aborts the transfer after an election timeout, and then proposes the requests that have waited.
+fn transferee_is_partitioned(run: &mut Run, _: &mut Choices) {
+    run.period.1 = START + 4.0;
+    run.choose_follower();
+    run.add(run.step(START - 0.1, "cut").text("link", "F -/- others"));
+    run.add(run.step(START, "transfer").text("to", "F"));
+    run.expect_leader_stays();
+    run.expect_served_within(1.0 + BRIEF_REQUEST);
+}
+
+/// Neither the fault nor the follower's return affects the leader's clients.
+fn follower_fails(run: &mut Run, choices: &mut Choices) {
+    run.choose_follower();
+    run.draft.cluster.set("segment_bytes", 4_096);
+    let faults = [
+        run.step(START, "cut").text("link", "F -/- others"),
+        run.step(START, "cut").text("link", "leader -> F"),
+        run.step(START, "pause").text("node", "F"),
+        run.step(START, "disk").text("node", "F").text("fsync", run.range(1.0, 2.0)),
+        run.step(START, "disk").text("node", "F").text("error", "enospc"),
+    ];
+    let fault = choices.pick("single/follower", &faults.each_ref()).clone();
+    run.add(fault.text("for", run.time(choices.log("single/follower/for", 2.0, 5.0))));
+    run.expect_leader_stays();
+    run.expect_served_within(BRIEF_REQUEST);
+}
+
+/// Two of three voters are a quorum, whether or not the learner responds.
+fn learner_and_voter_are_partitioned(run: &mut Run, _: &mut Choices) {
+    run.period.0 = START + 4.0;
+    run.draft.cluster.set("nodes", 3);
+    Draft::set_limit(&mut run.draft.cluster, "healthy_for", 1);
+    run.choose_follower();
+    run.add(run.step(START, "member").text("id", "add").text("change", "add-learner").text("wait", "healthy"));
+    run.expect_at_end("the learner is added", format!("count(add.done) in {} == 1", run.range(START, run.period.0)));
+    run.add(run.step(run.period.0, "cut").text("link", "n4 -/- others"));
+    run.add(run.step(run.period.0, "cut").text("link", "F -/- others"));
+    run.expect_served_within(BRIEF_REQUEST);
+}
+
+/// Heartbeats do not wait for the disk.
+fn leader_disk_is_slow(run: &mut Run, _: &mut Choices) {
+    let disk = run.step(START, "disk").text("node", "leader").text("fsync", run.range(1.2, 2.5));
+    run.add(disk.text("for", run.time(5.0)));
+    run.expect_leader_stays();
+}
+
+fn leader_disk_hangs(run: &mut Run, _: &mut Choices) {
+    run.period.1 = START + 6.0;
+    Draft::set_limit(&mut run.draft.cluster, "disk_patience", 2 * run.election_ms as u64);
+    run.add(run.step(START, "disk").text("node", "leader").text("fsync", run.time(7.0)));
+    run.expect_elections(1);
+}
+
+/// Writes still complete, but the followers commit twice as many, so the leader falls further and further behind.
+fn leader_disk_cannot_keep_up(run: &mut Run, _: &mut Choices) {
+    const VALUE_BYTES: f64 = 8_192.0;
+    run.period.1 = START + 9.0;
+    Draft::set_limit(&mut run.draft.cluster, "disk_patience", 2 * run.election_ms as u64);
+    Draft::set_limit(&mut run.draft.cluster, "group_commit_bytes", 64 << 10);
+    run.draft.cluster.set("segment_bytes", 65_536);
+    run.draft.clients[0].set("mix", "{ put = 1 }");
+    run.draft.clients[0].set("value_size", VALUE_BYTES);
+    run.draft.clients[0].set("on", "\"follower\"");
+    let bandwidth = REQUESTS * VALUE_BYTES * 1_000.0 / run.election_ms / 2.0;
+    run.add(run.step(START, "disk").text("node", "leader").with("bandwidth", bandwidth as u64));
+    run.expect_elections(1);
+}
+
+/// The leader transfers its leadership before its WAL has run out of space.
+fn leader_disk_is_full(run: &mut Run, _: &mut Choices) {
+    run.draft.cluster.set("segment_bytes", 16 << 10);
+    run.draft.clients[0].set("value_size", "\"200..600\"");
+    run.add(run.step(START, "disk").text("node", "leader").text("error", "enospc"));
+    run.expect_elections(1);
+    run.expect_outage_below(BRIEF_OUTAGE);
+}
+
+/// A Raft snapshot uses at least half of a link's bandwidth, and resumes where it stopped if the link fails.
+fn snapshot_is_sent(run: &mut Run, flaps: bool, choices: &mut Choices) {
+    let (healed, second) = (START + 3.0, 1_000.0 / run.election_ms);
+    run.period = (healed, healed + 2.0 + SNAPSHOT_SECONDS as f64 * second * if flaps { 3.0 } else { 2.0 });
+    run.choose_follower();
+    run.draft.cluster.set("snapshot_count", 20);
+    run.draft.cluster.set("snapshot_catchup", 5);
+    run.draft.cluster.set("snapshot_piece", choices.log_whole("single/chunk", 4 << 10, 32 << 10));
+    let bytes = choices.log_whole("single/bytes", 500_000, 1_000_000);
+    let put = format!("[\"{} put large size={bytes}\"]", run.time(START + 0.5));
+    run.draft.clients.push(Table::new().text("id", "large").text("on", "leader").with("ops", put));
+    let cut = |run: &Run, at| run.step(at, "cut").text("link", "F -/- others");
+    run.add(cut(run, START).text("for", run.time(healed - START)));
+    run.add(run.step(healed, "slow").text("link", "others -> F").with("bandwidth", bytes / SNAPSHOT_SECONDS));
+    if flaps {
+        run.repeat(cut(run, healed + second).text("for", "100ms..300ms"), 1.5 * second, 8);
+    }
+    run.expect("the snapshot arrives", "count(snapshot(F))", ">= 1");
+}
+
+/// The leader confirms a linearizable read with messages alone, and does not wait for the next heartbeat.
+fn clients_only_read(run: &mut Run, _: &mut Choices) {
+    run.period.1 = START + 4.0;
+    run.draft.clients[0].set("mix", "{ get = 4, range = 1 }");
+    let first = format!("[\"{} put k/0000\"]", run.time(START - 1.0));
+    run.draft.clients.push(Table::new().text("id", "writer").with("ops", first));
+    let appends = format!("sum(wal_appends(all) in {}) == 0", run.range(run.period.0, run.period.1));
+    run.expect_at_end("nothing is appended", appends);
+    run.expect_served_within(8.0 * LATENCY_MAX);
+}
