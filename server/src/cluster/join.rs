@@ -113,10 +113,23 @@ pub(super) fn overlap_every_quorum(judge: &QueryAnswer, members: BTreeSet<u64>) 
     })
 }
 
+/// Whether these responses come from a majority of the judge's voters.
+fn is_majority<'a>(judge: &QueryAnswer, answers: impl IntoIterator<Item = &'a QueryAnswer>) -> bool {
+    let members = BTreeSet::from_iter(answers.into_iter().map(|answer| answer.from));
+    deciding(&judge.members).iter().all(|voters| voters.len() / 2 < voters.intersection(&members).count())
+}
+
 /// Whether so many voters have no record of a start of `own` that no quorum can have recorded one.
+///
+/// A voter that recorded the start may have been removed before it passed the record on. Only a majority is certain to include
+/// another holder then. A new voter cannot insist on one, because it may be needed for the quorum, so it only waits for one.
 fn never_started(judge: &QueryAnswer, answers: &[QueryAnswer], own: u64) -> bool {
-    let witnesses = answers.iter().filter(|answer| answer.cluster_id == judge.cluster_id && !knows_start(answer, own));
-    overlap_every_quorum(judge, witnesses.map(|answer| answer.from).filter(|id| *id != own).collect())
+    let is_witness = |it: &&QueryAnswer| it.cluster_id == judge.cluster_id && !knows_start(it, own) && it.from != own;
+    let witnesses = answers.iter().filter(is_witness);
+    match judge.members.iter().any(|member| member.id == own && member.is_learner) {
+        true => is_majority(judge, witnesses),
+        false => overlap_every_quorum(judge, witnesses.map(|answer| answer.from).collect()),
+    }
 }
 
 /// Whether the responses prove that the member `id`, which their newest log lists, has never taken part in Raft.
@@ -184,7 +197,7 @@ pub async fn may_bootstrap(config: &Config, env: &Env, ids: Ids) -> Result<Other
 
 fn is_confirmed_as_new(answers: &[QueryAnswer], own: u64) -> bool {
     let judge = answers.iter().find(|answer| answer.confirmed);
-    judge.is_some_and(|judge| lists(judge, own) && never_started(judge, answers, own))
+    judge.is_some_and(|judge| lists(judge, own) && never_started(judge, answers, own) && is_majority(judge, answers))
 }
 
 /// Builds the error for a removed bootstrap ID. The machine may still belong to the cluster under a later ID.
@@ -313,8 +326,8 @@ struct Survey {
     newer_members: Option<Vec<(String, Vec<String>)>>,
 }
 
-/// Queries all other members at once. It does not wait for slow ones once a leader has confirmed the members and
-/// the start of this one is no longer in doubt.
+/// Queries all other members at once. It does not wait for slow ones once a leader has confirmed the members, a majority
+/// has responded, and the start of this one is no longer in doubt.
 async fn survey(config: &Config, env: &Env, cluster_id: u64, timeout: Duration) -> Survey {
     let question = &Query { cluster_id, from: 0, question: Some(who_is_there()) };
     failpoint!(env, "membership.before_join_request");
@@ -339,7 +352,7 @@ async fn survey(config: &Config, env: &Env, cluster_id: u64, timeout: Duration) 
             }
         }
         // A confirmed list without this machine may come from a member that was bootstrapped alone by mistake.
-        if answers.iter().any(|answer| answer.confirmed && current(answer).any(is_own))
+        if answers.iter().any(|answer| answer.confirmed && current(answer).any(is_own) && is_majority(answer, &answers))
             && !matches!(identify(config, &answers), Some(Ok(Found { start: Start::InDoubt, .. })))
         {
             break;

@@ -63,6 +63,20 @@ fn what_does_not_fit_is_refused() {
     }
 }
 
+#[test]
+fn half_of_the_voters_never_suffice_for_a_learner_or_for_an_early_decision() {
+    for is_learner in [true, false] {
+        let mut members = answer().members;
+        members[2].is_learner = is_learner;
+        // With the new voter, there are only two voters if the second one is a learner.
+        members[0].is_learner = !is_learner;
+        let from = |from| QueryAnswer { from, confirmed: true, members: members.clone(), ..answer() };
+        let (one, both) = ([from(101)], [from(101), from(102)]);
+        assert_eq!(never_started(&one[0], &one, 103), !is_learner);
+        assert!(never_started(&both[0], &both, 103) && !is_confirmed_as_new(&one, 103));
+    }
+}
+
 /// Those who answer, by URL.
 struct Others(BTreeMap<String, QueryAnswer>);
 
