@@ -65,7 +65,21 @@ async fn run(mut dial: Dial, url: String, options: Arc<ConnectOptions>, clock: C
     if ended.map_err(|error| dial.trouble = error.to_string()).is_ok() {
         drop(dial);
         // The remaining calls receive any error directly, so it is ignored here.
-        _ = driver.until(Phase::Closed).await;
+        tokio::select! {
+            biased;
+            _ = driver.until(Phase::Closed) => {}
+            () = move_silent_calls(&link), if !is_pinned => {}
+        }
+    }
+}
+
+/// A draining connection accepts no health check, so nothing else would notice that its member has lost power. Calls that can
+/// continue elsewhere therefore move after the time in which a missed response and a health check would have moved them.
+async fn move_silent_calls(link: &Link) {
+    loop {
+        link.forget_arrivals();
+        link.clock.sleep(link.options.check_timeout.saturating_mul(2)).await;
+        link.evict();
     }
 }
 
