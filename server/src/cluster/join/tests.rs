@@ -396,7 +396,9 @@ fn the_voters_that_recorded_a_start_overlap_the_witnesses_that_would_deny_it() {
         for chosen in 0..1_u64 << voters {
             let (recorders, rest): (BTreeSet<u64>, _) = (1..=voters).partition(|id| chosen >> (id - 1) & 1 == 1);
             let takes_part = is_recorded(9, &answers(&recorders), &recorders);
-            assert_eq!(takes_part, !never_started(&judge, &answers(&rest), 9), "{recorders:?} of {voters}");
+            // Half of the voters are not enough for a learner, in case a recorder has just been removed.
+            let may_deny = !takes_part && (!is_learner || recorders.len() < rest.len());
+            assert_eq!(never_started(&judge, &answers(&rest), 9), may_deny, "{recorders:?} of {voters}");
         }
     }
 }
