@@ -18,10 +18,11 @@ async fn a_backup_is_of_the_moment_at_which_it_began_whatever_comes_meanwhile() 
     for _ in 0..4 {
         streams.push(client().open("Maintenance/Snapshot", "").await.unwrap());
     }
-    assert!(client().call("Maintenance/Snapshot", "").await.unwrap_err().contains("too many requests"));
+    let fifth_client = client();
+    let mut fifth = Box::pin(fifth_client.open("Maintenance/Snapshot", ""));
+    assert!(tokio::time::timeout(std::time::Duration::from_secs(1), &mut fifth).await.is_err(), "the fifth one waits");
     streams.truncate(1);
-    let has_room = async { while client().open("Maintenance/Snapshot", "").await.is_err() {} };
-    tokio::time::timeout(TIMEOUT, has_room).await.expect("who hangs up makes room");
+    tokio::time::timeout(TIMEOUT, fifth).await.expect("a client that hangs up makes room").unwrap();
 
     let first = pieces(&mut streams[0], 1).await;
     client().script(&format!("KV/DeleteRange {ALL}\nKV/Compact revision: 46\nLease/LeaseRevoke ID: 7")).await;
