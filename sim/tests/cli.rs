@@ -27,7 +27,8 @@ use evenkeel_sim::runner::repro_file::Repro;
 const TOY: World = World {
     run: toy,
     mutants: || vec!["toy-violation", "toy-panic", "toy-abort", "toy-address", "toy-salt", "toy-salted", "toy-late"],
-    switches: || vec!["toy-switch"],
+    // Generated scenarios use the second one.
+    switches: || vec!["toy-switch", "no-fast-failover"],
     limits: evenkeel_sim::catalog::limits::all,
     points: evenkeel::member::failpoints::POINTS,
 };
