@@ -325,7 +325,9 @@ impl Shrinker<'_> {
             runs += 1;
             cores_ns += report.cpu_ns;
             let is_it = Signature::of(&report.verdict).as_ref() == Some(signature);
-            if !found.get() && is_it && failed_at(&report.verdict) <= latest {
+            // Of parallel runs, the earliest try wins, so that the result does not depend on which one ends first.
+            let is_earlier = first.is_none_or(|(best_place, best_seed, _)| (seed, place) < (best_seed, best_place));
+            if is_earlier && is_it && failed_at(&report.verdict) <= latest {
                 found.set(true);
                 first = Some((place, seed, failed_at(&report.verdict)));
             }
