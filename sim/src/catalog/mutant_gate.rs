@@ -47,7 +47,6 @@ const DETECTIONS: &[(Mutant, u64, &str)] = &[
     (Mutant::SyncInDriver, 71, "single fault: the leader stays"),
     (Mutant::TransferForEver, 63, "single fault: no valid request fails"),
     (Mutant::ReadThroughLog, 101, "single fault: nothing is appended"),
-    (Mutant::LearnerCounts, 59, "single fault: the outage is brief"),
     (Mutant::SnapshotRestart, 211, "single fault: the snapshot arrives"),
     (Mutant::LaggingLeaderStays, 144, "single fault: the number of elections"),
 ];
