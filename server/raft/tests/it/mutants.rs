@@ -9,9 +9,14 @@ use crate::support::schedule::{self, Plan};
 const SEEDS_MAX: u64 = 2000;
 
 /// Returns the first violation that the mutant causes, and checks that the same schedule passes without it.
+/// Skips the schedules in which a follower notices the mutant and stops, because the oracle must detect it unaided.
 fn first_violation(mutant: Mutant, plan: impl Fn(u64) -> Plan) -> String {
+    first_matching(mutant, plan, |violation| !violation.starts_with("contradiction"))
+}
+
+fn first_matching(mutant: Mutant, plan: impl Fn(u64) -> Plan, counts: impl Fn(&str) -> bool) -> String {
     let mutants = Mutants::NONE.with(mutant);
-    let run = |seed| schedule::run(Plan { mutants, ..plan(seed) }).violation;
+    let run = |seed| schedule::run(Plan { mutants, ..plan(seed) }).violation.filter(|violation| counts(violation));
     let found = (0..SEEDS_MAX).find_map(|seed| run(seed).map(|violation| (seed, violation)));
     let (seed, violation) = found.unwrap_or_else(|| panic!("{mutant:?} survives {SEEDS_MAX} seeds"));
     println!("{mutant:?}: seed {seed}: {violation}");
@@ -48,6 +53,11 @@ fn vote_before_sync_has_consequences() {
 #[test]
 fn read_without_confirmation_is_stale() {
     assert!(find(Mutant::ReadWithoutConfirm, true).starts_with("stale read"));
+}
+
+#[test]
+fn follower_stops_at_a_read_index_below_its_commit_index() {
+    first_matching(Mutant::ReadWithoutConfirm, Plan::new, |violation| violation.starts_with("contradiction"));
 }
 
 #[test]

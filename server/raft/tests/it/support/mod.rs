@@ -152,8 +152,9 @@ impl Cluster {
         if let Input::Read { context } = input {
             self.oracle.read_began(id, context);
         }
-        if let Some(raft) = &mut self.member(id).raft {
+        if let Some(raft) = self.members.get_mut(&id).and_then(|member| member.raft.as_mut()) {
             raft.step(input);
+            self.oracle.stepped(id, raft);
         }
     }
 

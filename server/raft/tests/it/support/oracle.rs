@@ -7,6 +7,7 @@
 //! | State machine safety: only one entry is ever delivered for an index. | when entries are delivered |
 //! | Log matching | on request |
 //! | A read index covers all entries delivered anywhere before the read began. | when a read is confirmed |
+//! | No member finds that its leader contradicts its committed entries. | after every input |
 //! | Durability: a vote or an acknowledgement is on disk before it is sent. | when a message is sent |
 
 use std::collections::BTreeMap;
@@ -60,6 +61,12 @@ impl Oracle {
         });
         let lost = lost.map(|(_, (entry, _))| show_entry(entry));
         self.claim(lost.is_none(), || format!("leader n{id} of term {term} lacks {}", lost.unwrap()));
+    }
+
+    /// No disk is rolled back in these runs, so a contradiction is a false alarm or the result of a mutant.
+    pub fn stepped(&mut self, id: NodeId, raft: &Raft) {
+        let leader = raft.contradicting_leader();
+        self.claim(leader.is_none(), || format!("contradiction: n{id} stops because of leader n{}", leader.unwrap()));
     }
 
     pub fn delivers(&mut self, id: NodeId, term: Term, entries: &[Entry]) {
