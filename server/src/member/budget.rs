@@ -644,7 +644,7 @@ mod tests {
             let pools = [Pool::Requests, Pool::Rows, Pool::Large].map(fill);
             assert!(budget.used.load(Relaxed) <= BUDGET, "after a charge of {charged}");
             assert!(
-                charged > BUDGET / 16 || BUDGET / 4 <= pools[2].len() * UNRESERVED_BYTES,
+                charged + budget.backup_bytes() > BUDGET / 5 || BUDGET / 4 <= pools[2].len() * UNRESERVED_BYTES,
                 "the pools keep their size"
             );
         }

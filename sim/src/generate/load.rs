@@ -152,8 +152,6 @@ const ACKS_MIN: f64 = 15.0;
 const ACKS_SHARE_MIN: f64 = 0.1;
 /// The additional operations required for the fault-free phase, in milliseconds of workload.
 const ACKS_CALM_MS: f64 = 1_000.0;
-/// The round trips of a forwarded request: from the client to a follower, to the leader, and to a quorum.
-const FORWARDED_ROUND_TRIPS: f64 = 3.0;
 
 /// An upper bound on the length of a generated run.
 const RUN_MAX: &str = "3600s";
@@ -174,15 +172,16 @@ pub(super) fn slowest_calls_ms(clients: &[Table]) -> f64 {
 /// cluster can make up for the faults and a broken one cannot.
 pub(super) fn minimum(clients: &[Table], cluster: &Table, verbs: &[&str], until_ms: f64, within: &str) -> Table {
     let worth_ms = ACKS_CALM_MS + ACKS_SHARE_MIN * until_ms;
-    // A client waits for each response, so the latency limits its rate. A working cluster must be able to meet the
-    // expectation in half of the fault-free phase, even if every request is forwarded to the leader.
-    let per_client = latency_ms(cluster).map_or(f64::INFINITY, |(least, most)| {
-        let calm_ms = super::scenario::millis(within).unwrap_or(f64::INFINITY);
-        let reachable = calm_ms / 2.0 / (FORWARDED_ROUND_TRIPS * (least + most));
-        (1_000.0 / (2.0 * least)).min(reachable * 1_000.0 / worth_ms)
-    });
     let number = |client: &Table, key: &str| client.get(key)?.parse::<f64>().ok();
-    let rate = |client| Some(number(client, "rate")?.min(number(client, "count").unwrap_or(1.0) * per_client));
+    // A client waits for each response, so the latency limits its rate. A working cluster must be able to meet the
+    // expectation in half of the fault-free phase.
+    let per_client = |client: &Table| {
+        let Some((least, most)) = latency_ms(cluster) else { return f64::INFINITY };
+        let calm_ms = super::scenario::millis(within).unwrap_or(f64::INFINITY);
+        let reachable = calm_ms / 2.0 / (round_trips(client, cluster) * (least + most));
+        (1_000.0 / (2.0 * least)).min(reachable * 1_000.0 / worth_ms)
+    };
+    let rate = |client| Some(number(client, "rate")?.min(number(client, "count").unwrap_or(1.0) * per_client(client)));
     let rates = clients.iter().filter_map(rate);
     let acks_min = (rates.sum::<f64>() * worth_ms / 1_000.0).max(ACKS_MIN).round();
     let acks: Vec<String> =
@@ -195,6 +194,16 @@ pub(super) fn minimum(clients: &[Table], cluster: &Table, verbs: &[&str], until_
     let table = Table::new().text("id", super::scenario::IDLE).text("after", "quiesce");
     // Count over the whole run, not only the fault-free phase.
     table.with("within", within).text("that", format!("({}) in 0s..{RUN_MAX}", parts.join(" && ")))
+}
+
+/// Returns the most round trips that a request of this group needs: one to its member, one from there to the leader, and
+/// one from the leader to a quorum.
+fn round_trips(client: &Table, cluster: &Table) -> f64 {
+    match (cluster.get("nodes"), client.get_text("on")) {
+        (Some("1"), _) => 1.0,
+        (_, Some("leader")) => 2.0,
+        _ => 3.0,
+    }
 }
 
 /// Returns the minimum and the maximum network latency, or `None` if the minimum is less than a millisecond.
@@ -212,8 +221,10 @@ mod tests {
     #[test]
     fn a_run_that_did_nothing_is_named() {
         let cluster = Table::new().with("net", r#"{ latency = "8ms..31ms", loss = 0.01 }"#);
-        for (rate, acks) in [(2.0, 15), (10.0, 20), (500.0, 34)] {
-            let client = Table::new().text("id", "w").with("rate", rate);
+        for (rate, count, on, acks) in
+            [(2.0, 1, "any", 15), (50.0, 4, "any", 100), (500.0, 1, "any", 34), (500.0, 1, "leader", 51)]
+        {
+            let client = Table::new().text("id", "w").with("rate", rate).with("count", count).text("on", on);
             let expect = minimum(&[client], &cluster, &["cut", "restart"], 10_000.0, "\"8000ms\"");
             let faults = "count(elected) >= 1 && count(cut) + count(restart) >= 1";
             assert_eq!(expect.get_text("that"), Some(&*format!("(acks(w) >= {acks} && {faults}) in 0s..3600s")));
