@@ -130,7 +130,8 @@ limits! {
     /// Pending writes in one group commit. Raft keeps up to 64 in flight, so with a much lower limit each would wait
     /// for many fsyncs.
     group_commit: usize = 4_096, least 16;
-    /// Bytes of entries in one group commit, unless a single pending write is larger.
+    /// Bytes of entries in one group commit, unless a single pending write is larger. A leader holds client requests
+    /// back while four times as many bytes wait for its own disk.
     group_commit_bytes: usize = 16 << 20, least 64 << 10;
     /// Batches of committed entries waiting to be applied.
     apply_queue: usize = 1_024, least 1;

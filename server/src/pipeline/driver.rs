@@ -252,8 +252,12 @@ impl Driver {
 
     /// Reports the WAL task's completed writes to the core.
     fn completed(&mut self) {
+        let was_throttled = self.is_throttled();
         if let Some(write) = self.writes.take_completed(&self.context) {
             self.raft.step(RaftInput::Persisted { write });
+            if was_throttled && self.raft.transferring().is_none() {
+                self.unpark();
+            }
         }
     }
 
@@ -379,6 +383,10 @@ impl Driver {
         }
         if self.context.space.refuses_writes() {
             self.consensus.answer(id, Err(RequestError::NoSpace));
+            return;
+        }
+        // The leader's own proposals, such as lease revocations, are never held back.
+        if only_in_term.is_none() && self.throttle(&data, soft_state.term, Parked::Own { id, only_in_term }) {
             return;
         }
         match self.raft.propose(Arc::clone(&data), only_in_term.is_none()) {

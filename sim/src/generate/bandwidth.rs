@@ -48,8 +48,6 @@ const COPIES: f64 = 3.0;
 const DRAIN_SECONDS: f64 = 1.0;
 /// The lowest bandwidth of a healthy cluster, which covers heartbeats, checkpoints and retransmitted snapshot chunks.
 const HEALTHY_MIN: f64 = 1_048_576.0;
-/// With small segments, each group commit also creates a segment and updates the end file.
-const FSYNCS_PER_COMMIT: f64 = 5.0;
 /// The most bytes that a key and its metadata add to a value in a response.
 const KEY_BYTES: f64 = 350.0;
 /// The number of bytes that a client connection carries in one network latency.
@@ -118,16 +116,6 @@ pub(super) fn keep_recoverable(draft: &mut Draft) {
     for (table, key, needed) in needs {
         if let Some(bandwidth) = inner(cluster, table, key).and_then(|bytes| bytes.parse::<f64>().ok()) {
             set_inner(cluster, table, key, bandwidth.max(needed));
-        }
-    }
-    // A group commit must hold what the clients write while it runs. Otherwise the leader falls behind without any fault.
-    let fsync_micros = inner(cluster, "disk", "fsync")
-        .and_then(|range| range.rsplit("..").next()?.strip_suffix("us\"")?.parse::<f64>().ok());
-    let commit_seconds = FSYNCS_PER_COMMIT * fsync_micros.unwrap_or_default() / 1e6;
-    for (limit, per_second) in [("group_commit", rate), ("group_commit_bytes", written)] {
-        let needed = (per_second * commit_seconds).ceil();
-        if inner(cluster, "limits", limit).and_then(|it| it.parse::<f64>().ok()).is_some_and(|it| it < needed) {
-            set_inner(cluster, "limits", limit, needed);
         }
     }
     if 0.0 < large {

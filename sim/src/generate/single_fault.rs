@@ -244,7 +244,8 @@ fn leader_disk_cannot_keep_up(run: &mut Run, _: &mut Choices) {
     const VALUE_BYTES: f64 = 8_192.0;
     run.period.1 = START + 9.0;
     Draft::set_limit(&mut run.draft.cluster, "disk_patience", 2 * run.election_ms as u64);
-    Draft::set_limit(&mut run.draft.cluster, "group_commit_bytes", 64 << 10);
+    // Each group commit ends within that timeout, but the backlog at which the leader throttles its clients does not.
+    Draft::set_limit(&mut run.draft.cluster, "group_commit_bytes", (0.8 * REQUESTS * VALUE_BYTES / 2.0) as u64);
     run.draft.cluster.set("segment_bytes", 65_536);
     run.draft.clients[0].set("mix", "{ put = 1 }");
     run.draft.clients[0].set("value_size", VALUE_BYTES);

@@ -64,6 +64,8 @@ impl Driver {
                 // If too many requests are parked, the proposal is dropped and its proposer times out.
                 let _ = self.parking.park(data, Parked::Forwarded(term), now);
             }
+            message::Content::Raft(Message { term, body: Body::Propose { data } })
+                if self.throttle(&data, term, Parked::Forwarded(term)) => {}
             message::Content::Raft(message) => {
                 self.raft.step(RaftInput::Message { from, message });
                 self.loss.report_revealed_loss(&self.raft);

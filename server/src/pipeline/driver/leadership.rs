@@ -1,9 +1,10 @@
 //! The driver's handling of leadership transfers and leader changes, and of the requests that they affect.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_raft::ready::{Input as RaftInput, Role};
-use evenkeel_raft::{Index, NodeId, Term, mutant};
+use evenkeel_raft::{Data, Index, NodeId, Term, mutant};
 use tokio::sync::oneshot;
 
 use super::Driver;
@@ -67,8 +68,28 @@ impl Driver {
         self.raft.transferring().is_some() && self.raft.soft_state().term == term
     }
 
+    /// Whether this member leads and its own WAL has a backlog, in which case it parks client requests.
+    ///
+    /// Followers can commit without the leader's disk, so the limit on uncommitted entries does not slow their clients
+    /// down. The backlog would grow in memory, and the leader would apply entries and renew leases ever later.
+    pub(super) fn is_throttled(&self) -> bool {
+        self.writes.has_backlog(self.context.config.limits.group_commit_bytes)
+            && self.raft.soft_state().role == Role::Leader
+    }
+
+    /// Parks a proposal for the leader of `term` if that leader is throttled. If too many requests are parked, the
+    /// proposal is not held back, so that throttling rejects nothing.
+    pub(super) fn throttle(&mut self, data: &Data, term: Term, whose: Parked) -> bool {
+        self.is_throttled()
+            && self.raft.soft_state().term == term
+            && self.parking.park(Arc::clone(data), whose, self.context.now())
+    }
+
     /// Proposes the parked requests. Those that still cannot be proposed are parked again.
     pub(super) fn unpark(&mut self) {
+        if self.is_throttled() {
+            return;
+        }
         for (data, whose) in self.parking.take() {
             match whose {
                 Parked::Own { id, only_in_term } if self.consensus.awaits(id) => {

@@ -1,11 +1,16 @@
 //! Tracks the writes that were passed to the WAL task, and detects a disk that has stalled or cannot keep up.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
-use evenkeel_raft::ready::WriteSeq;
+use evenkeel_raft::ready::{Write, WriteSeq};
 use tokio::sync::watch;
 
+use crate::disk::log::size_bytes;
 use crate::member::Context;
+
+/// The pending writes are a backlog if they need more than this many group commits.
+const GROUP_COMMITS_MAX: usize = 4;
 
 /// The progress of the WAL task.
 pub(super) struct PendingWrites {
@@ -19,6 +24,10 @@ pub(super) struct PendingWrites {
     stalled_since: Option<Duration>,
     /// A pending write whose duration is being measured, and the start of that measurement.
     sample: Option<(WriteSeq, Duration)>,
+    /// The size of each pending write, oldest first. The core limits their number.
+    sizes: VecDeque<(WriteSeq, usize)>,
+    /// The sum of `sizes`.
+    bytes: usize,
 }
 
 impl PendingWrites {
@@ -29,11 +38,16 @@ impl PendingWrites {
             submitted: WriteSeq::default(),
             stalled_since: None,
             sample: None,
+            sizes: VecDeque::new(),
+            bytes: 0,
         }
     }
 
     /// Records that a write is passed to the WAL task.
-    pub(super) fn submit(&mut self, write: WriteSeq, context: &Context) {
+    pub(super) fn submit(&mut self, write: &Write, context: &Context) {
+        let (write, bytes) = (write.seq, size_bytes(&write.entries));
+        self.sizes.push_back((write, bytes));
+        self.bytes += bytes;
         self.submitted = write;
         let since = *self.stalled_since.get_or_insert_with(|| context.now());
         self.sample.get_or_insert((write, since));
@@ -43,11 +57,19 @@ impl PendingWrites {
     pub(super) fn take_completed(&mut self, context: &Context) -> Option<WriteSeq> {
         let write = Some(*self.persisted.borrow_and_update()).filter(|write| self.reported < *write)?;
         self.reported = write;
+        while let Some((_, bytes)) = self.sizes.pop_front_if(|(pending, _)| *pending <= write) {
+            self.bytes -= bytes;
+        }
         self.stalled_since = (write < self.submitted).then(|| context.now());
         if self.sample.is_some_and(|(sample, _)| sample <= write) {
             self.sample = self.stalled_since.map(|now| (self.submitted, now));
         }
         Some(write)
+    }
+
+    /// Whether a new write would wait for more than [`GROUP_COMMITS_MAX`] group commits of the given size.
+    pub(super) fn has_backlog(&self, group_commit_bytes: usize) -> bool {
+        group_commit_bytes.saturating_mul(GROUP_COMMITS_MAX) < self.bytes
     }
 
     /// Whether writes are pending and none has completed within `timeout`.

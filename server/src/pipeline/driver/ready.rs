@@ -90,7 +90,7 @@ impl Driver {
             self.context.observe(Event::Appended { entries: &write.entries });
         }
         let seq = write.seq;
-        self.writes.submit(seq, &self.context);
+        self.writes.submit(&write, &self.context);
         self.log.write(write, received).await?;
         failpoint!(self.context, "node.queued_for_wal");
         mutant!(self.context.config.mutants, SyncInDriver => {
