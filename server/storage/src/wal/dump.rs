@@ -79,6 +79,11 @@ impl Dump {
         Ok(self.ready.pop_front())
     }
 
+    /// Whether the corruption that was just returned for this location is in a header that could be corrected.
+    pub(super) fn has_corrected(&self, at: ValueLocation) -> bool {
+        at.offset == 0 && self.current.is_some()
+    }
+
     async fn read_batch(&mut self, mut reader: BatchReader, end: Option<u32>) -> Result<(), WalError> {
         let at = ValueLocation { segment: reader.header().segment, offset: reader.offset(), len: 0 };
         let batch = match end {
@@ -107,7 +112,11 @@ impl Dump {
         let file = self.disk.open(&name, OpenMode::Read).await.map_err(WalError::io(&name, "opening"))?;
         let (mut header, chain, len) = match segment::read_header(&*file, &name, segment).await {
             Ok(found) => found,
-            Err(error) => return self.report(at, error),
+            Err(error) => {
+                self.report(at, error)?;
+                let Some(corrected) = segment::read_corrected_header(&*file, segment).await else { return Ok(()) };
+                corrected
+            }
         };
         let has_predecessor = header.previous_end != 0;
         self.ready.push_back((at, Dumped::Segment { hard_state: header.hard_state, has_predecessor }));

@@ -181,6 +181,16 @@ impl SegmentHeader {
         }
     }
 
+    /// Reads a header in which exactly one bit is flipped. At this length, CRC32C detects up to five flipped bits, so up to
+    /// four cannot be mistaken for a single one. The checksums of the batches then confirm the seed.
+    pub fn decode_corrected(sector: &[u8; SECTOR as usize]) -> Option<(SegmentHeader, u32)> {
+        (0..8 * sector.len()).find_map(|bit| {
+            let mut corrected = *sector;
+            corrected[bit / 8] ^= 1 << (bit % 8);
+            SegmentHeader::decode(&corrected).ok()
+        })
+    }
+
     /// Derives the seed of `segment` from the seed and the last chain checksum of the previous segment.
     pub fn next_seed(seed: u64, chain: u32, segment: u32) -> u64 {
         // Any mixing function works, as long as two uses of the same file get different seeds.

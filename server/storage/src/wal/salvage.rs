@@ -52,7 +52,7 @@ impl Salvage {
                 Dumped::HardState(state) => salvage.hard_state = newer_vote(salvage.hard_state, state),
                 Dumped::Snapshot(..) => (salvage.entries, salvage.highest) = (Vec::new(), start.index),
                 Dumped::Entry(entry) => is_joined = salvage.add(entry, is_joined),
-                Dumped::Corruption(_) => is_joined = false,
+                Dumped::Corruption(_) => is_joined &= dump.has_corrected(at),
                 Dumped::Value(_) => {}
             }
         }
@@ -152,7 +152,14 @@ async fn make_readable(disk: &dyn Disk, mut spare: SegmentHeader) -> Result<u32,
     let name = segment::path(spare.segment);
     let failed = || WalError::io(&name, "repairing");
     let file = disk.open(&name, OpenMode::Create).await.map_err(failed())?;
-    let file_bytes = match segment::read_header(&*file, &name, spare.segment).await {
+    let mut header = segment::read_header(&*file, &name, spare.segment).await;
+    if matches!(header, Err(WalError::Damaged { .. }))
+        && let Some(corrected) = segment::read_corrected_header(&*file, spare.segment).await
+    {
+        file.write_at(0, corrected.0.encode().0).await.map_err(failed())?;
+        header = Ok(corrected);
+    }
+    let file_bytes = match header {
         Ok((header, ..)) => {
             segment::check_identity(&name, header.identity, spare.identity)?;
             header.file_bytes

@@ -104,6 +104,13 @@ pub(super) async fn read_header(
     Ok((header, chain, len))
 }
 
+/// Like [`read_header`], for a header with one flipped bit. Without its header, no batch of a segment can be verified.
+pub(super) async fn read_corrected_header(file: &dyn File, segment: u32) -> Option<(SegmentHeader, u32, u64)> {
+    let sector = read_at(file, 0..u64::from(SECTOR)).await.ok()?;
+    let (header, chain) = SegmentHeader::decode_corrected(sector.first_chunk()?)?;
+    (header.segment == segment).then_some((header, chain, file.len().await.ok()?))
+}
+
 /// Fails unless a file has the length that its header states.
 pub(super) fn check_length(name: &str, header: &SegmentHeader, len: u64) -> Result<(), WalError> {
     if u64::from(header.file_bytes) == len && header.file_bytes.is_multiple_of(SECTOR) {

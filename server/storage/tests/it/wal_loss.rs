@@ -215,11 +215,27 @@ fn salvage(disk: &TestDisk, start: LogStart, values: &[(Entry, ValueLocation)]) 
 }
 
 #[test]
+fn a_salvage_loses_no_entry_to_one_flipped_bit_in_a_segment_header() {
+    // The magic number, the seed, the padding and the checksum.
+    for (segment, byte) in (1..=3).flat_map(|segment| [0, 41, 300, 511].map(|byte| (segment, byte))) {
+        let Killed { disk, entries, .. } = killed(50, true);
+        disk.edit(&segment_path(segment), |bytes| bytes[byte] ^= 4);
+        // The first salvage is interrupted before its checkpoint is published.
+        salvage(&disk, LogStart::BEGINNING, &[]).unwrap();
+        let start = salvage(&disk, LogStart::BEGINNING, &[]).unwrap();
+        let (_, recovered) = run(Wal::open(disk.shared(), options(SEGMENT_BYTES), start)).unwrap();
+        let kept = recovered.entries.iter().map(|(entry, _)| entry);
+        assert!(kept.eq(entries.iter().map(|(entry, _)| entry)), "segment {segment}, byte {byte}");
+    }
+}
+
+#[test]
 fn a_salvage_loses_only_what_the_checkpoint_does_not_cover() {
     let first = segment_path(1);
     type Fault<'a> = &'a dyn Fn(&Killed);
     // The checkpoint is at entry 30, in the second of three segments. Each fault with the last entry and the values that are left.
-    let faults: [(Fault, u64, std::ops::RangeInclusive<usize>); 5] = [
+    let faults: [(Fault, u64, std::ops::RangeInclusive<usize>); 6] = [
+        (&|it| it.disk.edit(&first, |bytes| bytes[..512].fill(0)), 50, 30..=30),
         (&|it| flip(&it.disk, it.entries[27].1), 50, 29..=29),
         (&|it| flip(&it.disk, it.entries[34].1), 34, 30..=30),
         (&|it| it.disk.edit(&first, |bytes| bytes[0] ^= 1), 50, 30..=30),
