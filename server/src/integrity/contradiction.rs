@@ -32,9 +32,14 @@ pub(crate) async fn stop(context: Arc<Context>) {
 
 /// Whether an earlier process has found a contradiction, and the operator has not chosen to keep this member's history.
 pub(crate) async fn prevents_start(config: &Config, disk: &dyn Disk) -> io::Result<bool> {
+    Ok(is_marked(disk).await? && !config.force_new_cluster)
+}
+
+/// Whether the marker file exists.
+pub(crate) async fn is_marked(disk: &dyn Disk) -> io::Result<bool> {
     match disk.open(MARKER, OpenMode::Read).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-        marker => marker.map(|_| !config.force_new_cluster),
+        marker => marker.map(|_| true),
     }
 }
 

@@ -11,6 +11,8 @@ use crate::state::values::values_of;
 
 /// A report lists at most this many WAL problems, and at most this many corrupt values.
 pub const NAMED_MAX: usize = 100;
+/// The problem of a directory with a [contradiction](Directory::contradiction).
+pub const CONTRADICTED: &str = "the member has stopped because the leader lacks entries that it has committed";
 /// Values are read in groups of at most this many, or this many bytes.
 const GROUP_VALUES: usize = 4_096;
 const GROUP_BYTES: u64 = 8 << 20;
@@ -68,6 +70,9 @@ impl Directory {
     pub async fn check(&self, mut progress: impl FnMut(&dyn Fn() -> String)) -> Result<Report, String> {
         let mut report = Report::default();
         self.check_recovery(&mut report).await?;
+        if self.contradiction.is_some() {
+            report.found(Verdict::Unusable, CONTRADICTED.to_owned());
+        }
         let mut dump = Dump::open(self.disk.clone(), 0).await.map_err(|error| error.to_string())?;
         while let Some((_, item)) = dump.next_item().await.map_err(|error| error.to_string())? {
             match item {

@@ -16,6 +16,7 @@ use prost::Message;
 
 use crate::cluster::apply::logged;
 use crate::disk::checkpoint::{self, Loaded};
+use crate::integrity::contradiction;
 use crate::integrity::wal::{has_other_voters, refusal};
 use crate::member::Ids;
 use crate::metrics::RequestKind;
@@ -36,6 +37,8 @@ pub struct Directory {
     pub checkpoint: Loaded,
     /// The WAL from the checkpoint onward, or the error if not even its first segment can be read.
     pub wal: Result<Survey, WalError>,
+    /// If the member has stopped because the leader lacked its committed entries: the error, with advice.
+    pub contradiction: Option<&'static str>,
 }
 
 /// What [`Directory::accept_loss`] has done.
@@ -56,7 +59,10 @@ impl Directory {
         let identity = stored_identity(&*disk).await.map_err(|error| error.to_string())?.ok_or(NO_CHECKPOINT)?;
         let checkpoint = checkpoint::newest(&*disk, identity, Mutants::NONE).await?.ok_or(NO_CHECKPOINT)?;
         let wal = Wal::survey(disk.clone(), Options::new(identity), checkpoint.start).await;
-        Ok(Directory { disk, ids: Ids { cluster: identity.cluster_id, member: identity.member_id }, checkpoint, wal })
+        let is_marked = contradiction::is_marked(&*disk).await.map_err(|error| error.to_string())?;
+        let ids = Ids { cluster: identity.cluster_id, member: identity.member_id };
+        let contradiction = is_marked.then_some(contradiction::LEADER_LACKS_ENTRIES);
+        Ok(Directory { disk, ids, checkpoint, wal, contradiction })
     }
 
     /// The cluster as the newest readable entry describes it, committed or not.
@@ -128,7 +134,7 @@ impl Directory {
         let is_complete = |survey: &Survey| survey.loss().is_none() && survey.missing_entries().is_none();
         match &self.wal {
             Ok(survey) if is_complete(survey) && self.refusal().is_none() && self.blocking_entry().await.is_none() => {
-                return Ok(None);
+                return self.contradiction.map_or(Ok(None), |why| Err(why.to_owned()));
             }
             Err(error @ (WalError::Io { .. } | WalError::OtherFormat { .. } | WalError::Foreign { .. })) => {
                 return Err(error.to_string());

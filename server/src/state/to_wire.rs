@@ -100,7 +100,7 @@ pub(super) async fn find_again(
 
 /// Logs an unreadable value, and returns the error that reports data loss to the client.
 pub fn unreadable(error: &ValueError) -> RequestError {
-    tracing::error!(%error, "a value cannot be read");
+    tracing::error!(%error, "a value cannot be read; a member with peers repairs it automatically, so act only if this error persists");
     RequestError::Corrupt
 }
 

@@ -90,7 +90,8 @@ impl Receiver {
         }
         if address.to != me.0 || address.from == me.0 || address.from == 0 {
             return Err(Status::failed_precondition(format!(
-                "member ID mismatch: this is member {:x}, the message goes from {:x} to {:x}",
+                "member ID mismatch: this is member {:x}, the message goes from {:x} to {:x}. This is expected for a short \
+                 time after a member was replaced",
                 me.0, address.from, address.to
             )));
         }

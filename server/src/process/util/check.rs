@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use evenkeel::offline::check::{Report, Verdict};
 use evenkeel::offline::{Directory, NO_WAL, auth_warning};
+use evenkeel_storage::wal::LossKind;
 use evenkeel_storage::without_advice;
 use serde_json::json;
 
@@ -77,9 +78,19 @@ pub async fn run(dir: &Path, format: Format) -> Result<(), String> {
 }
 
 async fn advice(report: &Report, directory: &Directory) -> String {
+    if let Some(why) = directory.contradiction {
+        return format!("The member does not start, because {why}.");
+    }
     let has_other_voters = directory.has_other_voters();
+    let loss = directory.wal.as_ref().ok().and_then(|survey| survey.loss());
+    let has_uncertain_loss = loss.is_some_and(|loss| loss.kind == LossKind::Uncertain);
     let main = match report.verdict {
         Verdict::Intact if report.awaits_entries => "Start the member.".to_owned(),
+        Verdict::Intact if has_uncertain_loss && !has_other_voters => {
+            "The member starts without its last write. After a power loss, that write was probably never acknowledged. If \
+             only the process was killed, it may have been acknowledged and then corrupted, so check the disk."
+                .to_owned()
+        }
         Verdict::Intact => "No action is needed.".to_owned(),
         Verdict::Harmless => "Nothing that the member needs is affected. Check the disk.".to_owned(),
         Verdict::Degraded if has_other_voters => {
@@ -126,7 +137,8 @@ async fn advice(report: &Report, directory: &Directory) -> String {
 }
 
 fn text(report: &Report, verdict: &str, advice: &str) -> String {
-    let entries = report.lost_entries.map_or("none known".to_owned(), |(first, last)| format!("{first} to {last}"));
+    let entries =
+        report.lost_entries.map_or("none known".to_owned(), |(first, last)| format!("{first} to at least {last}"));
     let counts = [report.records, report.values].map(|count| count.to_string());
     let row = [&[verdict.to_owned()][..], &counts, &[entries, report.lost_values.to_string()]].concat();
     let heads = ["VERDICT", "RECORDS CHECKED", "VALUES CHECKED", "LOST ENTRIES", "LOST VALUES"];

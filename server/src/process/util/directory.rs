@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
+use evenkeel::offline::check::CONTRADICTED;
 use evenkeel::offline::{Accepted, Directory, auth_warning};
 use evenkeel_raft::Position;
 use evenkeel_storage::real::{OpenError, RealDisk};
@@ -102,6 +103,7 @@ async fn describe(dir: &Path, directory: &Directory) -> Value {
     let replayed = directory.replay().await;
     let loss = survey.and_then(|survey| Some(survey.loss()?.error().to_string()));
     let problem = directory.refusal().or(loss).or(replayed.as_ref().err().cloned());
+    let problem = problem.or(directory.contradiction.map(|_| CONTRADICTED.to_owned()));
     let state = replayed.as_ref().unwrap_or(&directory.checkpoint.state);
     let members = if replayed.is_ok() { &state.cluster().members } else { &cluster.members };
     // The revision is unknown if there are entries after a corrupt region.

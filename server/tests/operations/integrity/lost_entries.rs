@@ -161,6 +161,12 @@ async fn a_member_whose_committed_entries_the_leader_lacks_keeps_them_for_a_new_
     let mut cluster = with_a_write_lost_by_a_rollback().await;
     cluster.nodes[..2].iter_mut().for_each(Node::kill);
     let witness = &mut cluster.nodes[2];
+    let report = offline::json(witness, &["check"], 1);
+    assert_eq!(report["verdict"], "cannot start");
+    assert!(report["advice"].as_str().unwrap().contains("may hold the only copy of acknowledged writes"));
+    assert!(offline::json(witness, &["status"], 0)["problem"].as_str().unwrap().contains("the leader lacks entries"));
+    let (_, error) = offline::util(&["accept-loss", witness.data().to_str().unwrap()], 1);
+    assert!(error.contains("the leader lacks entries"), "{error}");
     witness.add("--force-new-cluster");
     start(witness);
     witness.add("--force-new-cluster=false");

@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::*;
 
 /// The output and the error output of `evenkeel util`, which must exit with this code.
-fn util(arguments: &[&str], code: i32) -> (String, String) {
+pub fn util(arguments: &[&str], code: i32) -> (String, String) {
     let output = support::run(&mut support::evenkeel(["util"].iter().chain(arguments)));
     let (out, error) = (String::from_utf8(output.stdout).unwrap(), String::from_utf8(output.stderr).unwrap());
     assert_eq!(output.status.code(), Some(code), "{arguments:?}: {out}{error}");
