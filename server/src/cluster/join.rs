@@ -246,10 +246,11 @@ pub async fn existing(config: &Config, env: &Env, cluster_id: u64) -> Result<(Id
                     Err(reason) => not_replaced(found.ids.member, &reason),
                 }
             }
-            Ok(found) if wants_replacement && found.needs_replacement() && found.start != Start::Never => {
+            Ok(found) if wants_replacement && !has_leader && found.must_wait_for_leader() => {
                 // The others may be unable to elect a leader until each of them knows that this member's log is gone.
-                let requests =
-                    others(config).map(|url| replace(config, env, found.ids, std::slice::from_ref(url), timeout));
+                let requests = found.lost().into_iter().flat_map(|lost| {
+                    others(config).map(move |url| replace(config, env, lost, std::slice::from_ref(url), timeout))
+                });
                 tokio::select! {
                     biased;
                     _ = join_all(requests) => {}
@@ -314,6 +315,19 @@ impl Found {
     /// process asked for. The next process may start under its ID, and a request that is still pending would remove it.
     fn needs_replacement(&self) -> bool {
         self.start == Start::Known || !self.cluster.is_learner(self.ids.member)
+    }
+
+    /// Without a leader, a replacement can only start as an unused voter, whose vote the election may need. A learner may
+    /// be a successor whose addition is never committed. It would then exit, and have forgotten to replace its predecessor.
+    fn must_wait_for_leader(&self) -> bool {
+        self.start != Start::Never || self.cluster.is_learner(self.ids.member)
+    }
+
+    /// The member whose data this machine has lost, if that is known.
+    fn lost(&self) -> Option<Ids> {
+        let own = self.ids.member;
+        let member = if self.needs_replacement() { own } else { self.cluster.predecessor(own)? };
+        Some(Ids { member, ..self.ids })
     }
 }
 

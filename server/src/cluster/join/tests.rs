@@ -431,6 +431,21 @@ fn a_machine_that_is_a_member_under_a_later_id_is_not_told_that_it_was_removed()
     assert!(told(Some(listed(203, ""))).contains("expects member cb"));
 }
 
+#[tokio::test]
+async fn a_replacement_does_not_start_as_a_successor_that_may_never_be_committed() {
+    for confirmed in [false, true] {
+        let (_dir, config, env) = world(&[LagsPerhaps, LagsPerhaps]);
+        let successor = pb::Member { id: 203, is_learner: true, replaces: 103, ..listed(103, "") };
+        let members = vec![listed(101, "n1"), listed(102, "n2"), listed(103, "n3"), successor];
+        let response = |n| (url(n).remove(0), QueryAnswer { confirmed, ..says(100 + n, (1, 2), &members) });
+        let env = Env { network: Arc::new(Others([1, 2].map(response).into())), ..env };
+        match existing(&Config { replace: true, ..config }, &env, 0).await {
+            Ok((ids, _)) => assert!(confirmed && ids.member == 203),
+            Err(error) => assert!(!confirmed && error.to_string().contains("the cluster has no leader"), "{error}"),
+        }
+    }
+}
+
 #[test]
 fn a_learner_is_replaced_only_when_it_is_known_to_have_started() {
     let needs = |is_learner, start| {
