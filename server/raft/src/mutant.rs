@@ -212,6 +212,7 @@ mutant_table! {
     RejoinKeepsMarker, "rejoin-keeps-marker", "a member that has rejoined keeps the marker file of the rejoin";
     StalledUploadStays, "stalled-upload-stays", "an unfinished request keeps its memory while other requests wait for it";
     LaggingLeaderStays, "lagging-leader-stays", "a leader whose disk falls further and further behind keeps its leadership";
+    LeaderIgnoresBacklog, "leader-ignores-backlog", "a leader accepts writes however many are waiting for its own disk";
 }
 
 /// The set of mutants enabled in one member. Without the `mutants` feature, this type has no size.

@@ -61,10 +61,14 @@ impl Parking {
         (self.parked.len(), self.bytes)
     }
 
-    /// Removes and returns all parked requests, oldest first.
-    pub fn take(&mut self) -> Vec<(Data, Parked)> {
-        self.bytes = 0;
-        self.parked.drain(..).map(|p| (p.data, p.whose)).collect()
+    /// Removes and returns the oldest requests, up to and including the first one that exceeds `bytes` in total.
+    pub fn take(&mut self, bytes: usize) -> Vec<(Data, Parked)> {
+        let (mut taken, before) = (Vec::new(), self.bytes);
+        while let Some(waiting) = self.parked.pop_front_if(|_| before - self.bytes <= bytes) {
+            self.bytes -= waiting.data.len();
+            taken.push((waiting.data, waiting.whose));
+        }
+        taken
     }
 
     /// Drops requests older than `limit`, and returns the IDs of those that came from this member.
@@ -100,7 +104,8 @@ mod tests {
         assert!(parking.park(request(50), own(3), now));
         assert!(parking.park(request(50), own(4), now));
         assert!(!parking.park(request(1), own(5), now));
-        assert_eq!(parking.take().len(), 2);
+        assert_eq!((parking.take(49).len(), parking.bytes), (1, 50));
+        assert_eq!(parking.take(usize::MAX).len(), 1);
         assert_eq!(parking.bytes, 0);
     }
 

@@ -49,6 +49,8 @@ const DETECTIONS: &[(Mutant, u64, &str)] = &[
     (Mutant::ReadThroughLog, 101, "single fault: nothing is appended"),
     (Mutant::SnapshotRestart, 211, "single fault: the snapshot arrives"),
     (Mutant::LaggingLeaderStays, 144, "single fault: the number of elections"),
+    (Mutant::LeaderIgnoresBacklog, 461, "single fault: the leader's backlog is bounded"),
+    (Mutant::LearnerCounts, 222, "single fault: the outage is brief"),
 ];
 
 /// Returns the first seed to try and the check that must fail, if the gate must detect this mutant.

@@ -177,6 +177,7 @@ pub const CATALOG: &[MutantInfo] = &[
     own(Mutant::AbandonedProposalStays),
     own(Mutant::FailedSnapshotKeepsHold),
     own(Mutant::LaggingLeaderStays),
+    own(Mutant::LeaderIgnoresBacklog),
     benign(Mutant::BenignSmallBatches),
     benign(Mutant::BenignExtraHeartbeat),
     benign(Mutant::BenignYield),

@@ -240,18 +240,28 @@ fn leader_disk_hangs(run: &mut Run, _: &mut Choices) {
 }
 
 /// Writes still complete, but the followers commit twice as many, so the leader falls further and further behind.
-fn leader_disk_cannot_keep_up(run: &mut Run, _: &mut Choices) {
+/// It must either slow the clients down before its backlog is large, or transfer its leadership.
+fn leader_disk_cannot_keep_up(run: &mut Run, choices: &mut Choices) {
     const VALUE_BYTES: f64 = 8_192.0;
     run.period.1 = START + 9.0;
-    Draft::set_limit(&mut run.draft.cluster, "disk_patience", 2 * run.election_ms as u64);
-    // Each group commit ends within that timeout, but the backlog at which the leader throttles its clients does not.
-    Draft::set_limit(&mut run.draft.cluster, "group_commit_bytes", (0.8 * REQUESTS * VALUE_BYTES / 2.0) as u64);
     run.draft.cluster.set("segment_bytes", 65_536);
     run.draft.clients[0].set("mix", "{ put = 1 }");
     run.draft.clients[0].set("value_size", VALUE_BYTES);
     run.draft.clients[0].set("on", "\"follower\"");
     let bandwidth = REQUESTS * VALUE_BYTES * 1_000.0 / run.election_ms / 2.0;
     run.add(run.step(START, "disk").text("node", "leader").with("bandwidth", bandwidth as u64));
+    if choices.chance("single/throttles", 0.5) {
+        // Four group commits and one more value take two election timeouts to write, and as long again to preallocate.
+        run.period.1 = START + 12.0;
+        Draft::set_limit(&mut run.draft.cluster, "group_commit_bytes", 64 << 10);
+        let readers = Table::new().text("id", "r").with("mix", "{ get = 1 }").text("on", "leader").with("rate", 4);
+        run.draft.clients.push(readers.with("count", 4).text("timeout", "20s"));
+        run.expect("the leader's backlog is bounded", "latency(r, max)", &format!("< {}", run.time(5.0)));
+        return run.expect_leader_stays();
+    }
+    // Each group commit ends within the timeout, but the backlog at which the leader slows its clients down does not.
+    Draft::set_limit(&mut run.draft.cluster, "disk_patience", 2 * run.election_ms as u64);
+    Draft::set_limit(&mut run.draft.cluster, "group_commit_bytes", (0.8 * REQUESTS * VALUE_BYTES / 2.0) as u64);
     run.expect_elections(1);
 }
 

@@ -73,24 +73,29 @@ impl Driver {
     /// Followers can commit without the leader's disk, so the limit on uncommitted entries does not slow their clients
     /// down. The backlog would grow in memory, and the leader would apply entries and renew leases ever later.
     pub(super) fn is_throttled(&self) -> bool {
-        self.writes.has_backlog(self.context.config.limits.group_commit_bytes)
-            && self.raft.soft_state().role == Role::Leader
+        self.headroom().is_none()
+    }
+
+    /// The bytes that this member may propose before it is throttled.
+    fn headroom(&self) -> Option<usize> {
+        match self.raft.soft_state().role {
+            Role::Leader => self.writes.headroom(self.context.config.limits.group_commit_bytes),
+            _ => Some(usize::MAX),
+        }
     }
 
     /// Parks a proposal for the leader of `term` if that leader is throttled. If too many requests are parked, the
     /// proposal is not held back, so that throttling rejects nothing.
     pub(super) fn throttle(&mut self, data: &Data, term: Term, whose: Parked) -> bool {
-        self.is_throttled()
-            && self.raft.soft_state().term == term
-            && self.parking.park(Arc::clone(data), whose, self.context.now())
+        let is_throttled = self.is_throttled() && self.raft.soft_state().term == term;
+        mutant!(self.context.config.mutants, LeaderIgnoresBacklog, differs is_throttled => return false);
+        is_throttled && self.parking.park(Arc::clone(data), whose, self.context.now())
     }
 
-    /// Proposes the parked requests. Those that still cannot be proposed are parked again.
+    /// Proposes the parked requests, until the leader is throttled. Those that still cannot be proposed are parked again.
     pub(super) fn unpark(&mut self) {
-        if self.is_throttled() {
-            return;
-        }
-        for (data, whose) in self.parking.take() {
+        let Some(headroom) = self.headroom() else { return };
+        for (data, whose) in self.parking.take(headroom) {
             match whose {
                 Parked::Own { id, only_in_term } if self.consensus.awaits(id) => {
                     mutant!(self.context.config.mutants, ParkedForgetsTerm => let only_in_term = None);

@@ -67,9 +67,9 @@ impl PendingWrites {
         Some(write)
     }
 
-    /// Whether a new write would wait for more than [`GROUP_COMMITS_MAX`] group commits of the given size.
-    pub(super) fn has_backlog(&self, group_commit_bytes: usize) -> bool {
-        group_commit_bytes.saturating_mul(GROUP_COMMITS_MAX) < self.bytes
+    /// The bytes that can be added before the pending writes are a backlog, or `None` if they are one.
+    pub(super) fn headroom(&self, group_commit_bytes: usize) -> Option<usize> {
+        group_commit_bytes.saturating_mul(GROUP_COMMITS_MAX).checked_sub(self.bytes)
     }
 
     /// Whether writes are pending and none has completed within `timeout`.
