@@ -93,7 +93,10 @@ impl Channel {
         let token: Arc<str> = match answer.and_then(|(_, answer)| decode::<pb::AuthenticateResponse>(answer)) {
             Ok(answer) => answer.token.into(),
             Err(error) if error.message() == "etcdserver: authentication is not enabled" => "".into(),
-            Err(error) if error.is_transient() => return Err(Error::Unavailable(error.into())),
+            // A login is exempt from the quota, so this error means that a disk is full for now. It must not end a watch.
+            Err(error) if error.is_transient() || error.message() == "etcdserver: mvcc: database space exceeded" => {
+                return Err(Error::Unavailable(error.into()));
+            }
             Err(error) => return Err(Error::Refused(error.into())),
         };
         *locked(&self.login.token) = Some(token.clone());
