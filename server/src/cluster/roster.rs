@@ -19,7 +19,7 @@ use super::{Change, MembershipChange};
 use crate::consensus::Consensus;
 use crate::consensus::input::Health;
 use crate::env::Peer;
-use crate::member::Context;
+use crate::member::{Context, address};
 use crate::peers::contacts::Contacts;
 use crate::state::published::Published;
 
@@ -290,6 +290,12 @@ impl Roster {
     /// The URLs of peer `id`.
     pub fn urls_of(&self, id: NodeId) -> Vec<String> {
         self.peers.iter().find(|peer| peer.id == id).map(|peer| peer.urls.clone()).unwrap_or_default()
+    }
+
+    /// Whether two members have the same peer URLs, which only a member and its successor can.
+    pub fn share_urls(&self, one: NodeId, other: NodeId) -> bool {
+        let urls = |id| self.known.get(&id).filter(|urls| !urls.is_empty());
+        urls(one).zip(urls(other)).is_some_and(|(one, other)| address::same(one, other))
     }
 
     /// Returns one peer URL, cycling through all of them as `turn` increases.

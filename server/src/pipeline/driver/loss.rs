@@ -178,7 +178,13 @@ impl Loss {
     fn awaited_voters(&self, raft: &Raft, roster: &Roster) -> BTreeMap<NodeId, Vec<String>> {
         let configuration = raft.configuration();
         let voters = configuration.voters.union(&configuration.outgoing).copied();
-        let others = voters.filter(|id| id.0 != self.context.ids.member && !self.wiped.contains(id));
+        // While its successor is promoted at the same URLs, a replaced member is still a voter, but its log is gone.
+        let is_replaced = |id: &NodeId| {
+            let mut incoming = configuration.voters.difference(&configuration.outgoing);
+            !configuration.voters.contains(id) && incoming.any(|new| roster.share_urls(*new, *id))
+        };
+        let others =
+            voters.filter(|id| id.0 != self.context.ids.member && !self.wiped.contains(id) && !is_replaced(id));
         others.map(|id| (id, roster.urls_of(id))).collect()
     }
 }
