@@ -89,7 +89,7 @@ impl Driver {
             self.last_submitted = last.index;
             self.context.observe(Event::Appended { entries: &write.entries });
         }
-        let seq = write.seq;
+        mutant!(let seq = write.seq);
         self.writes.submit(&write, &self.context);
         self.log.write(write, received).await?;
         failpoint!(self.context, "node.queued_for_wal");
