@@ -88,6 +88,18 @@ fn a_child_that_hangs_is_killed_and_the_others_go_on() {
     assert!(start.elapsed() < Duration::from_secs(20));
 }
 
+fn waiting_for_a_cpu_is_not_a_hang_but_an_endless_loop_is() {
+    let cpu_time = || {
+        let statistics = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
+        statistics.split(' ').next()?.parse().ok().map(Duration::from_nanos)
+    };
+    let work = |job: &u64| while *job == 0 || cpu_time().is_some_and(|used| used < Duration::from_millis(100)) {};
+    // On up to four cores, these jobs together take longer than the timeout.
+    let (limits, mut killed) = (Limits { jobs: 48, wall: Duration::from_secs(1) }, Vec::new());
+    run_all(0..48, limits, work, |job, finished: Finished<()>| killed.extend(finished.result.err().map(|_| job)));
+    assert_eq!(killed, [0]);
+}
+
 fn cpu_time_and_memory_are_measured() {
     let finished = one(LIMITS, || {
         let start = Instant::now();
@@ -116,6 +128,7 @@ fn main() {
         an_exit_without_a_result_is_not_a_result,
         an_abort_is_reported_by_its_signal,
         a_child_that_hangs_is_killed_and_the_others_go_on,
+        waiting_for_a_cpu_is_not_a_hang_but_an_endless_loop_is,
         cpu_time_and_memory_are_measured,
     ];
     for (name, claim) in claims {

@@ -45,7 +45,7 @@ const HEAP_STEP_BYTES: i32 = 4 << 20;
 pub struct Limits {
     /// The maximum number of concurrent children.
     pub jobs: usize,
-    /// The wall-clock time after which a child is killed.
+    /// The wall-clock time after which a child is killed. On Linux, the time that it waits for a CPU does not count.
     pub wall: Duration,
 }
 
@@ -138,6 +138,8 @@ struct Child {
     received: Vec<u8>,
     output: File,
     born: Instant,
+    /// The time that the child is known to have waited for a CPU.
+    starved: Duration,
     /// The reason, if the parent killed the child.
     killed: Option<Death>,
 }
@@ -157,7 +159,8 @@ impl Child {
             pid => {
                 drop(write_end);
                 let pipe = File::from(read_end);
-                Ok(Child { pid, pipe, received: Vec::new(), output, born: Instant::now(), killed: None })
+                let (born, starved) = (Instant::now(), Duration::ZERO);
+                Ok(Child { pid, pipe, received: Vec::new(), output, born, starved, killed: None })
             }
         }
     }
@@ -177,6 +180,15 @@ impl Child {
                 Err(_) => return true,
             }
         }
+    }
+
+    /// Returns the time until the child is considered hung, or `None` if it is. A busy machine must not fail a correct run.
+    fn time_left(&mut self, limit: Duration, now: Instant) -> Option<Duration> {
+        let active = |starved| (now - self.born).saturating_sub(starved);
+        if limit < active(self.starved) {
+            self.starved = self.starved.max(run_queue_delay(self.pid).unwrap_or_default());
+        }
+        limit.checked_sub(active(self.starved))
     }
 
     fn kill(&mut self, reason: Death) {
@@ -232,6 +244,15 @@ impl Child {
     }
 }
 
+/// Returns the longest time that a thread of the process has waited for a CPU, if the kernel reports it.
+fn run_queue_delay(pid: libc::pid_t) -> Option<Duration> {
+    let delay = |thread: io::Result<std::fs::DirEntry>| {
+        let statistics = std::fs::read_to_string(thread.ok()?.path().join("schedstat")).ok()?;
+        statistics.split(' ').nth(1)?.parse().ok().map(Duration::from_nanos)
+    };
+    std::fs::read_dir(format!("/proc/{pid}/task")).ok()?.filter_map(delay).max()
+}
+
 /// Linux counts resident memory in KiB, macOS in bytes.
 const MAXRSS_UNIT: u64 = if cfg!(target_os = "macos") { 1 } else { 1024 };
 
@@ -284,7 +305,7 @@ fn wait_for_any<J>(children: &mut [(J, Child)], limit: Duration) {
     let now = Instant::now();
     let mut next = limit;
     for (_, child) in children.iter_mut().filter(|(_, child)| child.killed.is_none()) {
-        match limit.checked_sub(now - child.born) {
+        match child.time_left(limit, now) {
             Some(left) => next = next.min(left),
             None => child.kill(Death::Timeout(limit)),
         }
