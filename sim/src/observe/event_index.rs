@@ -8,12 +8,15 @@ use std::ops::{Deref, DerefMut};
 
 use evenkeel_scenario::Event;
 use evenkeel_scenario::expr::STEP_EVENT;
+use evenkeel_scenario::verb::is_verb;
 
 /// The events so far. Dereferences to a slice of all events, oldest first.
 #[derive(Default)]
 pub struct EventIndex {
     all: Vec<Event>,
     by_name: BTreeMap<String, Vec<usize>>,
+    /// The events that a filter for steps can match.
+    of_steps: Vec<usize>,
 }
 
 impl EventIndex {
@@ -24,6 +27,9 @@ impl EventIndex {
             Some(places) => places.push(place),
             None => _ = self.by_name.insert(event.name.clone(), vec![place]),
         }
+        if event.name == STEP_EVENT || is_verb(&event.name) {
+            self.of_steps.push(place);
+        }
         self.all.push(event);
         place
     }
@@ -33,12 +39,11 @@ impl EventIndex {
         self.by_name.get(name).into_iter().flatten().map(|place| &self.all[*place])
     }
 
-    /// Returns the events that a filter with this name can match, oldest first. A filter for steps gets all events,
-    /// because a step's events are also named after its verb.
+    /// Returns the events that a filter with this name can match, oldest first. A filter for steps also matches the
+    /// events that are named after a verb.
     pub fn meant_by(&self, name: &str) -> impl DoubleEndedIterator<Item = &Event> {
-        let any = if name == STEP_EVENT { &self.all[..] } else { &[] };
-        let named = (name != STEP_EVENT).then(|| self.named(name));
-        any.iter().chain(named.into_iter().flatten())
+        let places = if name == STEP_EVENT { Some(&self.of_steps) } else { self.by_name.get(name) };
+        places.into_iter().flatten().map(|place| &self.all[*place])
     }
 }
 
