@@ -73,8 +73,8 @@ impl Plan {
                 }
                 false => tracing::error!(
                     asked = ?urls,
-                    "{STAYS}: none of the other members has a leader. If they are all running and wait for this \
-                     member, replace it with --replace"
+                    "{STAYS}: none of the other members has a leader. Start those that are down, and then start this \
+                     member again. If they are all running and wait for this member, replace it with --replace"
                 ),
             }
             return None;

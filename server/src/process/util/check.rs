@@ -17,8 +17,8 @@ use super::{print, tell};
 const PROGRESS_EVERY: Duration = Duration::from_secs(3);
 const REPLACE: &str =
     "move the data directory aside and start the member with --initial-cluster-state existing --replace";
-const RESTORE: &str =
-    "restore a backup, or put back a copy of the directory that was made while the member was stopped";
+const RESTORE: &str = "restore a backup, or put back a copy of the directory that was made while the member was stopped. \
+     Either loses all later writes";
 const FORCE_NEW: &str =
     "find the newest directory with `evenkeel util status`, and start its member with --force-new-cluster";
 /// `-L` follows the link to a separate `--wal-dir`.
@@ -84,6 +84,8 @@ async fn advice(report: &Report, directory: &Directory) -> String {
     let has_other_voters = directory.has_other_voters();
     let loss = directory.wal.as_ref().ok().and_then(|survey| survey.loss());
     let has_uncertain_loss = loss.is_some_and(|loss| loss.kind == LossKind::Uncertain);
+    let lacks_wal = directory.lacks_wal().await;
+    let may_be_complete = !lacks_wal && report.lost_entries.is_none();
     let main = match report.verdict {
         Verdict::Intact if report.awaits_entries => "Start the member.".to_owned(),
         Verdict::Intact if has_uncertain_loss && !has_other_voters => {
@@ -108,20 +110,20 @@ async fn advice(report: &Report, directory: &Directory) -> String {
             "A learner may have what this member has lost: {FORCE_NEW}. Otherwise {COPY}, run `evenkeel util accept-loss \
              --force` on the original, and replace the learners."
         ),
+        Verdict::Unusable if may_be_complete && report.lost_values == 0 => format!(
+            "No entry or value is known to be lost. To repair the WAL, {COPY}, and run `evenkeel util accept-loss` on the \
+             original. Restore a backup only if its revision is higher than the one that this command prints."
+        ),
         Verdict::Unusable => format!(
             "To get the data back, {RESTORE}. To continue without the lost data, {COPY}, and run `evenkeel util \
              accept-loss` on the original."
         ),
     };
     let is_unusable = report.verdict == Verdict::Unusable;
-    let lacks_wal = directory.lacks_wal().await;
     let sentences = [
         (lacks_wal, NO_WAL),
         (true, &main),
-        (
-            is_unusable && !lacks_wal && report.lost_entries.is_none(),
-            "Accepting the loss keeps the intact entries that follow the corruption.",
-        ),
+        (is_unusable && may_be_complete, "Accepting the loss keeps the intact entries that follow the corruption."),
         (
             report.awaits_entries && !is_unusable,
             "If no leader is elected, start all voters. If some are permanently gone or have lost the same entries, run \

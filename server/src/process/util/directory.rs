@@ -74,9 +74,10 @@ pub async fn status(dirs: &[PathBuf], format: Format) -> Result<(), String> {
     let position = |status: &Value| (status["lastTerm"].as_u64(), status["lastIndex"].as_u64());
     let newest = all.iter().map(position).max();
     let clusters: BTreeSet<String> = all.iter().filter_map(|it| Some(it["clusterId"].as_str()?.to_owned())).collect();
+    let is_comparable = clusters.len() == 1 && !all.iter().any(has_diverged);
     if 1 < all.len() {
         for status in all.iter_mut().filter(|status| is_readable(status)) {
-            status["isNewest"] = json!((clusters.len() == 1).then(|| Some(position(status)) == newest));
+            status["isNewest"] = json!(is_comparable.then(|| Some(position(status)) == newest));
         }
     }
     let is_complete = all.iter().all(is_readable);
@@ -92,6 +93,11 @@ pub async fn status(dirs: &[PathBuf], format: Format) -> Result<(), String> {
 
 fn is_readable(status: &Value) -> bool {
     !status["clusterId"].is_null()
+}
+
+/// Whether the directory has committed entries that a later leader lacked. A newer log then does not include its writes.
+fn has_diverged(status: &Value) -> bool {
+    status["hasDiverged"] == true
 }
 
 async fn describe(dir: &Path, directory: &Directory) -> Value {
@@ -122,6 +128,7 @@ async fn describe(dir: &Path, directory: &Directory) -> Value {
         "checkpointIndex": start.index.0,
         "dataFormat": state.format(),
         "members": members.iter().map(member).collect::<Vec<_>>(),
+        "hasDiverged": directory.contradiction.is_some(),
         "problem": problem.map(|problem| without_advice(&problem)),
     })
 }
@@ -177,6 +184,13 @@ fn side_by_side(all: &[Value]) -> String {
                 "To start a new cluster from it, you may first have to run `evenkeel util accept-loss --force`.".into(),
             );
         }
+    } else if 1 < all.len() && all.iter().any(has_diverged) {
+        let diverged = Vec::from_iter(all.iter().filter(|it| has_diverged(it)).map(|it| cell(&it["dataDir"])));
+        lines.push(format!(
+            "No directory is the newest, because the history in {} has diverged from the cluster's. Each history may have \
+             acknowledged writes that the other lacks, so keep all directories until you have chosen one.",
+            diverged.join(", ")
+        ));
     } else if 1 < all.iter().filter(|status| is_readable(status)).count() {
         lines.push("These directories belong to different clusters, so their logs cannot be compared.".to_owned());
     }
@@ -204,7 +218,7 @@ pub async fn accept_loss(dir: &Path, force: bool, format: Format) -> Result<(), 
     let given_up = match lost {
         Some((first, last)) if first == last => format!("Entry {first} and any later ones were discarded."),
         Some((first, last)) => format!("Entries {first} to {last} and any later ones were discarded."),
-        None => "The unreadable part of the WAL was discarded. No entry is known to be lost.".to_owned(),
+        None => "The WAL was repaired. No entry is known to be lost.".to_owned(),
     };
     let revision = revision.map_or(String::new(), |revision| format!(" at revision {revision}"));
     let warning =

@@ -160,6 +160,12 @@ async fn a_member_whose_committed_entries_the_leader_lacks_stops_and_can_be_repl
 async fn a_member_whose_committed_entries_the_leader_lacks_keeps_them_for_a_new_cluster() {
     let mut cluster = with_a_write_lost_by_a_rollback().await;
     cluster.nodes[..2].iter_mut().for_each(Node::kill);
+    let dirs = Vec::from_iter(cluster.nodes.iter().map(|node| node.data().to_str().unwrap()));
+    let (table, _) = offline::util(&[&["status"], &dirs[..]].concat(), 0);
+    assert!(
+        table.contains(&format!("the history in {} has diverged", dirs[2])) && !table.contains("Newest"),
+        "{table}"
+    );
     let witness = &mut cluster.nodes[2];
     let report = offline::json(witness, &["check"], 1);
     assert_eq!(report["verdict"], "cannot start");

@@ -83,6 +83,22 @@ async fn a_check_names_the_lost_key_and_accepting_the_loss_keeps_all_others() {
     assert_eq!((has(node, "b").await, has(node, "last").await), (Ok(true), Ok(true)));
 }
 
+#[tokio::test]
+async fn a_check_prefers_a_repair_to_a_backup_if_nothing_is_lost() {
+    let mut cluster = filled(1, "").await;
+    let node = &mut cluster.nodes[0];
+    node.terminate();
+    let segment = &files(node, "wal", ".seg")[0];
+    let mut bytes = std::fs::read(segment).unwrap();
+    bytes[12] ^= 1;
+    std::fs::write(segment, bytes).unwrap();
+    let report = json(node, &["check"], 1);
+    assert!(report["advice"].as_str().unwrap().starts_with("No entry or value is known to be lost."), "{report}");
+    assert!(util(&["accept-loss", dir(node)], 0).0.starts_with("The WAL was repaired."));
+    start(node);
+    assert_eq!((has(node, "a").await, has(node, "last").await), (Ok(true), Ok(true)));
+}
+
 /// Writes `d` if `a` has its original value.
 async fn compare_a(node: &Node) -> Result<String, String> {
     let compare = format!("compare {{ key: 'a' target: VALUE value: '{}' }}", value("a"));
