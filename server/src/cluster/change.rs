@@ -11,6 +11,9 @@
 //!
 //! The request goes to the next leader, with a new ID, only when it is certain that it has not taken effect and never
 //! will. A retry therefore never undoes another client's change.
+//!
+//! Such a retry also gives a new member another member ID. A process may have taken the first one from the lost entry, and
+//! have been told to discard its data (see [`super::first_start`]). It could never start under that ID again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,10 +21,11 @@ use std::time::Duration;
 use evenkeel_auth::Caller;
 use evenkeel_proto::etcdserverpb;
 use evenkeel_proto::peer::MembershipChanged;
+use evenkeel_proto::store::Replacement;
 use evenkeel_raft::{Index, NodeId, SoftState, Term};
 
 use super::propose::{Changes, outcome_in_log};
-use super::{Change, MembershipChange, rules};
+use super::{Change, MembershipChange, member_id, rules};
 use crate::consensus::Consensus;
 use crate::consensus::input::Health;
 use crate::error::RequestError;
@@ -72,7 +76,16 @@ impl Membership {
     pub async fn change_for(
         self: &Arc<Self>,
         caller: &Caller,
-        change: Change,
+        mut change: Change,
+    ) -> Result<Vec<etcdserverpb::Member>, RequestError> {
+        self.commit(caller, &mut change).await
+    }
+
+    /// Like [`Membership::change_for`]. If `change` adds a member, it has that member's final ID afterwards.
+    pub(crate) async fn commit(
+        self: &Arc<Self>,
+        caller: &Caller,
+        change: &mut Change,
     ) -> Result<Vec<etcdserverpb::Member>, RequestError> {
         let deadline = self.context.now() + self.context.request_timeout();
         let done = self.route_to_leader(caller, change, deadline).await?;
@@ -82,14 +95,14 @@ impl Membership {
         Ok(done.members.into_iter().map(MemberInfo::from_proto).map(|(id, info)| info.to_client(id)).collect())
     }
 
-    async fn route_to_leader(self: &Arc<Self>, caller: &Caller, change: Change, deadline: Duration) -> Outcome {
+    async fn route_to_leader(self: &Arc<Self>, caller: &Caller, change: &mut Change, deadline: Duration) -> Outcome {
         let mut led = self.context.now();
         loop {
             let SoftState { leader, term, .. } = self.consensus.standing();
             if leader.is_some() {
                 led = self.context.now();
             } else if LEADERLESS_ELECTIONS_MAX * self.context.config.election_timeout < self.context.now() - led {
-                self.check_without_leader(&change)?;
+                self.check_without_leader(change)?;
             }
             let told = MembershipChange { request_id: self.consensus.next_request_id(), change: Some(change.clone()) };
             let outcome = match leader {
@@ -102,6 +115,11 @@ impl Membership {
             match outcome {
                 Err(RequestError::NotLeader | RequestError::NoLeader) => {}
                 outcome => return outcome,
+            }
+            if leader.is_some()
+                && let Change::Add(new) | Change::Replace(Replacement { new: Some(new), .. }) = change
+            {
+                new.id = member_id(&new.peer_urls, &new.id.to_string(), None);
             }
             if deadline <= self.context.now() {
                 let needs_leader = leader.is_none() && matches!(change, Change::Promote(_));

@@ -58,9 +58,10 @@ impl ClusterService {
         // The ID depends on this member's clock and is replicated in the entry. The cluster token is not part of the ID
         // of a member that is added after bootstrap.
         let id = member_id(&peer_urls, "", Some(self.context.env.clock.wall()));
-        let new = Record { id, peer_urls, is_learner: request.is_learner, ..Record::default() };
-        let member = MemberInfo::added(&new).to_client(id);
-        let members = self.membership.change_for(&caller, Change::Add(new)).await?;
+        let mut change = Change::Add(Record { id, peer_urls, is_learner: request.is_learner, ..Record::default() });
+        let members = self.membership.commit(&caller, &mut change).await?;
+        let Change::Add(new) = change else { unreachable!("a retry changes only the ID") };
+        let member = MemberInfo::added(&new).to_client(new.id);
         Ok(pb::MemberAddResponse { header: self.header(), member: Some(member), members })
     }
 
