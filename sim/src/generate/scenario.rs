@@ -24,9 +24,6 @@ const CALM_MORE_MS: f64 = 5_000.0;
 const SETTLE: &str = "\"1.5s\"";
 /// The fraction of runs that use the whole fault-free phase. Some permanent stalls are detected only at its end.
 const FULL_RECOVERY_FRACTION: f64 = 0.2;
-/// The fraction of those runs that also use up the time allowed for joins, upgrades and restores, even if these have
-/// finished. Such a run can reveal a backlog that grows slowly, but costs as much as five others.
-const SOAK_FRACTION: f64 = 0.25;
 /// The maximum time that a joining member spends looking for its peers before it is restarted.
 const JOIN_MS: f64 = 12_000.0;
 /// The time allowed for a rolling upgrade.
@@ -96,8 +93,6 @@ pub fn draft(profile: &Profile, seed: u64, planted: &MutantList) -> Draft {
     }
     if !choices.chance("patient", FULL_RECOVERY_FRACTION) {
         run.set("settle", SETTLE);
-    } else if !choices.chance("soak", SOAK_FRACTION) {
-        run.set("settle", ms(calm_ms));
     }
     let families: Vec<String> = frame.families.iter().map(|family| format!("{family:?}").to_lowercase()).collect();
     let mut draft = Draft {
