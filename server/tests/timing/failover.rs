@@ -48,13 +48,16 @@ fn channel(endpoint: &str) -> Channel {
     Endpoint::from_shared(endpoint.to_owned()).expect("our own URL").connect_lazy()
 }
 
-/// Whether the server has certainly not seen the request, so that any client tries again elsewhere: nobody listens, or
-/// the connection was given up before the request was on it.
+/// Whether the server has certainly not seen the request, so that any client tries again elsewhere: nobody listens, the
+/// connection was given up before the request was on it, or a graceful GOAWAY has excluded its stream (RFC 9113, 8.7).
 fn was_not_sent(status: &Status) -> bool {
     let mut cause = status.source();
     while let Some(error) = cause {
         let refused = error.downcast_ref::<io::Error>().is_some_and(|e| e.kind() == io::ErrorKind::ConnectionRefused);
-        if refused || error.downcast_ref::<hyper::Error>().is_some_and(hyper::Error::is_canceled) {
+        let is_excluded = error
+            .downcast_ref::<h2::Error>()
+            .is_some_and(|e| e.is_go_away() && e.is_remote() && e.reason() == Some(h2::Reason::NO_ERROR));
+        if refused || is_excluded || error.downcast_ref::<hyper::Error>().is_some_and(hyper::Error::is_canceled) {
             return true;
         }
         cause = error.source();
@@ -62,15 +65,25 @@ fn was_not_sent(status: &Status) -> bool {
     false
 }
 
-/// Writes one key after the other, to one member until it goes away.
+/// Writes one key after the other, to one member until it goes away. A write that takes effect twice counts as failed.
 async fn write(writer: usize, endpoints: Vec<String>, seen: Arc<Seen>) {
     let mut at = writer % endpoints.len();
     let mut client = KvClient::new(channel(&endpoints[at]));
     let mut number = 0;
+    // Earlier trials have written the same keys with other values.
+    let value = format!("{:?}", Instant::now());
     while !seen.stop.load(Ordering::Relaxed) {
-        let request = PutRequest { key: format!("{writer}/{number}").into(), value: "v".into(), ..Default::default() };
+        let key = format!("{writer}/{number}");
+        let request =
+            PutRequest { key: key.clone().into(), value: value.clone().into(), prev_kv: true, ..Default::default() };
         match client.put(request).await {
-            Ok(_) => {
+            Ok(response) => {
+                if response.into_inner().prev_kv.is_some_and(|previous| previous.value == value.as_bytes()) {
+                    seen.failed
+                        .lock()
+                        .unwrap()
+                        .push(format!("{key} was written by a request that was reported as not sent"));
+                }
                 number += 1;
                 seen.answered.lock().unwrap().push(Instant::now());
             }
