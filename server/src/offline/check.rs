@@ -81,6 +81,12 @@ impl Directory {
             }
             progress(&|| format!("checking the WAL: {} segments left", dump.segments_left() + 1));
         }
+        // Recovery has not examined the end of the WAL if it stopped at an earlier corruption.
+        if self.wal.is_err()
+            && let Some((_, error)) = dump.corrupt_end().await.map_err(|error| error.to_string())?
+        {
+            report.found(Verdict::Degraded, without_advice(&error));
+        }
         self.check_values(&mut report, &mut progress).await;
         Ok(report)
     }

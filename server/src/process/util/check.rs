@@ -112,7 +112,7 @@ async fn advice(report: &Report, directory: &Directory) -> String {
         ),
         Verdict::Unusable if may_be_complete && report.lost_values == 0 => format!(
             "No entry or value is known to be lost. To repair the WAL, {COPY}, and run `evenkeel util accept-loss` on the \
-             original. Restore a backup only if its revision is higher than the one that this command prints."
+             original. Restore a backup only if its revision is higher than the one that `accept-loss` prints."
         ),
         Verdict::Unusable => format!(
             "To get the data back, {RESTORE}. To continue without the lost data, {COPY}, and run `evenkeel util \

@@ -218,7 +218,7 @@ pub async fn accept_loss(dir: &Path, force: bool, format: Format) -> Result<(), 
     let given_up = match lost {
         Some((first, last)) if first == last => format!("Entry {first} and any later ones were discarded."),
         Some((first, last)) => format!("Entries {first} to {last} and any later ones were discarded."),
-        None => "The WAL was repaired. No entry is known to be lost.".to_owned(),
+        None => "The WAL can be read again. No entry is known to be lost.".to_owned(),
     };
     let revision = revision.map_or(String::new(), |revision| format!(" at revision {revision}"));
     let warning =

@@ -87,6 +87,11 @@ impl DumpArgs {
             line.kind = if is_certain { line.kind } else { "unreadable" };
             written = print(&mut out, format, printed == 0, ValueLocation { segment, offset, len: 0 }, &line);
             corrupt += u64::from(is_certain);
+        } else if written.is_ok()
+            && let Some((at, error)) = dump.corrupt_end().await.map_err(|error| named(&error))?
+        {
+            written = print(&mut out, format, printed == 0, at, &describe(Dumped::Corruption(error)));
+            corrupt += 1;
         }
         let closing = if matches!(format, Format::Json) { "\n]\n" } else { "" };
         match written.and_then(|()| write!(out, "{closing}")).and_then(|()| out.flush()) {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use evenkeel_raft::{Entry, HardState, Index, Payload, Term};
 
+use super::end::EndRecord;
 use super::format::{Record, SECTOR};
 use super::scan::{BatchReader, RawBatch};
 use super::segment::Opened;
@@ -48,13 +49,15 @@ pub struct Dump {
     ready: VecDeque<(ValueLocation, Dumped)>,
     /// The current segment has the wrong length, which is reported after its last batch.
     wrong_length: Option<(ValueLocation, WalError)>,
+    /// The reader of the last segment that was started, if it has stopped without finding corruption there.
+    finished: Option<BatchReader>,
 }
 
 impl Dump {
     /// Begins at the oldest segment whose number is at least `first`.
     pub async fn open(disk: Arc<dyn Disk>, first: u32) -> Result<Dump, WalError> {
         let segments = segment::list(&*disk).await?.segments.into_iter().filter(|segment| first <= *segment).collect();
-        Ok(Dump { disk, segments, current: None, ready: VecDeque::new(), wrong_length: None })
+        Ok(Dump { disk, segments, current: None, ready: VecDeque::new(), wrong_length: None, finished: None })
     }
 
     /// Returns the number of segments that have not been started yet.
@@ -79,6 +82,19 @@ impl Dump {
         Ok(self.ready.pop_front())
     }
 
+    /// Compares the place where a complete dump has ended with the end file, and returns the corruption if durable data
+    /// is missing there. The items do not include it, because a corrupt last write looks like the end of the WAL.
+    pub async fn corrupt_end(&self) -> Result<Option<(ValueLocation, WalError)>, WalError> {
+        let Some(reader) = &self.finished else { return Ok(None) };
+        let at = ValueLocation { segment: reader.header().segment, offset: reader.offset(), len: 0 };
+        let end = EndRecord::read(&*self.disk, reader.header().identity).await?;
+        Ok(end.filter(|end| (at.segment, at.offset) < (end.segment, end.durable)).map(|end| {
+            let (file, offset) = (segment::path(end.segment), end.durable);
+            let what = format!("the readable data ends here, but the WAL was durable up to offset {offset} of {file}");
+            (at, reader.damaged(at.offset, what))
+        }))
+    }
+
     /// Whether the corruption that was just returned for this location is in a header that could be corrected.
     pub(super) fn has_corrected(&self, at: ValueLocation) -> bool {
         at.offset == 0 && self.current.is_some()
@@ -91,7 +107,10 @@ impl Dump {
             None => reader.step_open_ended().await,
         };
         match batch {
-            Ok(None) => return Ok(()),
+            Ok(None) => {
+                self.finished = Some(reader);
+                return Ok(());
+            }
             Ok(Some(batch)) => match records(&batch) {
                 Ok(records) => self.ready.extend(records),
                 Err(what) => self.report(at, reader.damaged(at.offset, what))?,
@@ -108,6 +127,7 @@ impl Dump {
     }
 
     async fn begin(&mut self, segment: u32) -> Result<(), WalError> {
+        self.finished = None;
         let (name, at) = (segment::path(segment), ValueLocation { segment, offset: 0, len: 0 });
         let file = self.disk.open(&name, OpenMode::Read).await.map_err(WalError::io(&name, "opening"))?;
         let (mut header, chain, len) = match segment::read_header(&*file, &name, segment).await {

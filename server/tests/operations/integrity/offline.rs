@@ -83,18 +83,38 @@ async fn a_check_names_the_lost_key_and_accepting_the_loss_keeps_all_others() {
     assert_eq!((has(node, "b").await, has(node, "last").await), (Ok(true), Ok(true)));
 }
 
+fn corrupt_segment_header(node: &Node) {
+    let segment = &files(node, "wal", ".seg")[0];
+    let mut bytes = std::fs::read(segment).unwrap();
+    bytes[12] ^= 1;
+    std::fs::write(segment, bytes).unwrap();
+}
+
+#[tokio::test]
+async fn a_corrupt_last_write_is_reported_after_another_corruption() {
+    let mut cluster = filled(1, "").await;
+    let node = &mut cluster.nodes[0];
+    node.terminate();
+    corrupt_segment_header(node);
+    let reported = || {
+        let (report, records) = (json(node, &["check"], 1), json(node, &["wal", "dump"], 1));
+        let dumped = records.as_array().unwrap().iter().filter(|record| record["type"] == "corruption").count();
+        (report["problems"].as_array().unwrap().len(), dumped)
+    };
+    assert_eq!(reported(), (1, 1));
+    spoil(node, "last");
+    assert_eq!(reported(), (2, 2));
+}
+
 #[tokio::test]
 async fn a_check_prefers_a_repair_to_a_backup_if_nothing_is_lost() {
     let mut cluster = filled(1, "").await;
     let node = &mut cluster.nodes[0];
     node.terminate();
-    let segment = &files(node, "wal", ".seg")[0];
-    let mut bytes = std::fs::read(segment).unwrap();
-    bytes[12] ^= 1;
-    std::fs::write(segment, bytes).unwrap();
+    corrupt_segment_header(node);
     let report = json(node, &["check"], 1);
     assert!(report["advice"].as_str().unwrap().starts_with("No entry or value is known to be lost."), "{report}");
-    assert!(util(&["accept-loss", dir(node)], 0).0.starts_with("The WAL was repaired."));
+    assert!(util(&["accept-loss", dir(node)], 0).0.starts_with("The WAL can be read again."));
     start(node);
     assert_eq!((has(node, "a").await, has(node, "last").await), (Ok(true), Ok(true)));
 }
