@@ -218,6 +218,7 @@ const CASES: &[MutationCase] = &[
     .cell("cut=target-before"),
     case("wiped-disk-under-old-id", Mutant("wiped-disk-accepted"), "ledger"),
     case("addition-is-dropped", Mutant("stays-after-dropped-add"), "converged").seeds(1..2),
+    case("addition-is-retried", Mutant("retried-add-keeps-id"), "converged").seeds(9..10),
     case("disk-lost-before-the-name", Mutant("start-not-recorded"), "ledger"),
     case("learner-is-replaced", Mutant("replaced-learner-votes"), "roles"),
     case("added-while-a-voter-is-down", Mutant("add-needs-all-voters"), "admission"),

@@ -188,6 +188,7 @@ mutant_table! {
     LostEntriesIgnored, "lost-entries-ignored", "a leader ignores that a follower has lost acknowledged entries";
     StaysAfterDroppedAdd, "stays-after-dropped-add",
         "a new member keeps running although the entry that added it was dropped";
+    RetriedAddKeepsId, "retried-add-keeps-id", "the retry of a lost member addition uses the same member ID";
     ReplacedLearnerVotes, "replaced-learner-votes", "the replacement for a learner is promoted to voter";
     StartNotRecorded, "start-not-recorded", "an empty disk can take the ID of a member whose name is not committed yet";
     AddNeedsAllVoters, "add-needs-all-voters", "a member can be added only while every voter is connected";

@@ -21,8 +21,8 @@ use std::time::Duration;
 use evenkeel_auth::Caller;
 use evenkeel_proto::etcdserverpb;
 use evenkeel_proto::peer::MembershipChanged;
-use evenkeel_proto::store::Replacement;
-use evenkeel_raft::{Index, NodeId, SoftState, Term};
+use evenkeel_proto::store::{Member, Replacement};
+use evenkeel_raft::{Index, NodeId, SoftState, Term, mutant};
 
 use super::propose::{Changes, outcome_in_log};
 use super::{Change, MembershipChange, member_id, rules};
@@ -119,7 +119,7 @@ impl Membership {
             if leader.is_some()
                 && let Change::Add(new) | Change::Replace(Replacement { new: Some(new), .. }) = change
             {
-                new.id = member_id(&new.peer_urls, &new.id.to_string(), None);
+                new.id = self.id_for_retry(new);
             }
             if deadline <= self.context.now() {
                 let needs_leader = leader.is_none() && matches!(change, Change::Promote(_));
@@ -127,6 +127,12 @@ impl Membership {
             }
             self.pause().await?;
         }
+    }
+
+    /// Derives a new member's next ID from its last one, so that every attempt has another ID even if the clock stands still.
+    fn id_for_retry(&self, new: &Member) -> u64 {
+        mutant!(self.context.config.mutants, RetriedAddKeepsId => return new.id);
+        member_id(&new.peer_urls, &new.id.to_string(), None)
     }
 
     /// Without a leader there is no quorum, so no member can be added. As in etcd, the receiving member reports this

@@ -156,6 +156,7 @@ pub const CATALOG: &[MutantInfo] = &[
     own(Mutant::VotesAfterLoss),
     own(Mutant::LostEntriesIgnored),
     own(Mutant::StaysAfterDroppedAdd),
+    own(Mutant::RetriedAddKeepsId),
     own(Mutant::ReplacedLearnerVotes),
     own(Mutant::StartNotRecorded),
     own(Mutant::AddNeedsAllVoters),
