@@ -14,9 +14,13 @@ use crate::select::{Selector, node_number};
 use crate::value::Value;
 use crate::verb;
 
-/// Actions and events that the first release did not have. If a file binds one of these names, the name refers to the
-/// bound members, so that older files keep their meaning.
-const LATER_WORDS: [&str; 4] = ["backup", "denied", "login", "users"];
+/// The actions and events that keep their meaning if a file binds their name to members. This list must not grow, or a new
+/// action or event would change the meaning of older files.
+const RESERVED_WORDS: &str = "attrition auto_compaction bind boot checkpoint clock compact cut cut_clients defrag disarm \
+    disk downgrade drop dup elected exit fp heal leader lease_expired mark member panic pause \
+    quiesce reorder repaired reset reset_clients restart roll slow slow_clients snapshot \
+    snapshot_begin stall state_repaired step_down stop swizzle transfer txn watch_cancelled \
+    watch_compacted watch_fragment watch_resumed";
 
 /// The names that failures print for checks, and the probes that report those checks.
 const CHECKS: [(&str, &str); 4] =
@@ -117,7 +121,8 @@ impl Parser<'_> {
 
     fn is_event(&self, name: &str) -> bool {
         let is_word = find_event(name).is_some_and(|event| !event.of_step) || verb::is_verb(name);
-        let is_members = LATER_WORDS.contains(&name) && self.names.bound.iter().any(|bound| bound.name == name);
+        let is_reserved = RESERVED_WORDS.split(' ').any(|word| word == name);
+        let is_members = !is_reserved && self.names.bound.iter().any(|bound| bound.name == name);
         is_word && !is_members || self.names.steps.iter().any(|step| step == name) || self.step_event(name).is_some()
     }
 

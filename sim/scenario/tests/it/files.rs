@@ -226,7 +226,7 @@ fn steps_after_the_calm_has_begun_are_told() {
 
 #[test]
 fn a_name_that_became_a_word_later_still_means_its_member() {
-    for name in ["backup", "denied", "login", "users"] {
+    for name in ["backup", "denied", "login", "users", "alarm", "corrupt", "drill", "restore", "rolled_back"] {
         let step = format!("[[step]]\nat = \"1s\"\ndo = \"bind\"\n{name} = \"follower\"\n");
         load(
             &format!("scn = 1\nname = \"x\"\n{step}[[expect]]\nid = \"e\"\nat_end = \"leader != {name}\"\n"),
