@@ -47,18 +47,17 @@ fn its_scenarios_and_repro_files_are_read_and_no_claim_is_broken() {
         assert!(60 < files.len(), "{listed}");
         // Unchanged files are already run with the current scenarios.
         let today = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-        for file in files {
-            if fs::read(folder.path().join(file)).ok() == fs::read(today.join(file)).ok() {
-                continue;
-            }
-            let output = sim(&["run", "--seed", "0", "--format", "json"]).arg(file).output().unwrap();
-            let lines = serde_json::Deserializer::from_slice(&output.stdout).into_iter().map(Result::unwrap);
-            let runs: Vec<serde_json::Value> = lines.filter(|line: &serde_json::Value| line["type"] == "run").collect();
-            assert!(!runs.is_empty(), "{file}: {output:?}");
-            for verdict in runs.iter().map(|run| &run["verdict"]) {
-                // A seed produces a different run in another build, which may end before every expectation is decided.
-                assert!(verdict["kind"] == "pass" || verdict["what"] == "undecided", "{file}: {verdict}");
-            }
+        let is_changed = |file: &&str| fs::read(folder.path().join(file)).ok() != fs::read(today.join(file)).ok();
+        let changed = Vec::from_iter(files.into_iter().filter(is_changed));
+        let output = sim(&["run", "--seed", "0", "--format", "json"]).args(&changed).output().unwrap();
+        let lines = serde_json::Deserializer::from_slice(&output.stdout).into_iter().map(Result::unwrap);
+        let runs: Vec<serde_json::Value> = lines.filter(|line: &serde_json::Value| line["type"] == "run").collect();
+        for file in changed {
+            assert!(runs.iter().any(|run| run["file"] == file), "{file}: {output:?}");
+        }
+        for (file, verdict) in runs.iter().map(|run| (&run["file"], &run["verdict"])) {
+            // A seed produces a different run in another build, which may end before every expectation is decided.
+            assert!(verdict["kind"] == "pass" || verdict["what"] == "undecided", "{file}: {verdict}");
         }
     }
 }
