@@ -214,6 +214,14 @@ mutant_table! {
     StalledUploadStays, "stalled-upload-stays", "an unfinished request keeps its memory while other requests wait for it";
     LaggingLeaderStays, "lagging-leader-stays", "a leader whose disk falls further and further behind keeps its leadership";
     LeaderIgnoresBacklog, "leader-ignores-backlog", "a leader accepts writes however many are waiting for its own disk";
+    UnreadResponseStays, "unread-response-stays",
+        "an unread response keeps its memory while other responses wait for it";
+    StatusInsideMessage, "status-inside-message",
+        "an unread call ends with a status in the middle of a message";
+    ContradictionForgotten, "contradiction-forgotten",
+        "a member whose committed entries the leader lacks starts again as usual";
+    SplitRaisesNoAlarm, "split-raises-no-alarm",
+        "writes continue although no majority has the same data";
 }
 
 /// The set of mutants enabled in one member. Without the `mutants` feature, this type has no size.

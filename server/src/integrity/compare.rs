@@ -213,6 +213,7 @@ impl Integrity {
     /// corrupt member.
     async fn raise_alarm(&self, poll: &Poll) {
         const REASON: &str = "members differ, and no majority has the same data";
+        mutant!(self.context.config.mutants, SplitRaisesNoAlarm => return);
         self.context.observe(Event::Distrusted { reason: REASON });
         tracing::error!(
             hashes = hashes(poll),

@@ -7,6 +7,7 @@
 use std::io;
 use std::sync::Arc;
 
+use evenkeel_raft::mutant;
 use evenkeel_storage::{Disk, OpenMode};
 
 use crate::config::Config;
@@ -32,6 +33,7 @@ pub(crate) async fn stop(context: Arc<Context>) {
 
 /// Whether an earlier process has found a contradiction, and the operator has not chosen to keep this member's history.
 pub(crate) async fn prevents_start(config: &Config, disk: &dyn Disk) -> io::Result<bool> {
+    mutant!(config.mutants, ContradictionForgotten => return Ok(false));
     Ok(is_marked(disk).await? && !config.force_new_cluster)
 }
 

@@ -51,6 +51,12 @@ const DETECTIONS: &[(Mutant, u64, &str)] = &[
     (Mutant::LaggingLeaderStays, 144, "single fault: the number of elections"),
     (Mutant::LeaderIgnoresBacklog, 461, "single fault: the leader's backlog is bounded"),
     (Mutant::LearnerCounts, 222, "single fault: the outage is brief"),
+    (Mutant::LeasesAllAtOnce, 115, "single fault: revocations are spread"),
+    (Mutant::WipedDiskAccepted, 183, "recovery"),
+    (Mutant::UnreadResponseStays, 37, "protocol"),
+    (Mutant::StatusInsideMessage, 37, "protocol"),
+    (Mutant::ContradictionForgotten, 39, "recovery"),
+    (Mutant::SplitRaisesNoAlarm, 32, "recovery"),
 ];
 
 /// Returns the first seed to try and the check that must fail, if the gate must detect this mutant.

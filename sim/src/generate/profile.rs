@@ -116,8 +116,9 @@ const PREFERRING: Profile = Profile { plain: 0.0, special: 0.0, ..SWARM };
 /// seeds.
 pub(super) const SPECIAL: [&str; 4] = ["power", "membership", "watch", "lease"];
 
-/// The profile whose runs come from `single_fault.rs`, which ignores the other fields.
+/// The profiles whose runs come from `single_fault.rs`, which ignores the other fields.
 pub(super) const SINGLE_FAULT: &str = "single-fault";
+pub(super) const RARE: &str = "rare";
 
 /// Enables the common features in every seed. About two thirds of swarm seeds omit at least one of any two common
 /// features, and so miss the bugs that need both.
@@ -221,6 +222,7 @@ pub const PROFILES: &[Profile] = &[
         about: "one fault at a time, with strict limits on its effect on clients",
         ..PREFERRING
     },
+    Profile { name: RARE, about: "situations that need much data, much time or an operator", ..PREFERRING },
 ];
 
 impl Profile {

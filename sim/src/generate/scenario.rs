@@ -6,7 +6,7 @@ use evenkeel_scenario::cluster::MutantList;
 use super::choice::{Choices, ms};
 use super::draft::{Draft, Table};
 use super::knobs::{Frame, cluster};
-use super::profile::{Family, PLAIN, Profile, SINGLE_FAULT, SPECIAL};
+use super::profile::{Family, PLAIN, Profile, RARE, SINGLE_FAULT, SPECIAL};
 use super::single_fault;
 use super::{corruption, faults, load, locks, misbehavior, operations, quota, recovery, users};
 
@@ -31,6 +31,8 @@ const ROLL_MS: f64 = 60_000.0;
 
 /// The fraction of the default profile's runs that have a single fault and strict expectations.
 const SINGLE_FAULT_FRACTION: f64 = 0.1;
+/// The fraction of its other runs that stage a rare situation.
+const RARE_FRACTION: f64 = 0.05;
 
 /// The selectors that choose members by their current role.
 const ROLES: [&str; 3] = ["leader", "follower", "minority"];
@@ -59,9 +61,13 @@ pub fn parse(draft: &Draft) -> Scenario {
 pub fn draft(profile: &Profile, seed: u64, planted: &MutantList) -> Draft {
     let choices = &mut Choices::new(seed, profile.name);
     let name = format!("{}-{seed}", profile.name);
-    if profile.name == SINGLE_FAULT || 0.0 < profile.special && choices.chance("single", SINGLE_FAULT_FRACTION) {
+    let mut uses =
+        |name, label, fraction| profile.name == name || 0.0 < profile.special && choices.chance(label, fraction);
+    let is_single = uses(SINGLE_FAULT, "single", SINGLE_FAULT_FRACTION);
+    if is_single || uses(RARE, "rare", RARE_FRACTION) {
+        let generate = if is_single { single_fault::generate } else { single_fault::generate_rare };
         let cluster = planted.toml().map_or_else(Table::new, |plants| Table::new().with("mutants", plants));
-        return single_fault::generate(Draft { name, seed, cluster, ..Draft::default() }, choices);
+        return generate(Draft { name, seed, cluster, ..Draft::default() }, choices);
     }
     let profile = if choices.chance("plain", profile.plain) {
         &PLAIN

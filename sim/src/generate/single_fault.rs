@@ -6,6 +6,8 @@
 //! Times are in election timeouts. The network and the disks are fast compared with that, so an outage of one election timeout is
 //! clearly different from a few round trips.
 
+mod rare;
+
 use super::choice::{Choices, ms};
 use super::draft::{Draft, Table};
 use super::load;
@@ -25,6 +27,9 @@ const BRIEF_OUTAGE: f64 = 0.8;
 const BRIEF_REQUEST: f64 = 0.5;
 /// The time in which the throttled link carries a Raft snapshot.
 const SNAPSHOT_SECONDS: u64 = 3;
+
+/// The ID of a step whose end also ends the faults, and the time that it may take.
+const LAST_STEP: (&str, f64) = ("last", 90_000.0);
 
 /// Adds a fault and its expectations to the run.
 type Fault = fn(&mut Run, &mut Choices);
@@ -53,8 +58,17 @@ struct Run {
     period: (f64, f64),
 }
 
-/// Generates the run. `draft` has only its name, its seed and its mutants.
-pub(super) fn generate(mut draft: Draft, choices: &mut Choices) -> Draft {
+/// Generates a run with a common fault. `draft` has only its name, its seed and its mutants.
+pub(super) fn generate(draft: Draft, choices: &mut Choices) -> Draft {
+    generate_with(draft, choices.pick("single/fault", &FAULTS), choices)
+}
+
+/// Works like [`generate`], with one of the [`rare`] situations.
+pub(super) fn generate_rare(draft: Draft, choices: &mut Choices) -> Draft {
+    generate_with(draft, choices.weighted("rare/situation", &rare::SITUATIONS), choices)
+}
+
+fn generate_with(mut draft: Draft, (about, add_fault): (&str, Fault), choices: &mut Choices) -> Draft {
     let tick_ms = choices.log_whole("single/tick", 50, 150);
     let election_ms = 10.0 * tick_ms as f64;
     let mut latency = |label| {
@@ -69,7 +83,6 @@ pub(super) fn generate(mut draft: Draft, choices: &mut Choices) -> Draft {
     let clients = Table::new().text("id", "w").with("mix", "{ put = 3, get = 1, txn_cas = 1, invalid = 0.1 }");
     draft.clients.push(clients.with("rate", (REQUESTS * 1_000.0 / election_ms).round()).with("count", 4));
 
-    let (about, add_fault) = choices.pick("single/fault", &FAULTS);
     draft.about = format!("Generated: {about}.");
     let mut run = Run { draft, election_ms, period: (START, START + 8.0) };
     add_fault(&mut run, choices);
@@ -79,6 +92,11 @@ pub(super) fn generate(mut draft: Draft, choices: &mut Choices) -> Draft {
 /// Removes the strict expectations, which do not hold if a mutation adds other faults.
 pub(super) fn remove_expectations(draft: &mut Draft) {
     draft.expects.retain(|expect| !expect.get_text("id").is_some_and(|id| id.starts_with(STRICT)));
+}
+
+/// Begins a strict expectation.
+fn strict(id: &str) -> Table {
+    Table::new().text("id", format!("{STRICT}{id}"))
 }
 
 impl Run {
@@ -102,6 +120,12 @@ impl Run {
         self.add(step.with("repeat", format!("{{ every = \"{}\", times = {times} }}", self.time(every))));
     }
 
+    /// Adds a step of unknown duration. As with a rolling upgrade, the time of `quiesce` counts from its end.
+    fn end_with(&mut self, step: Table) {
+        self.period.1 = START + 4.0;
+        self.add(step.text("id", LAST_STEP.0));
+    }
+
     /// Gives a follower the name `F`, and connects the clients to the leader.
     fn choose_follower(&mut self) {
         self.add(self.step(START - 0.5, "bind").text("F", "random(follower)"));
@@ -114,7 +138,7 @@ impl Run {
     }
 
     fn expect_at_end(&mut self, id: &str, condition: String) {
-        self.draft.expects.push(Table::new().text("id", format!("{STRICT}{id}")).text("at_end", condition));
+        self.draft.expects.push(strict(id).text("at_end", condition));
     }
 
     fn expect_served_within(&mut self, latency: f64) {
@@ -137,10 +161,16 @@ impl Run {
     }
 
     fn finish(mut self) -> Draft {
-        self.add(self.step(self.period.1, "quiesce"));
+        let (quiesce, step_ms) = if self.draft.steps.iter().any(|step| step.get_text("id") == Some(LAST_STEP.0)) {
+            let after = Table::new().text("after", LAST_STEP.0).text("delay", self.time(self.period.1));
+            (after.text("do", "quiesce"), LAST_STEP.1)
+        } else {
+            (self.step(self.period.1, "quiesce"), 0.0)
+        };
+        self.add(quiesce);
         let (until_ms, calm_ms) = (self.period.1 * self.election_ms, 10.0 * self.election_ms + 4_000.0);
         let mut draft = self.draft;
-        draft.run = Table::new().with("for", ms(until_ms + calm_ms + 2_000.0)).text("settle", "1.5s");
+        draft.run = Table::new().with("for", ms(until_ms + step_ms + calm_ms + 2_000.0)).text("settle", "1.5s");
         let idle = load::minimum(&draft.clients, &draft.cluster, &[], until_ms, &ms(calm_ms));
         let strict = std::mem::replace(&mut draft.expects, vec![idle]);
         let cluster = draft.cluster.clone();

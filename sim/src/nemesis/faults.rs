@@ -117,6 +117,7 @@ impl Nemesis {
             Action::Permit(step) => Box::pin(self.permit(step, id)).await,
             Action::Restore(step) => Box::pin(self.restore(step, id)).await,
             Action::Recover(step) => Box::pin(self.recover(step, id)).await,
+            Action::Drill(step) => Box::pin(self.drill(step, id)).await,
             Action::Misbehave(step) => Box::pin(self.misbehave(step, id)).await,
             Action::Corrupt(step) => Box::pin(self.corrupt(step, id)).await,
             Action::PauseClients(pause) => {

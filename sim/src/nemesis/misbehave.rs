@@ -2,19 +2,24 @@
 //!
 //! [`valid`] sends correct calls in unusual encodings, and [`invalid`] violates the protocol. Both know the reaction that
 //! RFC 9113 and gRPC require. A connection that ends or falls silent proves nothing, because other faults can cause that.
+//! [`unread`] reads large responses late.
 
 mod frames;
 mod invalid;
+mod unread;
 mod valid;
 
 use std::time::Duration;
 
+use evenkeel::error::RequestError;
 use evenkeel_check::suite::PROTOCOL;
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_scenario::verb::{Misbehave, Misbehavior};
+use futures_util::future::join_all;
 use prost::Message;
 
 use self::frames::{END_STREAM, INITIAL_WINDOW_SIZE, Peer, data, grpc_message, request};
+use self::unread::{SlowReader, all_keys, repeated_read};
 use super::steps::Nemesis;
 use crate::cluster::Cluster;
 use crate::cluster::connection::ROOT;
@@ -25,6 +30,8 @@ const CONNECTIONS: u64 = 12;
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// The number of connections with unread responses, and the number of calls on each.
 const UNREAD: (u32, u32) = (2, 8);
+/// The number of connections of an `unread` step.
+const SLOW_READERS: u32 = 3;
 /// The number of connections with an unfinished request.
 const UNFINISHED: u32 = 2;
 /// The size that an unfinished request announces, and the size of the request that must be served meanwhile. Both are in the same
@@ -47,6 +54,7 @@ impl Nemesis {
         let wrong = match step.how {
             Misbehavior::Protocol => self.violate_protocol(number, &below).await,
             Misbehavior::Stall => self.stall_calls(number, &below).await,
+            Misbehavior::Unread => self.read_late(number, &below).await,
         };
         if let Some(wrong) = wrong {
             self.run_log.report(PROTOCOL, format!("n{number} {wrong}"));
@@ -89,14 +97,6 @@ impl Nemesis {
         }
         let key = vec![b'k'; REQUEST_BYTES.1].into();
         let large = pb::RangeRequest { key, serializable: true, ..Default::default() };
-        let overdue = async {
-            let mut waited = Duration::ZERO;
-            while waited < SERVED_WITHIN && !self.is_quiesced() {
-                self.run_log.time().sleep(POLL_INTERVAL).await;
-                waited += if self.has_other_faults() { Duration::ZERO } else { POLL_INTERVAL };
-            }
-            SERVED_WITHIN <= waited && !self.cluster.is_lossy
-        };
         let served = async {
             self.run_log.time().sleep(POLL_INTERVAL).await;
             tokio::join!(self.connections[number as usize - 1].range(large), self.run_log.time().sleep(STALL_MIN))
@@ -104,7 +104,7 @@ impl Nemesis {
         let is_overdue = tokio::select! {
             biased;
             _ = served => false,
-            is_overdue = overdue => is_overdue,
+            is_overdue = self.request_is_overdue() => is_overdue,
         };
         if !self.is_quiesced() {
             self.fault_ended();
@@ -113,19 +113,52 @@ impl Nemesis {
             .then(|| format!("has not served a large request within {SERVED_WITHIN:?}, because other calls stall"))
     }
 
+    /// Waits for [`SERVED_WITHIN`] or until all faults end. Returns whether a request that is still open is overdue.
+    async fn request_is_overdue(&self) -> bool {
+        let mut waited = Duration::ZERO;
+        while waited < SERVED_WITHIN && !self.is_quiesced() {
+            self.run_log.time().sleep(POLL_INTERVAL).await;
+            waited += if self.has_other_faults() { Duration::ZERO } else { POLL_INTERVAL };
+        }
+        SERVED_WITHIN <= waited && !self.cluster.is_lossy
+    }
+
+    /// Leaves large responses unread until another client has read all keys, and then reads them.
+    async fn read_late(&self, number: u64, below: Below<'_>) -> Option<String> {
+        self.fault_started();
+        let mut readers = Vec::new();
+        for _ in 0..SLOW_READERS {
+            readers.extend(
+                self.within_timeout(async { SlowReader::start(self.connect(number).await?, below).await }).await,
+            );
+        }
+        self.run_log.time().sleep(POLL_INTERVAL * (1 + below(10) as u32)).await;
+        let starved = tokio::select! {
+            biased;
+            read = self.connections[number as usize - 1].range(all_keys()) => {
+                read.is_err_and(|status| status.message() == RequestError::NoMemoryForResponse.text())
+            }
+            is_overdue = self.request_is_overdue() => is_overdue,
+        };
+        let wrong = tokio::select! {
+            biased;
+            endings = join_all(readers.into_iter().map(SlowReader::resume)) => endings.into_iter().flatten().next(),
+            is_overdue = self.request_is_overdue() => is_overdue.then(|| "does not complete a call that is read again".into()),
+        };
+        if !self.is_quiesced() {
+            self.fault_ended();
+        }
+        starved
+            .then(|| format!("has not served a large read within {SERVED_WITHIN:?}, because other calls stall"))
+            .or(wrong)
+    }
+
     /// Opens a connection on which large responses are not read.
     async fn leave_unread(&self, number: u64, below: Below<'_>) -> Option<Peer> {
         let mut peer = self.connect(number).await?;
         // With the last window, a response stops in the middle of a message.
         peer.greet(&[(INITIAL_WINDOW_SIZE, [0, 100][below(2) as usize])]).await?;
-        let all = pb::RangeRequest {
-            key: vec![0].into(),
-            range_end: vec![0].into(),
-            serializable: true,
-            ..Default::default()
-        };
-        let read = pb::RequestOp { request: Some(pb::request_op::Request::RequestRange(all.clone())) };
-        let txn = pb::TxnRequest { success: vec![read; 128], ..Default::default() }.encode_to_vec();
+        let (all, txn) = (all_keys(), repeated_read(128).encode_to_vec());
         for stream in (0..UNREAD.1).map(|call| 2 * call + 1) {
             let (path, message) = match below(4) {
                 0 => ("/etcdserverpb.KV/RangeStream", all.encode_to_vec()),

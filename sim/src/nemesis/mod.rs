@@ -6,7 +6,8 @@
 //! - [`admin`] changes the membership, transfers leadership and performs rolling upgrades.
 //! - `auth_admin` changes users and roles, and `backup` takes a snapshot and restores it into a second cluster.
 //! - `restore` rolls the cluster itself back, and `corrupt` tests the members' corruption checks.
-//! - `recover` rehearses disaster recovery on a copied disk. It and `backup` start their members in `side_cluster`.
+//! - `recover` rehearses disaster recovery on a copied disk, and `drill` in a cluster of its own. They and `backup`
+//!   start their members in `side_cluster`.
 //! - `misbehave` connects a faulty client.
 //! - `membership_errors` checks why membership changes are rejected.
 
@@ -18,6 +19,8 @@ mod auth_admin;
 mod backup;
 #[cfg(madsim)]
 mod corrupt;
+#[cfg(madsim)]
+mod drill;
 #[cfg(madsim)]
 mod faults;
 #[cfg(not(madsim))]

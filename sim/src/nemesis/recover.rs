@@ -71,11 +71,11 @@ struct Rehearsal<'a> {
     member: NodeId,
 }
 
-fn require(holds: bool, otherwise: impl FnOnce() -> String) -> Result<(), String> {
+pub(super) fn require(holds: bool, otherwise: impl FnOnce() -> String) -> Result<(), String> {
     if holds { Ok(()) } else { Err(otherwise()) }
 }
 
-async fn check(disk: &SimDisk) -> Result<(Directory, Report), String> {
+pub(super) async fn check(disk: &SimDisk) -> Result<(Directory, Report), String> {
     let directory = Directory::read(disk.mount()).await?;
     let report = directory.check(|_| {}).await?;
     Ok((directory, report))

@@ -51,10 +51,10 @@ fn peer_url(machine: u8) -> String {
 
 /// Exclusive use of the machines.
 pub(super) struct SideCluster<'a> {
-    nemesis: &'a Nemesis,
+    pub nemesis: &'a Nemesis,
     step: &'a str,
     nodes: MutexGuard<'a, Option<Vec<NodeHandle>>>,
-    net: SimNet,
+    pub net: SimNet,
 }
 
 impl<'a> SideCluster<'a> {
@@ -96,11 +96,22 @@ impl<'a> SideCluster<'a> {
     /// Starts a member on a machine that has been added. Returns once the member has opened its data.
     pub async fn start(
         &self,
-        (machine, member): (u8, NodeId),
+        place: (u8, NodeId),
         config: Config,
         disk: &SimDisk,
         observer: Arc<dyn Observer>,
     ) -> Result<(), ServeError> {
+        self.serve(place, config, disk, observer).await.map(drop)
+    }
+
+    /// Works like [`SideCluster::start`], and returns the running member.
+    pub async fn serve(
+        &self,
+        (machine, member): (u8, NodeId),
+        config: Config,
+        disk: &SimDisk,
+        observer: Arc<dyn Observer>,
+    ) -> Result<evenkeel::Server, ServeError> {
         let draws = &self.nemesis.draws;
         let env = Env {
             disk: disk.mount(),
@@ -110,10 +121,9 @@ impl<'a> SideCluster<'a> {
             secrets: Arc::new(SimSecrets(draws.clone())),
             observer,
         };
-        let id = self.nodes.as_ref().expect("they were created")[usize::from(machine - MACHINES[0])].id();
         // Get a new handle, because tasks spawned on the handle of a killed machine never run.
-        let node = Handle::current().get_node(id).expect("the machine exists");
-        let started = node.spawn(async move { evenkeel::serve(config, env).await.map(drop) });
+        let node = Handle::current().get_node(self.node(machine).id()).expect("the machine exists");
+        let started = node.spawn(evenkeel::serve(config, env));
         started.await.expect("the machine is not killed during startup")
     }
 
@@ -123,13 +133,25 @@ impl<'a> SideCluster<'a> {
         self.kill_all();
     }
 
+    /// Works like [`SideCluster::kill`], but leaves the other machines running.
+    pub fn kill_machine(&self, machine: u8, member: NodeId) {
+        self.net.unplug(member, crate::env::net::End::Refused);
+        self.reboot(machine);
+    }
+
     /// Kills all processes. A step must end with this.
     pub fn kill_all(&self) {
-        let runtime = Handle::current();
-        for node in self.nodes.iter().flatten() {
-            runtime.kill(node.id());
-            runtime.restart(node.id());
-        }
+        MACHINES.into_iter().for_each(|machine| self.reboot(machine));
+    }
+
+    fn reboot(&self, machine: u8) {
+        let (runtime, id) = (Handle::current(), self.node(machine).id());
+        runtime.kill(id);
+        runtime.restart(id);
+    }
+
+    fn node(&self, machine: u8) -> &NodeHandle {
+        &self.nodes.as_ref().expect("they were created")[usize::from(machine - MACHINES[0])]
     }
 
     /// Returns the options of a client with a certificate for `name`, or without one.

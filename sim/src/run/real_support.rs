@@ -157,7 +157,9 @@ fn why_not(step: &Step, missing: &Missing) -> Option<String> {
         Action::Users(_) | Action::Permit(_) => {
             Some("a real server does not report at which revision its users change")
         }
-        Action::Backup(_) | Action::Restore(_) | Action::Recover(_) => Some("real runs do not start a second cluster"),
+        Action::Backup(_) | Action::Restore(_) | Action::Recover(_) | Action::Drill(_) => {
+            Some("real runs do not start a second cluster")
+        }
         Action::Member(step) if step.rejoin == Some(true) => Some("real runs do not corrupt files"),
         Action::Misbehave(_) => Some("real runs have no misbehaving client"),
         Action::Corrupt(_) => Some("a release build cannot be made to corrupt its data"),

@@ -97,6 +97,8 @@ impl Calls {
     }
 
     fn end_unread(&mut self, timeout: Duration, is_slow: bool, now: Duration) -> Result<(), Error> {
+        mutant!(self.listener.context.as_ref().map(|it| it.config.mutants).unwrap_or_default(),
+            UnreadResponseStays => return Ok(()));
         let http2 = &self.http2;
         let has_stalled = |(stream, progress): (StreamId, &mut Progress)| {
             let stalled_for = progress.stalled_for(http2.queued(stream), now);
@@ -117,6 +119,8 @@ impl Calls {
     }
 
     fn is_between_messages(&self, stream: StreamId) -> bool {
+        mutant!(self.listener.context.as_ref().map(|it| it.config.mutants).unwrap_or_default(),
+            StatusInsideMessage => return true);
         let queued = self.http2.queued(stream);
         [&self.in_flight.answers, &self.in_flight.responses].iter().any(|unsent| unsent.is_boundary(stream, queued))
     }

@@ -14,6 +14,8 @@ words! {
         Protocol = "protocol",
         /// It leaves large responses unread and large requests unfinished. The member must still serve other clients.
         Stall = "stall",
+        /// It reads the responses to large reads late. The member must serve other large reads, and end every call properly.
+        Unread = "unread",
     }
 }
 

@@ -157,6 +157,8 @@ verbs! {
     Recover, RecoverSpec, "recover";
     /// Connects a client that violates the protocol, or that stops in the middle of large calls.
     Misbehave, MisbehaveSpec, "misbehave";
+    /// Causes an incident in a separate cluster, and checks the members' reaction and the manual's recovery procedure.
+    Drill, DrillSpec, "drill";
 }
 
 /// Action names from other fault injection tools, each with the equivalent to suggest in the error message.
@@ -397,6 +399,7 @@ impl Action {
             Action::Bind(bind) => return bind.names.iter().map(|(_, selector)| selector).collect(),
             Action::Member(member) => return member.node.iter().collect(),
             Action::Quiesce(_)
+            | Action::Drill(_)
             | Action::Mark(_)
             | Action::Compact(_)
             | Action::Users(_)

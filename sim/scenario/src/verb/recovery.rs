@@ -37,6 +37,29 @@ words! {
     }
 }
 
+words! {
+    /// An incident that a cluster cannot recover from without an operator.
+    pub enum Incident, "incident" {
+        /// A member whose disk was rolled back helps to elect a leader that lacks committed entries.
+        RolledBackQuorum = "rolled-back-quorum",
+        /// The members' data differs, and no majority has the same hash.
+        NoMajorityHash = "no-majority-hash",
+        /// A member loses its disk, and is started with wrong flags.
+        LostDisk = "lost-disk",
+        /// A value is corrupt in a cluster of one member.
+        LostValue = "lost-value",
+        /// A member's checkpoints are corrupt, it loses power while it rejoins, and its disk then fails again.
+        FailingDisk = "failing-disk",
+    }
+}
+
+section! {
+    /// The arguments of `drill`, which causes an incident in a separate cluster and follows the manual's procedure for it.
+    DrillSpec => Drill, "the step `drill`" {
+        /// The incident.
+        incident: Incident = needed(),
+    }
+}
 section! {
     /// The arguments of `recover`, which copies a member's disk and rehearses disaster recovery on the copy: `util check`,
     /// `util accept-loss` and `--force-new-cluster`. The cluster itself is not affected.

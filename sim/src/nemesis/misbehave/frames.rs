@@ -22,6 +22,15 @@ pub const END_HEADERS: u8 = 4;
 pub const PADDED: u8 = 8;
 pub const HAS_PRIORITY: u8 = 0x20;
 
+// HTTP/2 error codes.
+pub const PROTOCOL_ERROR: u32 = 1;
+pub const INTERNAL_ERROR: u32 = 2;
+pub const FLOW_CONTROL_ERROR: u32 = 3;
+pub const STREAM_CLOSED: u32 = 5;
+pub const FRAME_SIZE_ERROR: u32 = 6;
+pub const COMPRESSION_ERROR: u32 = 9;
+pub const ENHANCE_YOUR_CALM: u32 = 11;
+
 // Settings.
 pub const HEADER_TABLE_SIZE: u16 = 1;
 pub const ENABLE_PUSH: u16 = 2;
@@ -91,6 +100,19 @@ pub fn request(stream: u32, path: &str, changes: &[(&str, &str)]) -> Vec<u8> {
     frame(HEADERS, END_HEADERS, stream, &block(path, changes))
 }
 
+/// Decodes a big-endian number.
+pub fn number(bytes: &[u8]) -> u32 {
+    bytes.iter().fold(0, |number, byte| number << 8 | u32::from(*byte))
+}
+
+/// A frame from the member.
+pub struct Frame {
+    pub kind: u8,
+    pub flags: u8,
+    pub stream: u32,
+    pub payload: Vec<u8>,
+}
+
 /// How a member reacted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reaction {
@@ -132,16 +154,20 @@ impl Peer {
         self.send([b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), settings(&values), frame(SETTINGS, ACK, 0, &[])]).await
     }
 
+    pub async fn read(&mut self) -> Option<Frame> {
+        let mut head = [0; 9];
+        self.io.read_exact(&mut head).await.ok()?;
+        let mut payload = vec![0; number(&head[..3]) as usize];
+        self.io.read_exact(&mut payload).await.ok()?;
+        Some(Frame { kind: head[3], flags: head[4], stream: number(&head[5..]), payload })
+    }
+
     /// Reads frames until `stream` or the connection ends, or until a ping with the payload `b"sentinel"` is acknowledged.
     pub async fn reaction(&mut self, stream: u32) -> Option<Reaction> {
         self.body.clear();
         loop {
-            let mut head = [0; 9];
-            self.io.read_exact(&mut head).await.ok()?;
-            let number = |bytes: &[u8]| bytes.iter().fold(0, |number, byte| number << 8 | u32::from(*byte));
-            let (kind, flags, is_ours) = (head[3], head[4], number(&head[5..]) == stream);
-            let mut payload = vec![0; number(&head[..3]) as usize];
-            self.io.read_exact(&mut payload).await.ok()?;
+            let Frame { kind, flags, stream: target, payload } = self.read().await?;
+            let is_ours = target == stream;
             match kind {
                 // Without an error code, the member is shutting down.
                 GOAWAY => return Some(number(&payload[4..8])).filter(|code| *code != 0).map(Reaction::GoAway),
@@ -169,7 +195,8 @@ impl Peer {
         self.trailers.windows(text.len()).any(|window| window == text.as_bytes())
     }
 
-    fn field(&self, name: &str) -> Option<&str> {
+    /// Returns a field of the last header block.
+    pub fn field(&self, name: &str) -> Option<&str> {
         let end = self.trailers.windows(name.len()).position(|window| window == name.as_bytes())? + name.len();
         str::from_utf8(self.trailers.get(end + 1..)?.get(..self.trailers[end].into())?).ok()
     }

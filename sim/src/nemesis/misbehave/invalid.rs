@@ -5,14 +5,6 @@ use super::Below;
 use super::frames::Reaction::{GoAway, Page, Reset, Status};
 use super::frames::*;
 
-// HTTP/2 error codes.
-const PROTOCOL_ERROR: u32 = 1;
-const FLOW_CONTROL_ERROR: u32 = 3;
-const STREAM_CLOSED: u32 = 5;
-const FRAME_SIZE_ERROR: u32 = 6;
-const COMPRESSION_ERROR: u32 = 9;
-const ENHANCE_YOUR_CALM: u32 = 11;
-
 // gRPC codes.
 const UNKNOWN: u8 = 2;
 const RESOURCE_EXHAUSTED: u8 = 8;

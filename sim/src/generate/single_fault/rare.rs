@@ -1,0 +1,143 @@
+//! Situations that random faults almost never produce, because they need much data, much time or an operator.
+
+use evenkeel_scenario::Word;
+use evenkeel_scenario::verb::Incident;
+
+use super::{BRIEF_REQUEST, Fault, Run, START, strict};
+use crate::generate::choice::Choices;
+use crate::generate::draft::{Draft, Table};
+use crate::generate::misbehavior::BUDGET_BYTES;
+
+/// The situations with their weights. Those with many variants are more likely, and expensive ones less.
+pub(super) const SITUATIONS: [((&str, Fault), f64); 7] = [
+    (("large responses are not read", responses_are_not_read), 6.0),
+    (("an operator handles an incident", incident_is_handled), 10.0),
+    (("the leader loses its quorum", leader_loses_quorum), 1.0),
+    (("the cluster is downgraded", cluster_is_downgraded), 1.5),
+    (("the followers' disks are full", follower_disks_are_full), 1.5),
+    (("many leases expire at once", many_leases_expire), 1.0),
+    (("the store has many keys and watchers", store_is_large), 1.0),
+];
+
+/// Small requests are not affected while large responses wait for memory.
+fn responses_are_not_read(run: &mut Run, choices: &mut Choices) {
+    run.draft.cluster.set("nodes", 1);
+    Draft::set_limit(&mut run.draft.cluster, "bytes_in_flight", BUDGET_BYTES);
+    if choices.chance("rare/in-parts", 0.5) {
+        Draft::set_limit(&mut run.draft.cluster, "whole_list_bytes", choices.log_whole("rare/part", 64 << 10, 1 << 20));
+    }
+    run.draft.clients[0].set("mix", "{ put = 1, get = 1 }");
+    let values = choices.log_whole("rare/values", 3, 30);
+    let bytes = choices.log_whole("rare/bytes", 800_000, 2_400_000) / values;
+    let puts = (0..values).map(|number| format!("{} put large/{number} size={bytes}", run.time(START - 2.0)));
+    run.draft.clients.push(Table::new().text("id", "large").with("ops", format!("{:?}", Vec::from_iter(puts))));
+    run.end_with(run.step(START, "misbehave").text("how", "unread"));
+    run.expect_served_within(BRIEF_REQUEST);
+}
+
+/// The step has its own cluster and its own checks.
+fn incident_is_handled(run: &mut Run, choices: &mut Choices) {
+    run.draft.cluster.set("nodes", 1);
+    run.draft.clients[0].set("rate", 4);
+    run.end_with(run.step(START, "drill").text("incident", choices.pick("rare/incident", Incident::ALL).0));
+}
+
+/// The leader steps down after one or two election timeouts. It then waits for at least three more before it campaigns, so that
+/// the others can elect a leader even without pre-vote.
+fn leader_loses_quorum(run: &mut Run, _: &mut Choices) {
+    run.period.1 = START + 3.7;
+    run.draft.cluster.set("pre_vote", false);
+    run.add(run.step(START - 0.5, "bind").text("L", "leader"));
+    run.add(run.step(START, "cut").text("id", "deaf").text("link", "others -> L"));
+    run.expect_at_end(
+        "the leader steps down",
+        format!("count(step_down(L)) in {} == 1", run.range(START, START + 2.2)),
+    );
+    run.draft.expects.push(strict("the former leader backs off").text("always", "role(L) != 'candidate' while deaf"));
+}
+
+/// The leader ends the downgrade once every member runs the older release.
+fn cluster_is_downgraded(run: &mut Run, choices: &mut Choices) {
+    let (from, to) = choices.pick("rare/releases", &[("3.7", "3.6"), ("3.6", "3.5")]);
+    run.draft.cluster.set("release", format!("{from:?}"));
+    run.draft.clients[0].set("mix", "{ put = 3, get = 1, lease = 0.2, watch = 0.2 }");
+    run.draft.clients[0].set("rate", 10);
+    run.add(run.step(START, "downgrade").text("to", to));
+    let roll =
+        Table::new().text("after", "downgrade.enabled").text("do", "roll").text("to", to).text("wait", "healthy");
+    run.end_with(roll.text("order", choices.pick("rare/order", &["followers-then-leader", "leader-first", "random"])));
+    let complete = format!("all(storage_version == '{to}') && cluster_version == '{to}' && !downgrade.enabled");
+    let expect = strict("the downgrade completes").text("after", "quiesce").text("within", "10s");
+    run.draft.expects.push(expect.text("that", complete));
+}
+
+/// The leader has space, so it must ask its followers why nothing is committed, and then tell its clients.
+fn follower_disks_are_full(run: &mut Run, _: &mut Choices) {
+    // It asks after the request timeout, which is 5 s plus two election timeouts.
+    run.period.1 = START + 6.0 + 6_000.0 / run.election_ms;
+    run.draft.cluster.set("nodes", 3);
+    run.draft.cluster.set("segment_bytes", 4_096);
+    run.draft.clients[0].set("on", "\"leader\"");
+    run.draft.clients[0].set("value_size", "\"500..1500\"");
+    run.draft.clients[0].set("timeout", "\"500ms\"");
+    run.add(run.step(START, "disk").text("node", "followers").text("error", "enospc"));
+    run.expect_at_end("writes are rejected for lack of space", "any(errors(w) == 'no_space')".into());
+    run.expect_leader_stays();
+}
+
+/// A new leader gives all leases the same deadline. It must revoke them at the configured rate, neither faster nor much slower.
+fn many_leases_expire(run: &mut Run, choices: &mut Choices) {
+    /// The number of leases that each scan may revoke. There are two scans per second.
+    const PER_SCAN: u64 = 100;
+    const TTL_SECONDS: u64 = 3;
+    let (leases, second) = (choices.range("rare/leases", 3 * PER_SCAN, 4 * PER_SCAN), 1_000.0 / run.election_ms);
+    run.draft.cluster.set("nodes", 3);
+    Draft::set_limit(&mut run.draft.cluster, "revoked_per_look", PER_SCAN);
+    let granted = |number| run.time(START + second * number as f64 / leases as f64);
+    let grants =
+        Vec::from_iter((0..leases).map(|number| format!("{} grant l{number} ttl={TTL_SECONDS}", granted(number))));
+    run.draft.clients.push(Table::new().text("id", "holders").with("ops", format!("{grants:?}")));
+    let transferred = START + 1.5 * second;
+    run.add(run.step(transferred, "transfer"));
+    // The new leader adds one election timeout to each TTL.
+    let due = transferred + 1.0 + TTL_SECONDS as f64 * second;
+    run.period.1 = due + 4.5 * second;
+    let early = format!("count(lease_expired) in {} <= {}", run.range(START, due + 0.95 * second), 2 * PER_SCAN);
+    run.expect_at_end("revocations are spread", early);
+    run.expect("all leases expire", "count(lease_expired)", &format!(">= {leases}"));
+    run.expect_served_within(BRIEF_REQUEST);
+}
+
+/// The trees that index keys and watchers grow by several levels, are sent in a Raft snapshot, and shrink again.
+fn store_is_large(run: &mut Run, choices: &mut Choices) {
+    const KEYS_PER_TXN: u64 = 100;
+    let txns = choices.range("rare/txns", 11, 20);
+    let keys = txns * KEYS_PER_TXN;
+    run.period.1 = START + 4.0;
+    run.draft.cluster.set("nodes", 3);
+    run.draft.cluster.set("snapshot_count", 20);
+    run.draft.cluster.set("snapshot_catchup", 5);
+    run.choose_follower();
+    run.add(run.step(START, "cut").text("link", "F -/- others").text("for", run.time(1.5)));
+    let mut span = |longest| {
+        let first = choices.range("rare/first", 0, keys - longest);
+        format!("m/{first:04}..m/{:04}", first + choices.range("rare/length", longest / 2, longest))
+    };
+    let mut ops = Vec::new();
+    let mut add = |after, operation: String| ops.push(format!("{} {operation}", run.time(START + after)));
+    (0..60)
+        .for_each(|number| add(-0.4, format!("watch {} for={}", span(20), run.time(2.0 + f64::from(number) / 20.0))));
+    for txn in 0..txns {
+        let puts = (0..KEYS_PER_TXN).map(|number| format!("put m/{:04}", number * txns + txn));
+        add(txn as f64 / txns as f64, format!("txn {}", Vec::from_iter(puts).join(" ; ")));
+    }
+    add(1.2, "range ..".into());
+    for after in [2.0, 2.6, 3.2] {
+        add(after, format!("delete {}", span(keys * 3 / 4)));
+        add(after + 0.2, "compact back=0".into());
+        add(after + 0.4, format!("range {} descending limit=50", span(keys)));
+    }
+    run.draft.clients.push(Table::new().text("id", "many").text("on", "leader").with("ops", format!("{ops:?}")));
+    run.expect("the snapshot arrives", "count(snapshot(F))", ">= 1");
+    run.expect_served_within(BRIEF_REQUEST);
+}

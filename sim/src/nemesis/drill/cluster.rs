@@ -1,0 +1,261 @@
+//! The cluster of a drill, with the actions of its operator. Members are identified by their position, from 0.
+
+use std::fmt::Display;
+use std::ops::Range;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use evenkeel::Server;
+use evenkeel::cluster::bootstrap::initial_members;
+use evenkeel::config::Config;
+use evenkeel::env::{Event, InjectedFault, Observer};
+use evenkeel_client::raw::Channel;
+use evenkeel_client::{Client, GetOptions};
+use evenkeel_disk_model::{Crash, Keep};
+use evenkeel_raft::NodeId;
+
+use crate::env::disk::SimDisk;
+use crate::env::net::{Effect, Kinds, Rule, RuleId};
+use crate::nemesis::recover::require;
+use crate::nemesis::side_cluster::{MACHINES, QUICK_DISK, SideCluster, client_url, name};
+
+/// The time within which the cluster must react to an action.
+const TIMEOUT: Duration = Duration::from_secs(20);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// A rejoin changes the list of files about this often.
+const FILE_CHANGES_MAX: u64 = 14;
+
+pub fn key(number: u64) -> String {
+    format!("key/{number:03}")
+}
+
+pub fn value(number: u64) -> String {
+    format!("value/{number:03}")
+}
+
+/// Injects a fault once.
+#[derive(Default)]
+struct Injector(Mutex<Option<InjectedFault>>);
+
+impl Observer for Injector {
+    fn observe(&self, _: Event<'_>) {}
+
+    fn injects(&self, fault: InjectedFault) -> bool {
+        self.0.lock().expect("one thread").take_if(|armed| *armed == fault).is_some()
+    }
+}
+
+struct Member {
+    id: NodeId,
+    config: Config,
+    disk: SimDisk,
+    injector: Arc<Injector>,
+    server: Option<Server>,
+}
+
+pub struct DrillCluster<'a> {
+    side: &'a SideCluster<'a>,
+    members: Vec<Member>,
+}
+
+impl<'a> DrillCluster<'a> {
+    /// Starts a new cluster, and waits until all members serve. `flags` applies to every start of a member.
+    pub async fn bootstrap(
+        side: &'a SideCluster<'a>,
+        size: usize,
+        flags: impl Fn(&mut Config),
+    ) -> Result<Self, String> {
+        let mut cluster = DrillCluster { side, members: Vec::new() };
+        for &machine in &MACHINES[..size] {
+            let mut config = side.config(machine);
+            config.initial_cluster.truncate(size);
+            flags(&mut config);
+            let id = NodeId(initial_members(&config).map_err(|error| error.to_string())?.0.member);
+            side.add(machine, id);
+            let disk = SimDisk::new(&name(machine), &side.nemesis.draws, QUICK_DISK);
+            cluster.members.push(Member { id, config, disk, injector: Arc::default(), server: None });
+        }
+        for member in 0..size {
+            cluster.start(member, |_| {}).await?;
+        }
+        for member in 0..size {
+            cluster.require_keys(member, 0).await?;
+        }
+        Ok(cluster)
+    }
+
+    /// Returns the ID with which the member was bootstrapped.
+    pub fn id(&self, member: usize) -> NodeId {
+        self.members[member].id
+    }
+
+    pub fn peer_urls(&self, member: usize) -> Vec<String> {
+        self.members[member].config.initial_advertise_peer_urls.clone()
+    }
+
+    pub fn disk(&self, member: usize) -> &SimDisk {
+        &self.members[member].disk
+    }
+
+    pub fn client(&self, member: usize) -> Client {
+        Channel::pinned(&client_url(MACHINES[member]), self.side.client_options(None).with_timeout(TIMEOUT / 4)).into()
+    }
+
+    /// Starts a member. `flags` applies only to this start.
+    pub async fn start(&mut self, member: usize, flags: impl FnOnce(&mut Config)) -> Result<(), String> {
+        let Member { id, config, disk, injector, server } = &mut self.members[member];
+        let mut config = config.clone();
+        flags(&mut config);
+        let started = self.side.serve((MACHINES[member], *id), config, disk, injector.clone()).await;
+        *server = Some(started.map_err(|error| format!("member {member} does not start: {error}"))?);
+        Ok(())
+    }
+
+    /// Starts a member, and crashes it after a random number of changes to its list of files, or else once it has started.
+    pub async fn crash_during_start(&mut self, member: usize) -> Result<(), String> {
+        let (side, disk) = (self.side, self.disk(member).clone());
+        let files_change = async {
+            for _ in 0..=side.below("changes", FILE_CHANGES_MAX) {
+                let before = disk.files();
+                while disk.files() == before {
+                    side.nemesis.run_log.time().sleep(QUICK_DISK.name.start).await;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            started = self.start(member, |_| {}) => started?,
+            () = files_change => {}
+        }
+        self.crash(member, if side.below("crash", 2) == 0 { Crash::Kill } else { Crash::PowerLoss(Keep::Nothing) });
+        Ok(())
+    }
+
+    pub fn power_off(&mut self, member: usize) {
+        self.crash(member, Crash::PowerLoss(Keep::Nothing));
+    }
+
+    fn crash(&mut self, member: usize, how: Crash) {
+        self.disk(member).crash(how);
+        self.side.kill_machine(MACHINES[member], self.id(member));
+        self.members[member].server = None;
+    }
+
+    /// Stops all members, starts one with `--force-new-cluster`, and restarts it without that flag.
+    pub async fn force_new_cluster(&mut self, member: usize) -> Result<(), String> {
+        (0..self.members.len()).for_each(|member| self.power_off(member));
+        self.start(member, |config| config.force_new_cluster = true).await?;
+        self.power_off(member);
+        self.start(member, |_| {}).await
+    }
+
+    /// Drops all messages between a member and its peers, until the returned rules are healed.
+    pub fn isolate(&self, member: usize) -> Vec<RuleId> {
+        let id = self.id(member);
+        let peers = self.members.iter().map(|peer| peer.id).filter(|peer| *peer != id);
+        let cut = |(from, to)| self.side.net.add_rule(Rule { from, to, kinds: Kinds::ALL, effect: Effect::Drop(1.0) });
+        peers.flat_map(|peer| [(id, peer), (peer, id)]).map(cut).collect()
+    }
+
+    pub fn heal(&self, rules: Vec<RuleId>) {
+        rules.into_iter().for_each(|rule| _ = self.side.net.remove_rule(rule));
+    }
+
+    /// Makes the member apply the next suitable entry wrongly.
+    pub fn inject(&self, member: usize, fault: InjectedFault) {
+        *self.members[member].injector.0.lock().expect("one thread") = Some(fault);
+    }
+
+    /// Stops a member, and flips a bit at the end of each of its checkpoints.
+    pub fn corrupt_checkpoints(&mut self, member: usize) {
+        self.power_off(member);
+        let checkpoints = self.disk(member).files().into_iter().filter(|(file, _)| file.ends_with(".ckpt"));
+        checkpoints.for_each(|(file, len)| _ = self.disk(member).rot(&file, len - 1, 1));
+    }
+
+    /// Flips a bit of a value in the member's WAL.
+    pub fn corrupt(&self, member: usize, value: &str) -> Result<(), String> {
+        let disk = self.disk(member);
+        let locate = |(file, len): (String, u64)| {
+            let bytes = disk.peek(&file, 0, len as usize)?;
+            Some((file, bytes.windows(value.len()).position(|window| window == value.as_bytes())? as u64))
+        };
+        let (file, offset) =
+            disk.files().into_iter().find_map(locate).ok_or("an acknowledged value is not on the disk")?;
+        disk.rot(&file, offset + self.side.below("offset", value.len() as u64), 1 << self.side.below("bit", 8));
+        Ok(())
+    }
+
+    /// Repeats an action until it succeeds, for at most [`TIMEOUT`].
+    pub async fn retry<T, E: Display, F: Future<Output = Result<T, E>>>(
+        &self,
+        action: &str,
+        attempt: impl Fn() -> F,
+    ) -> Result<T, String> {
+        let time = self.side.nemesis.run_log.time();
+        let deadline = time.now() + TIMEOUT;
+        loop {
+            match attempt().await {
+                Ok(result) => return Ok(result),
+                Err(error) if deadline < time.now() => {
+                    return Err(format!("{action} still fails after {TIMEOUT:?}: {error}"));
+                }
+                Err(_) => {}
+            }
+            time.sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    /// Writes the keys with these numbers through a member.
+    pub async fn write(&self, member: usize, numbers: Range<u64>) -> Result<(), String> {
+        let client = self.client(member);
+        for number in numbers {
+            self.retry("a write", || client.put(key(number), value(number), None)).await?;
+        }
+        Ok(())
+    }
+
+    /// Requires that a linearizable read on the member returns exactly the first `count` keys.
+    pub async fn require_keys(&self, member: usize, count: u64) -> Result<(), String> {
+        let client = self.client(member);
+        let read = self.retry("a read", || client.get("", Some(GetOptions::new().with_all_keys()))).await?;
+        let text = |bytes: &[u8]| bytes.escape_ascii().to_string();
+        let found = Vec::from_iter(read.kvs().iter().map(|kv| (text(kv.key()), text(kv.value()))));
+        let expected = Vec::from_iter((0..count).map(|number| (key(number), value(number))));
+        require(found == expected, || format!("member {member} must have the first {count} keys, but it has {found:?}"))
+    }
+
+    /// Requires that a running member stops with an error that contains `cause`.
+    pub async fn require_exit(&mut self, member: usize, cause: &str) -> Result<(), String> {
+        let server = self.members[member].server.as_ref().expect("the member was started");
+        let outcome = tokio::select! {
+            biased;
+            outcome = server.wait() => outcome,
+            () = self.side.nemesis.run_log.time().sleep(TIMEOUT) => Ok(()),
+        };
+        self.require_error(member, "stop", outcome, cause)
+    }
+
+    /// Requires that a start with these flags fails with an error that contains `cause`.
+    pub async fn require_refusal(
+        &mut self,
+        member: usize,
+        flags: impl FnOnce(&mut Config),
+        cause: &str,
+    ) -> Result<(), String> {
+        let outcome = self.start(member, flags).await;
+        self.require_error(member, "refuse to start", outcome, cause)
+    }
+
+    fn require_error(
+        &mut self,
+        member: usize,
+        action: &str,
+        outcome: Result<(), String>,
+        cause: &str,
+    ) -> Result<(), String> {
+        self.power_off(member);
+        let actual = outcome.err().unwrap_or_else(|| "it is running".into());
+        require(actual.contains(cause), || format!("member {member} must {action} with \"{cause}\"; instead, {actual}"))
+    }
+}
