@@ -385,6 +385,11 @@ impl Durability {
             // log is obsolete.
             log.restart_durable(end, end_term);
         }
+        if log.replaces_forgotten(end, end_term) && (log.placed.get(end) == Some(end_term) || log.placed.base() == end)
+        {
+            // Either case, for replaced entries of which the checker knows only that they are from older terms.
+            log.restart_durable(end, end_term);
+        }
         let (last, durable) = (found.last_index.0, Index(log.durable.last()));
         if last < durable.0 {
             let message =

@@ -240,6 +240,19 @@ fn a_member_may_start_without_durable_entries_only_after_it_has_reported_their_c
 }
 
 #[test]
+fn an_unsynced_write_may_replace_the_entries_that_were_recovered_after_a_corruption() {
+    let member = MemberId(2);
+    let start = |index, term| boot(2, 2, index, term);
+    let stored = || (1..=4).flat_map(|index| [append(2, index, 1), entry(2, index, 1)]);
+    let recovered = || stored().chain([hard(2, 2, None), Observation::TailLost { member }, start(3, 1)]);
+    let installed = Observation::SnapshotInstalled { member, index: Index(2), term: Term(2) };
+    check(recovered().chain([append(2, 2, 2), start(2, 2)]), "");
+    check(recovered().chain([installed, start(2, 2)]), "");
+    check(recovered().chain([append(2, 2, 2), start(2, 1)]), "ends at i2, but entry i3 was durable");
+    check(recovered().chain([start(2, 2)]), "ends at i2, but entry i3 was durable");
+}
+
+#[test]
 fn a_second_replacement_keeps_the_disks_of_both_former_members_apart() {
     // No configuration changes, so only the first member on n2 is a voter.
     let replaced = || Observation::Replaced { member: MemberId(2) };
