@@ -385,8 +385,9 @@ impl Durability {
             // log is obsolete.
             log.restart_durable(end, end_term);
         }
-        if log.replaces_forgotten(end, end_term) && (log.placed.get(end) == Some(end_term) || log.placed.base() == end)
-        {
+        let was_received = log.snapshot < end && (log.placed.get(end) == Some(end_term) || log.placed.base() == end);
+        let is_newest = log.durable.get(log.durable.last()).is_none_or(|durable| durable < end_term);
+        if was_received && is_newest && log.replaces_forgotten(end, end_term) {
             // Either case, for replaced entries of which the checker knows only that they are from older terms.
             log.restart_durable(end, end_term);
         }
