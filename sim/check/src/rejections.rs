@@ -16,6 +16,7 @@
 //! | Corrupt data | Corruption was injected, and for a range it was injected on this member |
 //! | A member prevents a new data format | It is down, or the cluster was not steady. No member runs an older build |
 //! | `connection reset` | The member's process has ended at some time before |
+//! | `connection refused` | The member has never booted, or as for a broken connection |
 //! | A timeout, a leader change or a broken connection | The cluster was not steady: see [`Limits::settle_nanos`]. A Raft snapshot also explains a timeout |
 //!
 //! The quota is also checked in the other direction, and so is the NOSPACE alarm (`quota.rs`). Other checkers cover the
@@ -252,6 +253,11 @@ impl Rejections {
         self.stopped.iter().any(|stopped| [*stopped, MemberId::ANY].contains(&member))
     }
 
+    /// Every member reports [`Condition::Down`] from its boot until it is ready.
+    fn has_never_booted(&self, member: MemberId) -> bool {
+        member != MemberId::ANY && !self.held.contains_key(&(Condition::Down, member))
+    }
+
     fn has_installed_snapshot(&self, member: MemberId, since: u64) -> bool {
         self.installed.iter().any(|(it, at)| [*it, MemberId::ANY].contains(&member) && since <= *at)
     }
@@ -343,6 +349,9 @@ impl Rejections {
             (self.was_unsteady(sent) || held(Condition::Down, MemberId::ANY), "all members were running and connected")
         } else if says("connection reset") && self.has_stopped(error.member) {
             // A client learns that a process has died only when it next uses the connection.
+            return None;
+        } else if says("connection refused") && self.has_never_booted(error.member) {
+            // A new member may start long after its addition was committed, when the cluster is steady again.
             return None;
         } else if says("authentication timed out") {
             // This is not a member's error. The caller's own deadline has passed while the client library was logging in.

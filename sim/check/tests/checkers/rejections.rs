@@ -81,6 +81,13 @@ fn a_connection_is_reset_only_after_the_process_of_its_member_has_ended() {
 }
 
 #[test]
+fn a_new_member_refuses_connections_only_until_it_has_started() {
+    let started = |member| [true, false].map(|holds| condition(member, Condition::Down, holds));
+    assert!(is_justified("connection refused", put(1), &started(N2)));
+    assert!(!is_justified("connection refused", put(1), &started(N1)));
+}
+
+#[test]
 fn a_member_that_becomes_ready_while_it_shuts_down_is_still_shutting_down() {
     let ready = condition(N1, Condition::Down, false);
     assert!(is_justified("server stopped", put(1), &[Observation::Stopping { member: N1 }, ready.clone()]));
