@@ -388,7 +388,7 @@ impl Durability {
         let was_received = log.snapshot < end && (log.placed.get(end) == Some(end_term) || log.placed.base() == end);
         let is_newest = log.durable.get(log.durable.last()).is_none_or(|durable| durable < end_term);
         if was_received && is_newest && log.replaces_forgotten(end, end_term) {
-            // Either case, for replaced entries of which the checker knows only that they are from older terms.
+            // An unsynced write or snapshot from a newer leader replaced entries that the checker no longer tracks.
             log.restart_durable(end, end_term);
         }
         let (last, durable) = (found.last_index.0, Index(log.durable.last()));

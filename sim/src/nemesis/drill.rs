@@ -148,8 +148,8 @@ async fn lost_disk(side: &SideCluster<'_>) -> Result<(), String> {
     cluster.require_keys(lost, keys).await
 }
 
-/// A member with corrupt checkpoints rejoins by itself, wherever a crash interrupts that. It must not do so while the others
-/// have no leader, nor a second time.
+/// A member with corrupt checkpoints rejoins automatically, even if crashes interrupt it. It must not do so while the
+/// others have no leader, nor a second time.
 async fn failing_disk(side: &SideCluster<'_>) -> Result<(), String> {
     const CAUSE: &str = "cannot trust its data";
     let (failing, other, keys) = (0, 1, writes(side));
