@@ -152,8 +152,9 @@ impl Consensus {
         failpoint!(self.context, "propose.before");
         let (first_leader, began) = (self.standing().leader, self.context.now());
         let deadline = began + self.context.request_timeout();
-        let awaited = self.await_until(id, deadline);
+        let mut awaited = self.await_until(id, deadline);
         self.try_send_input(Input::Propose { data: Data::clone(data), only_in_term, id })?;
+        awaited.is_proposed = true;
         let mut outcome = awaited.await;
         if matches!(outcome, Err(RequestError::Timeout)) && deadline <= self.context.now() {
             let leader = self.standing().leader;
@@ -265,7 +266,7 @@ impl Consensus {
     fn await_until(&self, id: u64, deadline: Duration) -> Awaited<'_> {
         self.waiters.add(id, deadline);
         self.context.metrics.proposal_pending(1);
-        Awaited { consensus: self, id, is_answered: false }
+        Awaited { consensus: self, id, is_answered: false, is_proposed: false }
     }
 
     /// Whether a caller on this member is waiting for request `id`.
@@ -296,6 +297,8 @@ pub(crate) struct Awaited<'a> {
     consensus: &'a Consensus,
     id: u64,
     is_answered: bool,
+    /// As in etcd, a proposal counts as failed if its caller cancels it or reaches its own deadline.
+    is_proposed: bool,
 }
 
 impl Future for Awaited<'_> {
@@ -314,6 +317,9 @@ impl Drop for Awaited<'_> {
             self.is_answered = true);
         if !self.is_answered {
             self.consensus.waiters.forget(self.id);
+            if self.is_proposed {
+                self.consensus.context.metrics.proposal_failed();
+            }
         }
         self.consensus.context.metrics.proposal_pending(-1);
     }
