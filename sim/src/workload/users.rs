@@ -224,6 +224,13 @@ impl Client {
         }
     }
 
+    /// Reports the newest revision that a user has received on a watch. A resumed watch has a new key and its own login.
+    pub(super) fn watch_reached(&self, watch: WatchKey, events: &[Event]) {
+        if let Some(last) = events.last().filter(|_| self.group.knobs.user.is_some()) {
+            self.tell(AuthEvent::WatchDelivered(OpId(WATCH_OPS + watch.0), last.kv.modified));
+        }
+    }
+
     /// Reports the end of a user's watch. Returns the rejection if `reason` says that the user may not watch.
     pub(super) fn watch_ended(&self, watch: WatchKey, reason: &str) -> Option<Rejection> {
         self.group.knobs.user.as_ref()?;

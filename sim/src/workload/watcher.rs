@@ -506,6 +506,7 @@ impl<'a> WatchStream<'a> {
         if let Some(last) = events.last().filter(|_| !message.fragment) {
             line.next = line.next.max(last.kv.modified.next());
         }
+        client.watch_reached(line.key, &events);
         run_log.observe(Observation::WatchEvents { watch: line.key, header, events, fragment: message.fragment });
         None
     }

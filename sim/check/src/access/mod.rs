@@ -10,7 +10,7 @@
 //! | Outcome | Requirement |
 //! |---|---|
 //! | Succeeded or applied | An era with its revision allows it, and the token's password is current then. |
-//! | Watch event | The user may read the key in some era from the event's revision on. |
+//! | Watch event | The user may read the key in some era from the event's revision on, and was not deleted between its login and that revision. |
 //! | Permission denied | Some era does not allow the request. |
 //! | Unauthenticated | The token is missing or expired, or predates a password change, restart or snapshot. |
 //! | Login | In some era, the password is right if the login succeeded, or wrong if it failed. |
@@ -72,6 +72,8 @@ pub enum AuthEvent {
     /// Such a call has ended with "user name not found". As in etcd, that error rejects a caller whose own user does not exist, so it
     /// proves that the call was authorized only if the caller is anonymous or its user exists.
     UserNotFound(OpId, &'static str),
+    /// A watch that was reported with `Calls`, and that has used the same token since, delivered an event of this revision.
+    WatchDelivered(OpId, Revision),
 }
 
 #[doc(hidden)]
@@ -192,6 +194,7 @@ impl Access {
                 let told = if succeeded { "was authenticated with a wrong" } else { "was rejected with the correct" };
                 (!fits).then(|| format!("user {} {told} password ({})", login.user, login.password))
             }
+            AuthEvent::WatchDelivered(op, revision) => self.outlived_user(op, revision),
             AuthEvent::Saw(user, key, revision) => {
                 let (user, key) = (user.unwrap_or_else(|| "nobody".to_owned()), KeyRange::one(key));
                 let eras = &self.eras[self.eras.partition_point(|era| era.revision < revision).saturating_sub(1)..];
@@ -211,6 +214,18 @@ impl Access {
         let eras = &self.eras[if is_local { self.local_era(&call) } else { call.era }..];
         (eras.iter().all(|era| era.rights.enabled && is_authorized(&call, &era.rights)))
             .then(|| format!("{} authorized {rpc} for a caller who may not use it", call.member))
+    }
+
+    /// Describes the violation if the user of a watch was deleted before `revision`. A new user of the same name does not inherit
+    /// the watch.
+    fn outlived_user(&self, op: OpId, revision: Revision) -> Option<String> {
+        let login = self.calls.get(&op)?.login.as_ref().filter(|login| !self.precedes_rollback(login.during.start))?;
+        let eras = &self.eras[self.era_at(login.during.end + 1)..];
+        let deleted = 1 + eras.windows(2).position(|pair| {
+            pair[0].rights.passwords.contains_key(&login.user) && !pair[1].rights.passwords.contains_key(&login.user)
+        })?;
+        (eras[deleted].revision < revision && eras[deleted..].iter().all(|era| era.rights.enabled))
+            .then(|| format!("a watch sent {revision} to {}, who was deleted after logging in", login.user))
     }
 
     /// Records that the member has started or installed a Raft snapshot, after which it may reject earlier tokens.

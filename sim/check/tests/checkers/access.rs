@@ -92,3 +92,15 @@ fn user_not_found_proves_authorization_only_if_the_caller_exists() {
         assert_eq!(holds(oracle, 21, AuthEvent::UserNotFound(OpId(1), "UserGet")), is_right, "{caller:?}");
     }
 }
+
+#[test]
+fn a_new_user_does_not_inherit_the_watch_of_a_deleted_one() {
+    let (oracle, read) = (&mut oracle(), Request::Range(Range::of(KeyRange::one("a"))));
+    assert!(holds(oracle, 11, AuthEvent::Calls(OpId(1), MemberId(1), read.clone(), Some(login("one", 9)))));
+    for (time, change) in (12..).zip([Change::DeleteUser { user: "app".into() }, password("two"), role(true)]) {
+        assert!(holds(oracle, time, AuthEvent::Changed(Index(time), Revision(5), change)));
+    }
+    assert!(holds(oracle, 22, AuthEvent::Calls(OpId(2), MemberId(1), read, Some(login("two", 20)))));
+    let events = [(1, 5), (1, 6), (2, 6)].map(|(op, revision)| AuthEvent::WatchDelivered(OpId(op), Revision(revision)));
+    assert_eq!(events.map(|event| holds(oracle, 30, event)), [true, false, true]);
+}
