@@ -21,8 +21,8 @@ use prost::Message;
 use self::frames::{END_STREAM, INITIAL_WINDOW_SIZE, Peer, data, grpc_message, request};
 use self::unread::{SlowReader, all_keys, repeated_read};
 use super::steps::Nemesis;
-use crate::cluster::Cluster;
 use crate::cluster::connection::ROOT;
+use crate::cluster::{Cluster, Host};
 
 /// The number of connections that a `protocol` step opens, one after the other.
 const CONNECTIONS: u64 = 12;
@@ -32,6 +32,9 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 const UNREAD: (u32, u32) = (2, 8);
 /// The number of connections of an `unread` step.
 const SLOW_READERS: u32 = 3;
+/// A budget has room for all responses of such a step if it has this size, and this many times that of the member's files.
+const AMPLE_BYTES: u64 = 256 << 20;
+const AMPLE_FACTOR: u64 = 64;
 /// The number of connections with an unfinished request.
 const UNFINISHED: u32 = 2;
 /// The size that an unfinished request announces, and the size of the request that must be served meanwhile. Both are in the same
@@ -132,7 +135,13 @@ impl Nemesis {
                 self.within_timeout(async { SlowReader::start(self.connect(number).await?, below).await }).await,
             );
         }
-        self.run_log.time().sleep(POLL_INTERVAL * (1 + below(10) as u32)).await;
+        // Another step may have calls that need the memory.
+        let machine = self.cluster.machine(number);
+        let budget = machine.config.capacity.bytes_in_flight as u64;
+        let may_lack_memory =
+            || budget < AMPLE_BYTES.max(AMPLE_FACTOR * machine.disk_bytes()) || self.has_other_faults();
+        let lacked_memory = may_lack_memory();
+        self.run_log.time().sleep(if lacked_memory { POLL_INTERVAL * (1 + below(10) as u32) } else { STALL_MIN }).await;
         let starved = tokio::select! {
             biased;
             read = self.connections[number as usize - 1].range(all_keys()) => {
@@ -140,9 +149,10 @@ impl Nemesis {
             }
             is_overdue = self.request_is_overdue() => is_overdue,
         };
+        let lacks_memory = lacked_memory || may_lack_memory();
         let wrong = tokio::select! {
             biased;
-            endings = join_all(readers.into_iter().map(SlowReader::resume)) => endings.into_iter().flatten().next(),
+            endings = join_all(readers.into_iter().map(|reader| reader.resume(lacks_memory))) => endings.into_iter().flatten().next(),
             is_overdue = self.request_is_overdue() => is_overdue.then(|| "does not complete a call that is read again".into()),
         };
         if !self.is_quiesced() {

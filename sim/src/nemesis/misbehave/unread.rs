@@ -1,10 +1,11 @@
 //! A client that requests large responses, does not read them for a while, and then reads whatever is left.
 //!
-//! The member may end such calls to free their memory. It must never end a call with a status in the middle of a message,
+//! The member may end such calls if it is short of memory. It must never end a call with a status in the middle of a message,
 //! because gRPC clients report that as `unexpected EOF`, and it must never report success for an incomplete result.
 
 use std::collections::BTreeMap;
 
+use evenkeel::error::RequestError;
 use evenkeel_proto::etcdserverpb as pb;
 use prost::Message;
 
@@ -15,6 +16,8 @@ use super::frames::*;
 const CALLS_MAX: u64 = 3;
 /// A flow control window that no response fills.
 const OPEN_WINDOW: u32 = 1 << 30;
+/// The size of the SHA-256 hash that follows a backup's file.
+const BACKUP_HASH_BYTES: u64 = 32;
 /// The gRPC codes `OK`, `DeadlineExceeded` and `Unavailable`.
 const OK: &str = "0";
 const DEADLINE_EXCEEDED: &str = "4";
@@ -71,23 +74,30 @@ impl Kind {
     }
 
     /// Checks a call that has ended with this status after these bytes.
-    fn check(self, status: &str, mut body: &[u8]) -> Result<(), &'static str> {
-        let (mut keys, mut count) = (0, None);
+    fn check(self, status: &str, mut body: &[u8], may_abort: bool) -> Result<(), &'static str> {
+        // These count the bytes of a backup, and otherwise keys.
+        let (mut received, mut announced) = (0, None);
         while !body.is_empty() {
             let split =
                 body.split_at_checked(5).and_then(|(head, rest)| rest.split_at_checked(number(&head[1..]) as usize));
             let (message, rest) = split.ok_or("in the middle of a message")?;
-            for range in self.ranges(message).map_err(|_| "after a message that cannot be decoded")? {
-                keys += range.kvs.len() as i64;
-                *count.get_or_insert(0) += range.count;
+            let undecodable = |_| "after a message that cannot be decoded";
+            for range in self.ranges(message).map_err(undecodable)? {
+                received += range.kvs.len() as u64;
+                *announced.get_or_insert(0) += range.count as u64;
+            }
+            if self == Kind::Backup {
+                let chunk = pb::SnapshotResponse::decode(message).map_err(undecodable)?;
+                received += chunk.blob.len() as u64;
+                announced.get_or_insert(received + chunk.remaining_bytes + BACKUP_HASH_BYTES);
             }
             body = rest;
         }
         match status {
-            OK if self == Kind::Backup || count == Some(keys) => Ok(()),
+            OK if announced == Some(received) => Ok(()),
             OK => Err("although the result is incomplete"),
             DEADLINE_EXCEEDED if self == Kind::RangeWithDeadline => Ok(()),
-            UNAVAILABLE => Ok(()),
+            UNAVAILABLE if may_abort => Ok(()),
             _ => Err("which has no cause"),
         }
     }
@@ -103,7 +113,7 @@ impl Kind {
             Kind::RangeStream => Vec::from_iter(pb::RangeStreamResponse::decode(message)?.range_response),
             Kind::Txn => pb::TxnResponse::decode(message)?.responses.into_iter().filter_map(range).collect(),
             Kind::Watch => pb::WatchResponse::decode(message).map(|_| Vec::new())?,
-            Kind::Backup => pb::SnapshotResponse::decode(message).map(|_| Vec::new())?,
+            Kind::Backup => Vec::new(),
         })
     }
 }
@@ -129,22 +139,29 @@ impl SlowReader {
     }
 
     /// Reads until the connection has ended, or all calls except for watches have. Returns a description of a wrong ending.
-    pub async fn resume(mut self) -> Option<String> {
+    pub async fn resume(mut self, lacks_memory: bool) -> Option<String> {
+        // A deadline that expires in the middle of a message ends the call in the same ways.
+        let may_abort = lacks_memory || self.calls.values().any(|(kind, _)| *kind == Kind::RangeWithDeadline);
         // The frames that the member sent before it closed the connection are checked too.
         _ = self.peer.send([settings(&[(INITIAL_WINDOW_SIZE, OPEN_WINDOW)])]).await;
         while self.calls.values().any(|(kind, _)| *kind != Kind::Watch) {
             let frame = self.peer.read().await?;
+            if frame.kind == GOAWAY && number(&frame.payload[4..8]) == ENHANCE_YOUR_CALM && !may_abort {
+                return Some("closes a connection with unread calls, although it has enough memory".into());
+            }
             let Some((kind, body)) = self.calls.get_mut(&frame.stream) else { continue };
             let wrong = match frame.kind {
                 HEADERS if frame.flags & END_STREAM != 0 => {
                     self.peer.trailers = frame.payload;
                     let status = self.peer.field("grpc-status").unwrap_or("none");
-                    kind.check(status, body).err().map(|why| format!("the status {status}, {why}"))
+                    // Other faults can also make a member unavailable.
+                    let may_abort = may_abort || !self.peer.says(RequestError::NoMemoryForResponse.text());
+                    kind.check(status, body, may_abort).err().map(|why| format!("the status {status}, {why}"))
                 }
                 // A client resumes a watch only after the first code, and repeats a request after REFUSED_STREAM.
                 RST_STREAM => match (number(&frame.payload), *kind) {
-                    (INTERNAL_ERROR, Kind::Watch | Kind::RangeStream | Kind::Backup) => None,
-                    (ENHANCE_YOUR_CALM, kind) if kind != Kind::Watch => None,
+                    (INTERNAL_ERROR, Kind::Watch | Kind::RangeStream | Kind::Backup) if may_abort => None,
+                    (ENHANCE_YOUR_CALM, kind) if kind != Kind::Watch && may_abort => None,
                     (code, _) => Some(format!("the HTTP/2 error code {code}")),
                 },
                 DATA => {
