@@ -47,6 +47,8 @@ pub struct AvailabilityConfig {
 struct Trial {
     /// The first [`TRIES`] attempts made after the cluster and the member had time for an election.
     tried: Vec<Moment>,
+    /// Whether there was any attempt, even one that came too early to count.
+    attempted: bool,
     served: bool,
 }
 
@@ -187,7 +189,8 @@ impl Availability {
         if !standing.up {
             return;
         }
-        let tried = &mut standing.trials[asked as usize].tried;
+        let Trial { tried, attempted, .. } = &mut standing.trials[asked as usize];
+        *attempted = true;
         if settled.max(standing.since_nanos + elections) <= at.nanos && tried.len() < TRIES {
             tried.push(at);
         }
@@ -218,6 +221,24 @@ impl Availability {
         if self.healed_at.is_some_and(|healed_at| healed_at < called) {
             self.members.entry(member).or_default().trials[asked as usize].served = true;
         }
+    }
+
+    /// Returns the time since which no fault has been active and no member has started. Returns `None` if the checker is
+    /// still waiting for a voter that was called, or for the end of an outage, so that it might yet report a violation.
+    pub fn recovered_since(&self, now_nanos: u64) -> Option<u64> {
+        let running = || self.members.iter().filter(|(_, standing)| standing.up);
+        let is_unproven = |(member, standing): (&MemberId, &MemberStatus)| {
+            self.votes(*member) && standing.trials.iter().any(|trial| trial.attempted && !trial.served)
+        };
+        let is_long = |since: Moment| since.nanos + self.config.election_timeout_nanos < now_nanos;
+        let waits =
+            running().any(is_unproven) || self.outages.iter().any(|outage| outage.unserved.is_some_and(is_long));
+        let healed_at = self.healed_at.filter(|_| !waits)?;
+        Some(running().map(|(_, standing)| standing.since_nanos).fold(healed_at.nanos, u64::max))
+    }
+
+    fn votes(&self, member: MemberId) -> bool {
+        self.configurations.all().all(|configuration| configuration.voters.contains(&member))
     }
 
     /// Records that no quorum is running, and discards the attempts made so far.
@@ -266,11 +287,10 @@ impl Availability {
             let trial = &standing.trials[asked as usize];
             let [first, .., last] = trial.tried[..] else { continue };
             let tried_enough = trial.tried.len() == TRIES;
-            let votes = self.configurations.all().all(|configuration| configuration.voters.contains(member));
             // A member that has just started gets as much time to catch up as the cluster gets for an election.
             let ready = settled.max(standing.since_nanos + self.elections());
             let overdue = ready.max(last.nanos) + SERVE_GRACE_NANOS < at.nanos;
-            if votes && standing.up && !trial.served && tried_enough && overdue {
+            if self.votes(*member) && standing.up && !trial.served && tried_enough && overdue {
                 let (seconds, what) = (seconds_since(healed_at, at), asked.word());
                 let message =
                     format!("{member} has served no {what} in the {seconds:.1} s since all faults were healed");

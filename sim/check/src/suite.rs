@@ -280,6 +280,15 @@ impl Checkers {
         watches.max(self.leases.decidable_from(latest)).max(self.locks.decidable_from(healed_at))
     }
 
+    /// Returns the time since which the cluster has been working without faults, or `None` if the availability checker
+    /// needs more requests to decide that.
+    pub fn recovered_since(&self, now_nanos: u64) -> Option<u64> {
+        match self.off.contains(availability::NAME) {
+            true => Some(0),
+            false => self.availability.recovered_since(now_nanos),
+        }
+    }
+
     #[doc(hidden)]
     #[deprecated(note = "renamed to `decidable_from`")]
     pub fn judged_from(&self, latest: u64) -> Option<u64> {

@@ -246,3 +246,24 @@ fn puts_that_stop_getting_through_in_quiet_are_caught() {
     }
     story.says("no put has succeeded since 20.0");
 }
+
+#[test]
+fn a_cluster_has_not_recovered_while_a_called_voter_has_not_served() {
+    let recovered = |story: &Story, seconds: u64| story.oracles.recovered_since(seconds * 1_000_000_000);
+    let mut story = Story::new();
+    story.see(0.5, Observation::Disturbed);
+    assert_eq!(recovered(&story, 1), None);
+    story.see(1.0, Observation::Calm);
+    story.elected(1.0);
+    story.put(1.1, 1.2, 2, false);
+    story.put(1.3, 1.4, 1, true);
+    story.read(1.5, 1.6, 2, false, true);
+    assert_eq!(recovered(&story, 2), None, "n2 has served no put");
+    story.put(2.1, 2.2, 2, true);
+    assert_eq!(recovered(&story, 3), Some(1_000_000_000));
+
+    story.see(3.0, Observation::Booted { member: MemberId(3), found: Default::default() });
+    story.put(4.0, 4.1, 1, false);
+    assert_eq!(recovered(&story, 5), Some(3_000_000_000));
+    assert_eq!(recovered(&story, 6), None, "puts have failed for more than an election timeout");
+}
