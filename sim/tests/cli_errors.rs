@@ -17,7 +17,8 @@ use evenkeel_sim::record::{RunEnd, RunInput, Verdict, World};
 const TOY: World = World {
     run: toy,
     mutants: || vec!["ci-ahead", "toy-abort", "toy-violation"],
-    switches: Vec::new,
+    // Generated scenarios use this switch.
+    switches: || vec!["no-fast-failover"],
     limits: evenkeel_sim::catalog::limits::all,
     points: evenkeel::member::failpoints::POINTS,
 };

@@ -153,3 +153,9 @@ fn recording_the_evidence_does_not_change_the_run() {
     };
     assert_eq!(hash(&[]), hash(&["--trace", "trace.jsonl"]));
 }
+
+#[test]
+fn an_unexpected_warning_is_quoted_with_its_member() {
+    let scenario = format!("{CLUSTER}expect = [{{ id = 'quiet', never = 'log.warning in 3s..8s' }}]");
+    assert_explains(&scenario, &["`log.warning` occurs", "on n3 at", "with the message \""], &[]);
+}

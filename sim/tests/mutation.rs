@@ -146,6 +146,11 @@ const CASES: &[MutationCase] = &[
     case("half-snapshots-are-stored-once", Mutant("snapshot-values-stored-twice"), "disk use is bounded"),
     case("half-dead-segments", Mutant("no-garbage-collection"), "disk use is bounded"),
     case("half-dead-segments", Mutant("collect-without-checkpoint"), "trust").seeds(37..38),
+    case(
+        "healthy-cluster-is-quiet",
+        Replace(&[("at = \"14s\"", "at = \"9s\""), ("at = \"15s\"", "at = \"10s\"")]),
+        "a healthy cluster is quiet",
+    ),
     case("reads-write-nothing", Mutant("read-through-log"), "nothing is appended"),
     case("watch-survives-leader-change", Mutant("watch-from-now"), "watch"),
     case("quiet-watches-are-told", Mutant("no-periodic-progress"), "watch"),

@@ -222,6 +222,16 @@ mutant_table! {
         "a member whose committed entries the leader lacks starts again as usual";
     SplitRaisesNoAlarm, "split-raises-no-alarm",
         "writes continue although no majority has the same data";
+    FixedElectionTimeout, "fixed-election-timeout",
+        "the election timeout is not randomized";
+    AnyExitIsSuspected, "any-exit-is-suspected",
+        "a follower starts an election when any peer exits, not only the leader";
+    ForwardedProposalDropped, "forwarded-proposal-dropped",
+        "a forwarded proposal is dropped if a leadership transfer is aborted";
+    CallsRunSerially, "calls-run-serially",
+        "a connection runs only one call at a time";
+    LeaderLossCounted, "leader-loss-counted",
+        "the metric for leader changes also counts the loss of a leader";
 }
 
 /// The set of mutants enabled in one member. Without the `mutants` feature, this type has no size.

@@ -117,6 +117,7 @@ impl Raft {
             }
             None => self.config.election_ticks + self.random.below(self.config.election_ticks),
         };
+        crate::mutant!(self.config.mutants, FixedElectionTimeout => self.ticks.timeout = self.ticks.timeout.min(self.config.election_ticks));
         self.ticks.timeout += self.backoff_ticks();
     }
 

@@ -73,6 +73,7 @@ impl Raft {
     }
 
     pub(crate) fn suspect(&mut self, peer: NodeId) {
+        crate::mutant!(self.config.mutants, AnyExitIsSuspected => let peer = self.leader().unwrap_or(peer));
         if self.config.pre_vote && matches!(self.stand, RoleState::Follower(_)) && self.leader() == Some(peer) {
             self.ticks.suspicion = SUSPICION_CAMPAIGNS;
             self.set_role(RoleState::follower(None));

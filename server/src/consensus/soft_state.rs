@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::ready::Role;
-use evenkeel_raft::{Index, NodeId, SoftState};
+use evenkeel_raft::{Index, NodeId, SoftState, mutant};
 use tokio::sync::watch;
 
 use super::Consensus;
@@ -130,6 +130,8 @@ impl Consensus {
         }
         self.term.store(standing.term.0, Ordering::Release);
         let before = self.standing.send_replace(standing);
+        mutant!(self.context.config.mutants, LeaderLossCounted, differs standing.leader.is_none() && before.leader.is_some() =>
+            self.context.metrics.leader_changes.inc());
         self.context.metrics.standing(
             standing.role == Role::Leader,
             standing.leader.map(|l| l.0),

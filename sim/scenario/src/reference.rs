@@ -34,7 +34,8 @@ that its failure prints. The sections are:
 | `[[expect]]` | Any number of expectations |
 
 A matrix parameter that has the name of a `[cluster]` key also sets that key. With `settle`, a run ends that long after
-`quiesce`, once no expectation is still waiting for its condition.
+`quiesce` and the last start of a member. It continues while an expectation is still waiting for its condition, or a voter
+has not yet served a write or a read that clients have tried since `quiesce`.
 
 ## Random values
 

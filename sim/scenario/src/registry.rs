@@ -145,6 +145,8 @@ const CLIENT: &[ArgKind] = &[ArgKind::Clients];
 const PERCENTILES: &[&str] = &["p50", "p90", "p99", "max"];
 const ROLES: &[&str] = &["leader", "follower", "candidate", "pre_candidate", "learner"];
 const BRANCHES: &[&str] = &["then", "else"];
+const MESSAGE_TYPES: &[&str] =
+    &["raft.vote", "raft.heartbeat", "raft.append", "raft.read", "raft.propose", "raft.snapshot", "peer.rpc"];
 const RELEASES: &[&str] = &["3.5", "3.6", "3.7"];
 /// The error kinds that `errors` can be compared with. The probe reports the last two as `unavailable`; they are listed
 /// so that files that use them remain valid.
@@ -250,6 +252,14 @@ pub const PROBES: &[ProbeDoc] = &[
     probe("acks", CLIENT, Kind::Number, true, "The number of successful operations."),
     probe("wal_appends", NODE, Kind::Number, true, "The number of entries that a member appended to its WAL."),
     probe("fsyncs", NODE, Kind::Number, true, "The number of fsync calls on a member's disk."),
+    probe(
+        "metrics.problems",
+        NODE,
+        Kind::Number,
+        false,
+        "The sum of a running member's counters of failed proposals, heartbeats, read indexes and logins, of slow applies \
+         and read indexes, of repairs, and of reached limits. A restart resets it.",
+    ),
     probe("log_entries", NODE, Kind::Number, false, "The peak number of Raft log entries in a member's memory."),
     probe("log_bytes", NODE, Kind::Number, false, "The peak payload size of the Raft log in a member's memory."),
     probe("disk_bytes", NODE, Kind::Number, false, "The total size of the files on a member's disk."),
@@ -361,6 +371,16 @@ pub const EVENTS: &[EventDoc] = &[
             "A client received a transaction response. The argument is the branch that ran: `then` or `else`.",
         )
     },
+    EventDoc {
+        positional: Some(("type", Kind::Text)),
+        ..event(
+            "net.sent",
+            true,
+            "A member sent a request or a response to a peer, even if it was lost. The argument is a message type as in \
+             `match`, such as 'raft.vote' or 'peer.rpc'.",
+        )
+    },
+    event("log.warning", true, "A member logged a warning or an error."),
     event("watch_fragment", false, "A watch stream received its first fragmented response."),
     event("checkpoint", true, "A member wrote a checkpoint."),
     event("downgrade.enabled", false, "A downgrade was enabled."),
@@ -395,6 +415,7 @@ pub fn property_values(name: &str) -> &'static [&'static str] {
     match name {
         "release" | "from" | "to" => RELEASES,
         "branch" => BRANCHES,
+        "type" => MESSAGE_TYPES,
         _ => &[],
     }
 }

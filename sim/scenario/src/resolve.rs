@@ -249,17 +249,7 @@ impl Resolved {
     /// Returns whether an expectation or a trigger refers to an event with this name.
     pub fn mentions(&self, event: &str) -> bool {
         let is_it = |filter: &EventFilter| filter.name == event;
-        let speaks = |expr: &Expr| {
-            let mut found = false;
-            expr.walk(&mut |part| {
-                found |= match &part.node {
-                    ExprNode::Event(filter) | ExprNode::Count(filter) => is_it(filter),
-                    ExprNode::TimeTo { to, from } => is_it(to) || from.as_ref().is_some_and(is_it),
-                    _ => false,
-                };
-            });
-            found
-        };
+        let speaks = |expr: &Expr| expr.mentions(event);
         let triggered = |step: &Step| match &step.trigger {
             Trigger::At(_) => false,
             Trigger::After(filter, _) => is_it(filter),

@@ -80,6 +80,11 @@ pub trait Cluster {
         None
     }
 
+    /// Returns the sum of the counters with which a running member reports problems, if they can be read.
+    fn problems(&self, _number: u64) -> Option<u64> {
+        None
+    }
+
     /// Starts a member. Panics if it is already running.
     fn start(&self, number: u64);
 

@@ -14,7 +14,7 @@
 //! - [`corpus`] keeps the scenarios that reached new coverage, and mutates them.
 //! - [`guide`] runs a coverage-guided search whose results do not depend on the degree of parallelism.
 //! - `swarm` adds random faults to a written scenario, as its `[swarm]` section requests.
-//! - `single_fault` generates runs with one fault and strict expectations.
+//! - `single_fault` generates runs with at most one fault and strict expectations.
 //! - `knobs`, `load`, `bandwidth`, `faults`, `corruption`, `operations`, `users`, `locks`, `quota` and `recovery` generate the
 //!   parts of a scenario.
 

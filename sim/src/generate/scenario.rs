@@ -21,18 +21,18 @@ const CALM_ELECTIONS: f64 = 10.0;
 /// Additional time in that phase: what the default expectations allow for one more operation, plus a margin.
 const CALM_MORE_MS: f64 = 5_000.0;
 /// How long after the faults end a run may stop early, if the cluster has recovered.
-const SETTLE: &str = "\"1.5s\"";
-/// The fraction of runs that use the whole fault-free phase. Some permanent stalls are detected only at its end.
+const SETTLE_MS: f64 = 1_500.0;
+/// The fraction of runs that instead continue for the base length of the fault-free phase, to find stalls that begin late.
 const FULL_RECOVERY_FRACTION: f64 = 0.2;
 /// The maximum time that a joining member spends looking for its peers before it is restarted.
 const JOIN_MS: f64 = 12_000.0;
 /// The time allowed for a rolling upgrade.
 const ROLL_MS: f64 = 60_000.0;
 
-/// The fraction of the default profile's runs that have a single fault and strict expectations.
-const SINGLE_FAULT_FRACTION: f64 = 0.1;
-/// The fraction of its other runs that stage a rare situation.
-const RARE_FRACTION: f64 = 0.05;
+/// The period and the remainder of the default profile's seeds that have a single fault and strict expectations.
+const SINGLE_FAULT_SEEDS: (u64, u64) = (5, 2);
+/// The same for the seeds that stage a rare situation.
+const RARE_SEEDS: (u64, u64) = (15, 8);
 
 /// The selectors that choose members by their current role.
 const ROLES: [&str; 3] = ["leader", "follower", "minority"];
@@ -61,13 +61,19 @@ pub fn parse(draft: &Draft) -> Scenario {
 pub fn draft(profile: &Profile, seed: u64, planted: &MutantList) -> Draft {
     let choices = &mut Choices::new(seed, profile.name);
     let name = format!("{}-{seed}", profile.name);
-    let mut uses =
-        |name, label, fraction| profile.name == name || 0.0 < profile.special && choices.chance(label, fraction);
-    let is_single = uses(SINGLE_FAULT, "single", SINGLE_FAULT_FRACTION);
-    if is_single || uses(RARE, "rare", RARE_FRACTION) {
-        let generate = if is_single { single_fault::generate } else { single_fault::generate_rare };
+    let turn = |name, (period, remainder)| match profile.name == name {
+        true => Some(seed),
+        false => (0.0 < profile.special && seed % period == remainder).then_some(seed / period),
+    };
+    let empty = |name| {
         let cluster = planted.toml().map_or_else(Table::new, |plants| Table::new().with("mutants", plants));
-        return generate(Draft { name, seed, cluster, ..Draft::default() }, choices);
+        Draft { name, seed, cluster, ..Draft::default() }
+    };
+    if let Some(turn) = turn(SINGLE_FAULT, SINGLE_FAULT_SEEDS) {
+        return single_fault::generate(empty(name), turn, choices);
+    }
+    if let Some(turn) = turn(RARE, RARE_SEEDS) {
+        return single_fault::generate_rare(empty(name), turn, choices);
     }
     let profile = if choices.chance("plain", profile.plain) {
         &PLAIN
@@ -97,9 +103,7 @@ pub fn draft(profile: &Profile, seed: u64, planted: &MutantList) -> Draft {
     if frame.has(Family::Membership) {
         expects.extend(recovery_expects(&calm_within));
     }
-    if !choices.chance("patient", FULL_RECOVERY_FRACTION) {
-        run.set("settle", SETTLE);
-    }
+    run.set("settle", ms(if choices.chance("patient", FULL_RECOVERY_FRACTION) { calm_ms } else { SETTLE_MS }));
     let families: Vec<String> = frame.families.iter().map(|family| format!("{family:?}").to_lowercase()).collect();
     let mut draft = Draft {
         name,
@@ -159,9 +163,9 @@ pub(super) fn reconcile(draft: &mut Draft) {
     corruption::limit_to_one_disk(steps);
     recovery::keep_repairable(cluster, steps);
     start_before_quiesce(steps);
-    // A client that is pinned to one member would have no endpoint left if that member were removed.
+    // A client that is pinned to named members would have no endpoint left if those were removed.
     if steps.iter().any(|step| step.get_text("change") == Some("remove")) {
-        let alone = clients.iter_mut().filter(|client| client.get_text("on") == Some("n1"));
+        let alone = clients.iter_mut().filter(|client| client.get_text("on").is_some_and(|on| on.starts_with('n')));
         alone.for_each(|client| client.set("on", "\"any\""));
     }
     // Snapshots must be fast enough to send all written data to a whole minority within half of the fault-free phase.
@@ -293,6 +297,15 @@ mod tests {
             let with = drafts.iter().filter(|draft| draft.about.contains(&name)).count();
             assert!((1..drafts.len()).contains(&with), "{with} seeds have {name}");
         }
+    }
+
+    #[test]
+    fn consecutive_seeds_include_every_single_fault_and_every_rare_situation() {
+        let abouts = |profile, seeds: std::ops::Range<u64>| -> std::collections::BTreeSet<String> {
+            seeds.map(|seed| draft(Profile::find(profile).unwrap(), seed, &nothing()).about).collect()
+        };
+        assert!(abouts(SINGLE_FAULT, 0..100).is_subset(&abouts("default", 1_234..1_234 + 105)));
+        assert!(abouts(RARE, 0..100).is_subset(&abouts("default", 1_234..1_234 + 225)));
     }
 
     #[test]

@@ -3,9 +3,13 @@
 //! When faults overlap, a checker can only require that the cluster recovers eventually. A broken mechanism that only shortens an
 //! outage, such as fast failover or a leadership transfer, then goes unnoticed. With one fault, the size of the outage is known.
 //!
+//! [`elections`] has the faults that concern campaigns, and [`healthy`] the runs without a fault.
+//!
 //! Times are in election timeouts. The network and the disks are fast compared with that, so an outage of one election timeout is
 //! clearly different from a few round trips.
 
+mod elections;
+mod healthy;
 mod rare;
 
 use super::choice::{Choices, ms};
@@ -34,7 +38,7 @@ const LAST_STEP: (&str, f64) = ("last", 90_000.0);
 /// Adds a fault and its expectations to the run.
 type Fault = fn(&mut Run, &mut Choices);
 
-const FAULTS: [(&str, Fault); 13] = [
+const FAULTS: [(&str, Fault); 21] = [
     ("the leader is killed", leader_is_killed),
     ("the leader is shut down", leader_is_shut_down),
     ("leadership is transferred", leadership_is_transferred),
@@ -48,6 +52,14 @@ const FAULTS: [(&str, Fault); 13] = [
     ("a snapshot crosses a flapping link", |run, choices| snapshot_is_sent(run, true, choices)),
     ("clients only read", clients_only_read),
     ("the leader's disk cannot keep up", leader_disk_cannot_keep_up),
+    ("a follower restarts", elections::follower_restarts),
+    ("a follower is isolated", elections::follower_is_isolated),
+    ("a follower with a full disk is isolated", elections::full_follower_is_isolated),
+    ("only the leader's heartbeats arrive", elections::entries_are_dropped),
+    ("a removed member reaches one peer", elections::removed_member_reaches_one_peer),
+    ("the cluster is idle", healthy::cluster_is_idle),
+    ("the load is steady", healthy::load_is_steady),
+    ("many requests arrive at once", healthy::requests_arrive_at_once),
 ];
 
 /// A run under construction.
@@ -56,19 +68,24 @@ struct Run {
     election_ms: f64,
     /// The period to which the expectations apply. The faults end with it.
     period: (f64, f64),
+    /// How often earlier seeds have had the same situation.
+    repetition: u64,
 }
 
-/// Generates a run with a common fault. `draft` has only its name, its seed and its mutants.
-pub(super) fn generate(draft: Draft, choices: &mut Choices) -> Draft {
-    generate_with(draft, choices.pick("single/fault", &FAULTS), choices)
+/// Generates a run with a common fault. `draft` has only its name, its seed and its mutants. Consecutive values of `turn` take
+/// the faults in order, so that a short search misses none.
+pub(super) fn generate(draft: Draft, turn: u64, choices: &mut Choices) -> Draft {
+    let count = FAULTS.len() as u64;
+    generate_with(draft, FAULTS[(turn % count) as usize], turn / count, choices)
 }
 
 /// Works like [`generate`], with one of the [`rare`] situations.
-pub(super) fn generate_rare(draft: Draft, choices: &mut Choices) -> Draft {
-    generate_with(draft, choices.weighted("rare/situation", &rare::SITUATIONS), choices)
+pub(super) fn generate_rare(draft: Draft, turn: u64, choices: &mut Choices) -> Draft {
+    let count = rare::SITUATIONS.len() as u64;
+    generate_with(draft, rare::SITUATIONS[(turn % count) as usize], turn / count, choices)
 }
 
-fn generate_with(mut draft: Draft, (about, add_fault): (&str, Fault), choices: &mut Choices) -> Draft {
+fn generate_with(mut draft: Draft, (about, add_fault): (&str, Fault), repetition: u64, choices: &mut Choices) -> Draft {
     let tick_ms = choices.log_whole("single/tick", 50, 150);
     let election_ms = 10.0 * tick_ms as f64;
     let mut latency = |label| {
@@ -84,7 +101,7 @@ fn generate_with(mut draft: Draft, (about, add_fault): (&str, Fault), choices: &
     draft.clients.push(clients.with("rate", (REQUESTS * 1_000.0 / election_ms).round()).with("count", 4));
 
     draft.about = format!("Generated: {about}.");
-    let mut run = Run { draft, election_ms, period: (START, START + 8.0) };
+    let mut run = Run { draft, election_ms, period: (START, START + 8.0), repetition };
     add_fault(&mut run, choices);
     run.finish()
 }
@@ -132,9 +149,28 @@ impl Run {
         self.draft.clients[0].set("on", "\"leader\"");
     }
 
+    /// Makes n1 the leader, and connects the clients to the members `on`.
+    fn lead_from_n1(&mut self, on: &str) {
+        self.add(self.step(START - 0.5, "transfer").text("to", "n1"));
+        self.draft.clients[0].set("on", format!("{on:?}"));
+    }
+
+    fn nodes(&self) -> u64 {
+        self.draft.cluster.get("nodes").and_then(|nodes| nodes.parse().ok()).expect("the size was drawn first")
+    }
+
+    /// Returns another of the `variants` each time that the situation recurs.
+    fn variant<T: Clone>(&self, variants: &[T]) -> T {
+        variants[(self.repetition % variants.len() as u64) as usize].clone()
+    }
+
+    fn during_period(&self, probe: &str) -> String {
+        format!("({probe} in {})", self.range(self.period.0, self.period.1))
+    }
+
     /// Expects that `probe`, measured over the period, satisfies `bound`.
     fn expect(&mut self, id: &str, probe: &str, bound: &str) {
-        self.expect_at_end(id, format!("({probe} in {}) {bound}", self.range(self.period.0, self.period.1)));
+        self.expect_at_end(id, format!("{} {bound}", self.during_period(probe)));
     }
 
     fn expect_at_end(&mut self, id: &str, condition: String) {
@@ -142,9 +178,11 @@ impl Run {
     }
 
     fn expect_served_within(&mut self, latency: f64) {
+        // A request that is lost must time out before the period ends.
+        let timeout = format!("{:?}", self.time(latency + BRIEF_REQUEST));
+        self.draft.clients[0].set("timeout", timeout);
         self.expect("no valid request fails", "errors(w)", "subset ['invalid']");
         self.expect("no request is slow", "latency(w, max)", &format!("< {}", self.time(latency)));
-        // A request that never ends has neither a latency nor an error.
         self.expect_outage_below(latency.max(BRIEF_OUTAGE));
     }
 
@@ -215,12 +253,18 @@ fn leadership_is_transferred(run: &mut Run, _: &mut Choices) {
     run.expect_served_within(BRIEF_REQUEST);
 }
 
-/// The leader aborts the transfer after an election timeout, and then proposes the requests that have waited.
+/// The leader aborts the transfer after an election timeout, and then proposes the requests that have waited, including those that
+/// a follower has forwarded.
 fn transferee_is_partitioned(run: &mut Run, _: &mut Choices) {
     run.period.1 = START + 4.0;
-    run.choose_follower();
-    run.add(run.step(START - 0.1, "cut").text("link", "F -/- others"));
-    run.add(run.step(START, "transfer").text("to", "F"));
+    run.lead_from_n1("n1, n3");
+    run.draft.clients[0].set("count", 8);
+    run.add(run.step(START - 0.1, "cut").text("link", "n2 -/- others"));
+    run.add(run.step(START, "transfer").text("id", "aborted").text("to", "n2"));
+    run.expect_at_end(
+        "the failure is reported",
+        format!("count(aborted.rejected) in {} == 1", run.range(START, START + 1.3)),
+    );
     run.expect_leader_stays();
     run.expect_served_within(1.0 + BRIEF_REQUEST);
 }
@@ -236,7 +280,7 @@ fn follower_fails(run: &mut Run, choices: &mut Choices) {
         run.step(START, "disk").text("node", "F").text("fsync", run.range(1.0, 2.0)),
         run.step(START, "disk").text("node", "F").text("error", "enospc"),
     ];
-    let fault = choices.pick("single/follower", &faults.each_ref()).clone();
+    let fault = run.variant(&faults);
     run.add(fault.text("for", run.time(choices.log("single/follower/for", 2.0, 5.0))));
     run.expect_leader_stays();
     run.expect_served_within(BRIEF_REQUEST);
@@ -271,7 +315,7 @@ fn leader_disk_hangs(run: &mut Run, _: &mut Choices) {
 
 /// Writes still complete, but the followers commit twice as many, so the leader falls further and further behind.
 /// It must either slow the clients down before its backlog is large, or transfer its leadership.
-fn leader_disk_cannot_keep_up(run: &mut Run, choices: &mut Choices) {
+fn leader_disk_cannot_keep_up(run: &mut Run, _: &mut Choices) {
     const VALUE_BYTES: f64 = 8_192.0;
     run.period.1 = START + 9.0;
     run.draft.cluster.set("segment_bytes", 65_536);
@@ -280,7 +324,7 @@ fn leader_disk_cannot_keep_up(run: &mut Run, choices: &mut Choices) {
     run.draft.clients[0].set("on", "\"follower\"");
     let bandwidth = REQUESTS * VALUE_BYTES * 1_000.0 / run.election_ms / 2.0;
     run.add(run.step(START, "disk").text("node", "leader").with("bandwidth", bandwidth as u64));
-    if choices.chance("single/throttles", 0.5) {
+    if run.variant(&[true, false]) {
         // Four group commits and one more value take two election timeouts to write, and as long again to preallocate.
         run.period.1 = START + 12.0;
         Draft::set_limit(&mut run.draft.cluster, "group_commit_bytes", 64 << 10);
@@ -320,6 +364,9 @@ fn snapshot_is_sent(run: &mut Run, flaps: bool, choices: &mut Choices) {
     run.add(run.step(healed, "slow").text("link", "others -> F").with("bandwidth", bytes / SNAPSHOT_SECONDS));
     if flaps {
         run.repeat(cut(run, healed + second).text("for", "100ms..300ms"), 1.5 * second, 8);
+    } else {
+        // The leader keeps the entries that are written during the transfer.
+        run.expect("one snapshot is enough", "count(snapshot_begin)", "<= 1");
     }
     run.expect("the snapshot arrives", "count(snapshot(F))", ">= 1");
 }

@@ -165,6 +165,9 @@ impl Probes for RunProbes {
             "revision" => self.of_members(call, |m| number(m.observer.with(|seen| seen.revision))),
             "log_entries" => self.of_members(call, |m| number(m.observer.with(|seen| seen.log_entries))),
             "log_bytes" => self.of_members(call, |m| number(m.observer.with(|seen| seen.log_bytes))),
+            "metrics.problems" => {
+                self.of_members(call, |m| self.cluster.problems(m.number).map_or(Value::Missing, number))
+            }
             "disk_bytes" => self.of_members(call, |m| number(m.disk_bytes())),
             "wal_appends" => self.of_members(call, |m| number(m.observer.with(|seen| seen.appended.between(from, to)))),
             "fsyncs" => {

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use evenkeel_check::access::{AuthEvent, Fact};
@@ -37,6 +37,10 @@ pub const GOES_ON: &str = "goes_on";
 /// The event for a transaction that got a response. It is frequent, so it is recorded only if the scenario refers to
 /// it.
 pub const TXN: &str = "txn";
+/// The events for a peer message and for a warning in a member's log. They too are recorded only on request.
+pub const SENT: &str = "net.sent";
+/// See [`SENT`].
+pub const WARNING: &str = "log.warning";
 
 /// A handle to the run's record.
 #[derive(Clone)]
@@ -48,6 +52,7 @@ pub struct RunLog {
     coverage: Arc<Coverage>,
     api: Arc<ApiUse>,
     divergence: Arc<Mutex<Divergence>>,
+    requested_events: Arc<OnceLock<Vec<&'static str>>>,
 }
 
 /// The state behind a [`RunLog`].
@@ -112,8 +117,34 @@ impl RunLog {
             broken: false,
             tells_branches: false,
         };
-        let (points, coverage, api, divergence) = Default::default();
-        RunLog { inner: Arc::new(Mutex::new(inner)), recorder, time, points, coverage, api, divergence }
+        let (points, coverage, api, divergence, requested_events) = Default::default();
+        RunLog {
+            inner: Arc::new(Mutex::new(inner)),
+            recorder,
+            time,
+            points,
+            coverage,
+            api,
+            divergence,
+            requested_events,
+        }
+    }
+
+    /// Enables the optional events that the scenario refers to.
+    pub fn request_events(&self, is_mentioned: impl Fn(&str) -> bool) {
+        self.lock().tells_branches = is_mentioned(TXN);
+        self.requested_events.get_or_init(|| [SENT, WARNING].into_iter().filter(|it| is_mentioned(it)).collect());
+    }
+
+    /// Returns whether the scenario refers to the event [`SENT`] or [`WARNING`].
+    pub fn wants(&self, event: &str) -> bool {
+        self.requested_events.get().is_some_and(|events| events.contains(&event))
+    }
+
+    /// Records an event of a member for expressions, but not in the event log.
+    pub fn note_quietly(&self, name: &str, node: Option<u64>, fields: BTreeMap<String, evenkeel_scenario::Value>) {
+        let at = self.nanos();
+        self.lock().happenings.push(Event { name: name.to_owned(), at, until: Some(at), node, step: None, fields });
     }
 
     /// The run's clock.

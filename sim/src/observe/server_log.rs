@@ -1,4 +1,5 @@
-//! Copies the members' log messages into the trace. Runs without a trace do not format them at all.
+//! Copies the members' log messages into the trace, and reports warnings as events. Runs that need neither do not
+//! format them at all.
 
 use std::fmt::{Debug, Write};
 use std::sync::Mutex;
@@ -9,7 +10,7 @@ use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Metadata, Subscriber};
 
-use super::run_log::RunLog;
+use super::run_log::{RunLog, WARNING};
 
 /// The runtime has a span for each machine, which is the parent of the spans of its tasks. Here, all of them get the
 /// machine's position in `machines` as their ID.
@@ -71,8 +72,13 @@ impl Subscriber for ServerLog {
         let (mut fields, place) = (Fields::default(), self.current.load(Ordering::Relaxed) - 1);
         event.record(&mut fields);
         let machine = self.machines.lock().expect("one thread").get(place as usize).cloned();
-        let (level, text) = (event.metadata().level().as_str(), fields.message + &fields.others);
-        self.run_log.aside("log", || json!({"machine": machine, "level": level, "text": text}));
+        let (level, text) = (*event.metadata().level(), fields.message + &fields.others);
+        self.run_log.aside("log", || json!({"machine": machine, "level": level.as_str(), "text": text}));
+        if level <= Level::WARN && self.run_log.wants(WARNING) {
+            let number = machine.as_ref().and_then(|name| name.strip_prefix('n')?.parse().ok());
+            self.run_log.note_quietly(WARNING, number, Default::default());
+            self.run_log.aside("warning", || json!({"what": WARNING, "node": number, "message": text}));
+        }
     }
 
     fn exit(&self, _: &Id) {}

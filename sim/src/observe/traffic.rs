@@ -5,12 +5,13 @@ use bytes::Bytes;
 use evenkeel::env::MessageKind;
 use evenkeel_check::observation::{DurableMessage, Observation};
 use evenkeel_check::{Index, MemberId, Term};
+use evenkeel_scenario::renamed::KEYWORDS;
 use prost::Message;
 use serde_json::json;
 
 use super::message_peek::{Accepted, EnvelopePeek, RaftPeek};
 use super::names::Names;
-use super::run_log::RunLog;
+use super::run_log::{RunLog, SENT};
 use super::trace_text;
 use crate::env::net::{Delivery, NetEvent};
 use crate::record::trace::Value;
@@ -60,6 +61,10 @@ pub fn report(run_log: &RunLog, names: &Names, event: &NetEvent<'_>) {
     }
     if let NetEvent::Sent { kind, bytes, .. } = event {
         promised(run_log, names, MemberId(numbers.0), *kind, bytes);
+        if run_log.wants(SENT) {
+            let kind = evenkeel_scenario::Value::text(KEYWORDS.current(kind.name()));
+            run_log.note_quietly(SENT, Some(numbers.0), [("type".to_owned(), kind)].into());
+        }
     }
 }
 

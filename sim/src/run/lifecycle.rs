@@ -25,7 +25,7 @@ use crate::nemesis::admin;
 use crate::nemesis::probes::RunProbes;
 use crate::nemesis::steps::{DRIFT_TOLERATED, Nemesis, Power};
 use crate::observe::coverage::MemberState;
-use crate::observe::run_log::{MISSED, RunLog, TXN};
+use crate::observe::run_log::{MISSED, RunLog, WARNING};
 use crate::record::{INCONCLUSIVE, SharedRecorder};
 use crate::workload::client::{self, Client, Shared};
 use crate::workload::location::Processes;
@@ -117,7 +117,7 @@ pub async fn run(
             coverage: Vec::new(),
         };
     }
-    let mut run = Run::begin(resolved, Draws::new(decisions), recorder, &cluster_env);
+    let mut run = Run::begin(resolved, &metrics, Draws::new(decisions), recorder, &cluster_env);
     let broken = run.play().await;
     let broken = match broken {
         Some(broken) => Some(broken),
@@ -152,12 +152,19 @@ struct Run {
 }
 
 impl Run {
-    fn begin(resolved: Resolved, draws: Draws, recorder: SharedRecorder, cluster_env: &ClusterEnv) -> Run {
+    fn begin(
+        resolved: Resolved,
+        metrics: &[(String, Expr)],
+        draws: Draws,
+        recorder: SharedRecorder,
+        cluster_env: &ClusterEnv,
+    ) -> Run {
         let time = Time::current();
         let oracles = Checkers::new(&oracle_config(&resolved)).expect("the checker configuration is valid");
         let has_trace = recorder.lock().expect("no run has used it").has_trace();
         let run_log = RunLog::new(recorder, oracles, resolved.clients.len().max(1), time);
-        if has_trace && !ActiveCluster::IS_REAL {
+        run_log.request_events(|event| resolved.mentions(event) || metrics.iter().any(|(_, it)| it.mentions(event)));
+        if (has_trace || run_log.wants(WARNING)) && !ActiveCluster::IS_REAL {
             crate::observe::server_log::capture(&run_log);
         }
         run_log.points().learn(&resolved);
@@ -178,7 +185,6 @@ impl Run {
             run_log.lock().oracles.expect_rollback();
         }
         cluster.limits().into_iter().for_each(|limits| run_log.lock().oracles.check_rejections(limits));
-        run_log.lock().tells_branches = resolved.mentions(TXN);
         let bound = client::Bound::default();
         let view = RunProbes {
             cluster: Arc::clone(&cluster),
@@ -345,14 +351,16 @@ impl Run {
         self.run_log.coverage().state(self.cluster.members().map(state));
     }
 
-    /// Whether the run may end early: it has been fault-free for the `settle` time, and no expectation or
-    /// administrative operation is pending.
+    /// Whether the run may end early: there has been no fault and no start of a member for the `settle` time, and no
+    /// expectation, check of availability or administrative operation is pending.
     fn settled(&mut self, now: Duration) -> bool {
         let Some(settle) = self.resolved.settle else { return false };
         if !self.nemesis.is_quiesced() {
             return false;
         }
-        let since = *self.quiesced_since.get_or_insert(now);
+        let quiesced = *self.quiesced_since.get_or_insert(now);
+        let Some(recovered) = self.run_log.lock().oracles.recovered_since(now.as_nanos() as u64) else { return false };
+        let since = quiesced.max(Duration::from_nanos(recovered));
         let waits =
             self.monitors.iter().any(Monitor::waits) || self.nemesis.anybody_leaves() || self.nemesis.is_operated();
         since + settle.to_std() <= now && !waits

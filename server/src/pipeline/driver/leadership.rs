@@ -103,6 +103,7 @@ impl Driver {
                 }
                 Parked::Own { .. } => {}
                 Parked::Forwarded(term) if self.raft.soft_state().term == term => {
+                    mutant!(self.context.config.mutants, ForwardedProposalDropped => continue);
                     // Treat it as if it had just arrived.
                     let _ = self.raft.propose(data, false);
                 }

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use evenkeel_raft::mutant;
 use tonic::Status;
 
 use super::ListenerConfig;
@@ -114,6 +115,7 @@ impl InFlight {
     /// are not counted.
     pub(super) fn takes_call(&self, others: usize) -> bool {
         let waiting = self.allowance.waiting().min(self.running);
+        mutant!(self.listener.mutants(), CallsRunSerially => return self.running - waiting + others == 0);
         self.running - waiting + others < self.calls_max
             && self.running_bytes - waiting * RUNNING_BYTES <= self.share / 2
     }

@@ -122,6 +122,11 @@ impl ListenerConfig {
         Box::pin(std::future::ready(response.body(why.to_owned()).expect("a valid header")))
     }
 
+    /// The member's mutants. A listener that does not serve clients has none.
+    pub(super) fn mutants(&self) -> evenkeel_raft::Mutants {
+        self.context.as_ref().map(|context| context.config.mutants).unwrap_or_default()
+    }
+
     /// Whether busy connections take fewer and shorter turns, so that the others are still answered quickly.
     pub(super) fn is_overloaded(&self) -> bool {
         QUEUED_MAX < self.queued.load(Ordering::Relaxed)

@@ -97,8 +97,7 @@ impl Calls {
     }
 
     fn end_unread(&mut self, timeout: Duration, is_slow: bool, now: Duration) -> Result<(), Error> {
-        mutant!(self.listener.context.as_ref().map(|it| it.config.mutants).unwrap_or_default(),
-            UnreadResponseStays => return Ok(()));
+        mutant!(self.listener.mutants(), UnreadResponseStays => return Ok(()));
         let http2 = &self.http2;
         let has_stalled = |(stream, progress): (StreamId, &mut Progress)| {
             let stalled_for = progress.stalled_for(http2.queued(stream), now);
@@ -119,8 +118,7 @@ impl Calls {
     }
 
     fn is_between_messages(&self, stream: StreamId) -> bool {
-        mutant!(self.listener.context.as_ref().map(|it| it.config.mutants).unwrap_or_default(),
-            StatusInsideMessage => return true);
+        mutant!(self.listener.mutants(), StatusInsideMessage => return true);
         let queued = self.http2.queued(stream);
         [&self.in_flight.answers, &self.in_flight.responses].iter().any(|unsent| unsent.is_boundary(stream, queued))
     }
@@ -142,7 +140,7 @@ impl Calls {
     }
 
     fn end_uploads(&mut self, timeout: Option<Duration>, now: Duration) {
-        mutant!(self.listener.context.as_ref().map(|it| it.config.mutants).unwrap_or_default(), StalledUploadStays => return);
+        mutant!(self.listener.mutants(), StalledUploadStays => return);
         let open = &self.open;
         let stalled = self.uploads.iter_mut().filter_map(|(stream, progress)| {
             let stalled_for = progress.stalled_for(open[stream].asking.missing(), now);

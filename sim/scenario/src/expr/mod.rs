@@ -275,6 +275,19 @@ impl Expr {
         Expr { node: ExprNode::Literal(value), at: At::default() }
     }
 
+    /// Returns whether the expression refers to an event with this name.
+    pub fn mentions(&self, event: &str) -> bool {
+        let (is_it, mut found) = (|filter: &EventFilter| filter.name == event, false);
+        self.walk(&mut |part| {
+            found |= match &part.node {
+                ExprNode::Event(filter) | ExprNode::Count(filter) => is_it(filter),
+                ExprNode::TimeTo { to, from } => is_it(to) || from.as_ref().is_some_and(is_it),
+                _ => false,
+            };
+        });
+        found
+    }
+
     /// Returns the direct subexpressions.
     pub fn parts(&self) -> Vec<&Expr> {
         match &self.node {

@@ -224,6 +224,10 @@ impl Cluster for SimCluster {
         groups.entry(group).or_insert_with(new).spawn(task)
     }
 
+    fn problems(&self, number: u64) -> Option<u64> {
+        super::resources::problems(self.machine(number))
+    }
+
     fn limits(&self) -> Option<rejections::Limits> {
         let config = &self.machines[0].config;
         let settles = config.election_timeout * availability::ELECTIONS_MAX as u32 + config.limits.healthy_for;

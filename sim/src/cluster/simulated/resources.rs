@@ -2,13 +2,15 @@
 //!
 //! Four lists are checked completely: the member's [inventory](evenkeel::member::resources), its gauges, its tasks and its files.
 //! An item must be zero on an idle member unless this module or [`rules`] says otherwise, so a new feature is checked without any
-//! change here. [`data`] recomputes the size of the store and its indexes from the reference model.
+//! change here. [`data`] recomputes the size of the store and its indexes from the reference model, and [`metrics`] checks a scrape.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
 
 use evenkeel::config::limits::Limits;
+use evenkeel::env::Event;
 use evenkeel::integrity::rejoin::ASIDE;
 use evenkeel::member::resources::Usage;
 use evenkeel::service::Inspector;
@@ -22,7 +24,11 @@ use crate::cluster::{Host, Machine};
 use crate::observe::run_log::RunLog;
 
 mod data;
+mod metrics;
 mod rules;
+
+/// The name of the resource that garbage collection releases.
+pub const GARBAGE: &str = "mostly dead WAL segments";
 
 /// A segment must be gone once it has been unused during this many complete intervals between checkpoints.
 const UNUSED_INTERVALS_MAX: u32 = 2;
@@ -80,7 +86,7 @@ impl Findings {
 
 /// Access to the running process of one machine.
 #[derive(Default)]
-pub struct Probe(Mutex<Process>);
+pub struct Probe(Mutex<Process>, Mutex<metrics::Tally>);
 
 #[derive(Default)]
 struct Process {
@@ -98,6 +104,11 @@ impl Probe {
     /// Called when a process has started.
     pub(super) fn attach(&self, inspector: &Arc<Inspector>) {
         *self.0.lock().expect("one thread") = Process { inspector: Arc::downgrade(inspector), ..Process::default() };
+    }
+
+    /// Called for each event that the member reports.
+    pub(super) fn note(&self, event: &Event<'_>, now: impl FnOnce() -> Duration) {
+        self.1.lock().expect("one thread").note(event, now);
     }
 
     /// Called when a checkpoint is durable, before the member releases segments.
@@ -163,6 +174,7 @@ pub fn excesses(machine: &Machine<SimHost>, clients: Clients, run_log: &RunLog) 
     files.retain(|(path, _)| !(path.ends_with(ASIDE) && machine.rejoins()));
     let start_records = data::check_files(&mut findings, &files, &inspector, &state, &machine.observer.resources);
     data::check_required_files(&mut findings, &files, machine, &state);
+    data::check_garbage(&mut findings, &files, machine, &inspector, &state);
     for (file, count) in tasks(machine.number) {
         findings.at_most(
             format_args!("tasks spawned in {file}"),
@@ -177,32 +189,14 @@ pub fn excesses(machine: &Machine<SimHost>, clients: Clients, run_log: &RunLog) 
 /// Scrapes a member's metrics, and returns one that differs from the member's state. The clients must be gone.
 pub fn wrong_metric(machine: &Machine<SimHost>) -> Option<Excess> {
     let (inspector, mut findings) = (inspector(machine)?, Findings { member: machine.number, found: Vec::new() });
-    let (page, standing, state) =
-        (inspector.metrics().render(&inspector.facts()), inspector.standing(), inspector.shared().state());
-    let due = [
-        ("etcd_server_has_leader", f64::from(standing.leader.is_some())),
-        ("etcd_server_is_leader", f64::from(standing.role == Role::Leader)),
-        ("etcd_debugging_mvcc_current_revision", state.store.revision().0 as f64),
-        ("etcd_debugging_mvcc_keys_total", state.store.key_count() as f64),
-        ("evenkeel_raft_term", standing.term.0 as f64),
-    ];
-    for (name, due) in due {
-        let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-        findings.exactly(format_args!("the metric {name}"), value.unwrap_or("missing"), &due.to_string());
-    }
-    // Every call that has started is counted once when it ends.
-    let total = |name: &str| -> f64 {
-        page.lines()
-            .filter(|line| line.starts_with(name))
-            .filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok())
-            .sum()
-    };
-    findings.exactly(
-        "the sum of grpc_server_handled_total",
-        total("grpc_server_handled_total{"),
-        total("grpc_server_started_total{"),
-    );
+    let tally = *machine.observer.resources.1.lock().expect("one thread");
+    metrics::check(&mut findings, machine, &inspector, tally);
     findings.found.into_iter().next()
+}
+
+/// Returns the sum of the counters with which a running member reports failed, slow or throttled work.
+pub fn problems(machine: &Machine<SimHost>) -> Option<u64> {
+    Some(metrics::problems(inspector(machine)?.metrics()))
 }
 
 /// `timed_leases` is the number of leases whose deadlines the member must track.

@@ -8,21 +8,36 @@ use crate::generate::choice::Choices;
 use crate::generate::draft::{Draft, Table};
 use crate::generate::misbehavior::BUDGET_BYTES;
 
-/// The situations with their weights. Those with many variants are more likely, and expensive ones less.
-pub(super) const SITUATIONS: [((&str, Fault), f64); 7] = [
-    (("large responses are not read", responses_are_not_read), 6.0),
-    (("an operator handles an incident", incident_is_handled), 10.0),
-    (("the leader loses its quorum", leader_loses_quorum), 1.0),
-    (("the cluster is downgraded", cluster_is_downgraded), 1.5),
-    (("the followers' disks are full", follower_disks_are_full), 1.5),
-    (("many leases expire at once", many_leases_expire), 1.0),
-    (("the store has many keys and watchers", store_is_large), 1.0),
+const UNREAD: (&str, Fault) = ("large responses are not read", |run, choices| {
+    Draft::set_limit(&mut run.draft.cluster, "bytes_in_flight", BUDGET_BYTES);
+    responses_are_not_read(run, choices);
+});
+const INCIDENT: &str = "an operator handles an incident";
+
+/// The situations in the order of their turns. The one with the most variants has several turns.
+pub(super) const SITUATIONS: [(&str, Fault); 15] = [
+    UNREAD,
+    (INCIDENT, |run, _| incident_is_handled(run, 0)),
+    ("the leader loses its quorum", leader_loses_quorum),
+    (INCIDENT, |run, _| incident_is_handled(run, 1)),
+    ("the cluster is downgraded", cluster_is_downgraded),
+    UNREAD,
+    (INCIDENT, |run, _| incident_is_handled(run, 2)),
+    ("the followers' disks are full", follower_disks_are_full),
+    (INCIDENT, |run, _| incident_is_handled(run, 3)),
+    ("many leases expire at once", many_leases_expire),
+    UNREAD,
+    (INCIDENT, |run, _| incident_is_handled(run, 4)),
+    ("the store has many keys and watchers", store_is_large),
+    ("a backup is taken during an alarm", backup_has_alarm),
+    ("large responses are read late, with enough memory", responses_are_not_read),
 ];
+
+const _: () = assert!(Incident::ALL.len() == 5, "give each incident a turn");
 
 /// Small requests are not affected while large responses wait for memory.
 fn responses_are_not_read(run: &mut Run, choices: &mut Choices) {
     run.draft.cluster.set("nodes", 1);
-    Draft::set_limit(&mut run.draft.cluster, "bytes_in_flight", BUDGET_BYTES);
     if choices.chance("rare/in-parts", 0.5) {
         Draft::set_limit(&mut run.draft.cluster, "whole_list_bytes", choices.log_whole("rare/part", 64 << 10, 1 << 20));
     }
@@ -36,10 +51,10 @@ fn responses_are_not_read(run: &mut Run, choices: &mut Choices) {
 }
 
 /// The step has its own cluster and its own checks.
-fn incident_is_handled(run: &mut Run, choices: &mut Choices) {
+fn incident_is_handled(run: &mut Run, incident: usize) {
     run.draft.cluster.set("nodes", 1);
     run.draft.clients[0].set("rate", 4);
-    run.end_with(run.step(START, "drill").text("incident", choices.pick("rare/incident", Incident::ALL).0));
+    run.end_with(run.step(START, "drill").text("incident", Incident::ALL[incident].0));
 }
 
 /// The leader steps down after one or two election timeouts. It then waits for at least three more before it campaigns, so that
@@ -140,4 +155,18 @@ fn store_is_large(run: &mut Run, choices: &mut Choices) {
     run.draft.clients.push(Table::new().text("id", "many").text("on", "leader").with("ops", format!("{ops:?}")));
     run.expect("the snapshot arrives", "count(snapshot(F))", ">= 1");
     run.expect_served_within(BRIEF_REQUEST);
+}
+
+/// An operator saves the store before clearing a NOSPACE alarm.
+fn backup_has_alarm(run: &mut Run, _: &mut Choices) {
+    run.period.1 = START + 2.0;
+    run.draft.cluster.set("nodes", 3);
+    run.draft.cluster.set("quota", 64 << 10);
+    run.draft.clients[0].set("keys", 4);
+    run.draft.clients[0].set("rate", 10);
+    let puts = [0.0, 0.2, 0.4, 0.6].map(|after| format!("{} put large size=20000", run.time(START + after)));
+    run.draft.clients.push(Table::new().text("id", "large").with("ops", format!("{puts:?}")));
+    run.add(run.step(START + 1.0, "backup"));
+    run.add(run.step(START + 1.9, "disarm").with("compact", true));
+    run.expect("the alarm is raised", "count(alarm)", ">= 1");
 }

@@ -22,8 +22,10 @@ const LIMITS_INTERVAL: Duration = Duration::from_millis(250);
 const PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(2));
 /// How long a member may take to release a resource. Its longest timeout is that of a stalled backup, at 120 s.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(150);
+/// The same for garbage in the WAL. After a scan that found nothing to move, the collector pauses for 61 intervals of 5 s.
+const COLLECTION_TIMEOUT: Duration = Duration::from_secs(330);
 /// The probability that a member's metrics are scraped and checked.
-const SCRAPES: f64 = 0.05;
+const SCRAPES: f64 = 0.3;
 
 #[derive(Clone)]
 pub(super) struct Audit {
@@ -74,7 +76,7 @@ impl Audit {
             self.await_release(Clients::Idle, "the clients ended their calls").await?;
             self.cluster.kill_clients();
             self.await_release(Clients::Gone, "the clients disconnected").await?;
-            // A scrape is expensive, so only some runs make one.
+            // A scrape is expensive, so only some members get one.
             let mut scraped = self.cluster.members().filter(|_| self.nemesis.chance("scrape", SCRAPES));
             scraped.find_map(resources::wrong_metric).map_or(Ok(()), |wrong| Err(self.failure(wrong.to_string())))
         };
@@ -92,13 +94,11 @@ impl Audit {
         loop {
             pending.retain(|(_, left)| !left.is_empty());
             let Some((_, left)) = pending.first() else { return Ok(()) };
-            if began + RELEASE_TIMEOUT <= self.run_log.now() {
+            let only_garbage = pending.iter().flat_map(|(_, left)| left).all(|it| it.resource == resources::GARBAGE);
+            let timeout = if only_garbage { COLLECTION_TIMEOUT } else { RELEASE_TIMEOUT };
+            if began + timeout <= self.run_log.now() {
                 let others: String = left[1..].iter().map(|other| format!("; {other}")).collect();
-                return Err(self.failure(format!(
-                    "{} s after {event}, {}{others}",
-                    RELEASE_TIMEOUT.as_secs(),
-                    left[0]
-                )));
+                return Err(self.failure(format!("{} s after {event}, {}{others}", timeout.as_secs(), left[0])));
             }
             pause = PAUSES.1.min(2 * pause);
             self.nemesis.revive();

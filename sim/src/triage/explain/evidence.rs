@@ -33,6 +33,8 @@ pub(super) struct Reading {
     pub amount: Option<f64>,
     /// Present if the reading is about an event.
     pub occurrences: Option<Occurrences>,
+    /// The words that quote the member's log, if the event is a warning.
+    pub message: String,
 }
 
 /// How often an event occurred.
@@ -67,8 +69,11 @@ impl Evidence {
             // An occurrence has only a time, and the trace shows its member.
             let Some(at_ns) = reading.occurrences.as_ref().and_then(|it| it.at_ns) else { continue };
             let is_it = |line: &&Line| line.at_ns == at_ns && line.text("what") == reading.name;
-            let node = trace.iter().find(is_it).map(|line| line.number("node"));
-            reading.node = node.filter(|node| *node != 0).or(reading.node);
+            let Some(line) = trace.iter().find(is_it) else { continue };
+            reading.node = Some(line.number("node")).filter(|node| *node != 0).or(reading.node);
+            if line.kind() == "warning" {
+                reading.message = format!(" with the message {:?}", line.text("message"));
+            }
         }
         Evidence {
             load_end_ns: aside("ending").and_then(|line| line.get("load_end_ns").as_u64()),
@@ -115,10 +120,15 @@ impl Reading {
                 format!("`{text}` does not occur between {} and {}", seconds(self.from_ns), seconds(self.to_ns))
             }
             Some(Occurrences { at_ns: Some(at), count, is_awaited, .. }) if *is_awaited || *count == 1 => {
-                format!("`{text}` occurs{on} at {}", seconds(*at))
+                format!("`{text}` occurs{on} at {}{}", seconds(*at), self.message)
             }
             Some(Occurrences { at_ns: Some(at), count, .. }) => {
-                format!("`{text}` occurs {}, most recently{on} at {}", counted(*count, "time"), seconds(*at))
+                format!(
+                    "`{text}` occurs {}, most recently{on} at {}{}",
+                    counted(*count, "time"),
+                    seconds(*at),
+                    self.message
+                )
             }
         }
     }

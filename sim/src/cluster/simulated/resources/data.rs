@@ -4,21 +4,27 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use evenkeel::cluster::started;
+use evenkeel::config::limits::Limits;
 use evenkeel::service::Inspector;
 use evenkeel::state::State;
 use evenkeel_check::history::KeyRange;
 use evenkeel_check::model::Model;
 use evenkeel_check::{LeaseId, Revision};
 use evenkeel_mvcc::Store;
+use evenkeel_raft::{Index, Term};
+use evenkeel_storage::SegmentUse;
 use evenkeel_storage::guard::GUARD;
 
-use super::{Findings, Machine, Probe, SimHost, rules};
+use super::{Findings, GARBAGE, Machine, Probe, SimHost, rules};
 
 /// A checkpoint that falls due while the previous one still frees segments needs a further entry. This many entries may have been
 /// applied in that time.
 const LATE_ENTRIES_MAX: u64 = 100;
 /// A large store takes a checkpoint only after one entry for this many versions.
 const VERSIONS_PER_ENTRY: u64 = 16;
+/// The space that a moved value and a batch of such values need in addition to the values themselves.
+const RECORD_BYTES: u64 = 16;
+const BATCH_BYTES: u64 = 512;
 
 /// Checks the key index, the size of the store and the keys of each lease.
 pub(super) fn check_store(findings: &mut Findings, store: &Store, model: Option<&Model>) {
@@ -115,13 +121,51 @@ pub(super) fn check_required_files(
     if machine.disk.counters().errors == 0 {
         findings.exactly("guard files", files.iter().filter(|(path, _)| path == GUARD).count(), 1);
     }
-    let index = |path: &str| u64::from_str_radix(path.strip_prefix("checkpoint/")?.strip_suffix(".ckpt")?, 16).ok();
-    let checkpoint = files.iter().filter_map(|(path, _)| index(path)).max().unwrap_or(0);
-    let since = checkpoint.max(machine.observer.resources.0.lock().expect("one thread").applied_at_checkpoint);
+    let since =
+        newest_checkpoint(files).max(machine.observer.resources.0.lock().expect("one thread").applied_at_checkpoint);
     let due = machine.config.snapshot_count.max(state.store.usage().versions / VERSIONS_PER_ENTRY) + LATE_ENTRIES_MAX;
     findings.at_most(
         "entries since the last checkpoint",
         state.store.applied().0.saturating_sub(since) as usize,
         due as usize,
     );
+}
+
+fn newest_checkpoint(files: &[(String, u64)]) -> u64 {
+    let index = |path: &str| u64::from_str_radix(path.strip_prefix("checkpoint/")?.strip_suffix(".ckpt")?, 16).ok();
+    files.iter().filter_map(|(path, _)| index(path)).max().unwrap_or(0)
+}
+
+/// Checks that garbage collection has done its work: while the WAL exceeds twice its live data plus the slack, no segment before
+/// the checkpoint may be kept by values that would fit into less than half of it.
+pub(super) fn check_garbage(
+    findings: &mut Findings,
+    files: &[(String, u64)],
+    machine: &Machine<SimHost>,
+    inspector: &Inspector,
+    state: &State,
+) {
+    let (limits, log) = (&machine.config.limits, inspector.shared().values().log());
+    // The collector skips a segment that it could not read, and a long interval postpones it beyond the end of the run.
+    if Limits::DEFAULT.collect_look < limits.collect_look
+        || 0 < machine.disk.counters().silent_faults
+        || machine.observer.with(|seen| 0 < seen.detections)
+    {
+        return;
+    }
+    let replayed_from = log.log_start(Index(newest_checkpoint(files)), Term(0)).segment;
+    let mut segments = log.segments();
+    segments.retain(|it| 0 < it.live_bytes || replayed_from <= it.segment);
+    let live: u64 = segments.iter().map(|it| it.live_bytes).sum();
+    let size: u64 = segments.iter().map(|it| u64::from(it.file_bytes)).sum();
+    if size <= 2 * live + limits.collect_slack as u64 * u64::from(machine.config.wal_segment_bytes) {
+        return;
+    }
+    let (mut moved, overhead) =
+        (BTreeMap::<u32, u64>::new(), RECORD_BYTES + BATCH_BYTES / limits.collect_values as u64);
+    state.store.each_value(|value| *moved.entry(value.segment).or_default() += u64::from(value.len) + overhead);
+    let is_garbage = |it: &&SegmentUse| {
+        it.segment < replayed_from && moved.get(&it.segment).is_some_and(|bytes| 2 * bytes < u64::from(it.file_bytes))
+    };
+    findings.exactly(GARBAGE, segments.iter().filter(is_garbage).count(), 0);
 }

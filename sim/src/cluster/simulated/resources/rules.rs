@@ -81,17 +81,8 @@ const GAUGES: Exceptions = &[
         "the member's identity or configuration",
     ),
     (
-        &[
-            "etcd_debugging_server_alarms",
-            "etcd_server_has_leader",
-            "etcd_server_is_leader",
-            "etcd_server_is_learner",
-            "evenkeel_data_corrupt",
-            "evenkeel_disk_full",
-            "evenkeel_log_missing_entries",
-            "evenkeel_wal_full",
-        ],
-        "the member's role or health",
+        &["etcd_debugging_server_alarms", "etcd_server_has_leader", "etcd_server_is_leader", "etcd_server_is_learner"],
+        "the member's role, or the cluster's alarms",
     ),
     (
         &[
