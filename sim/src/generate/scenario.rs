@@ -21,8 +21,8 @@ const CALM_ELECTIONS: f64 = 10.0;
 /// Additional time in that phase: what the default expectations allow for one more operation, plus a margin.
 const CALM_MORE_MS: f64 = 5_000.0;
 /// How long after the faults end a run may stop early, if the cluster has recovered.
-const SETTLE_MS: f64 = 1_500.0;
-/// The fraction of runs that instead continue for the base length of the fault-free phase, to find stalls that begin late.
+const SETTLE: &str = "\"1.5s\"";
+/// The fraction of runs that use the whole fault-free phase. Some permanent stalls are detected only at its end.
 const FULL_RECOVERY_FRACTION: f64 = 0.2;
 /// The maximum time that a joining member spends looking for its peers before it is restarted.
 const JOIN_MS: f64 = 12_000.0;
@@ -103,7 +103,9 @@ pub fn draft(profile: &Profile, seed: u64, planted: &MutantList) -> Draft {
     if frame.has(Family::Membership) {
         expects.extend(recovery_expects(&calm_within));
     }
-    run.set("settle", ms(if choices.chance("patient", FULL_RECOVERY_FRACTION) { calm_ms } else { SETTLE_MS }));
+    if !choices.chance("patient", FULL_RECOVERY_FRACTION) {
+        run.set("settle", SETTLE);
+    }
     let families: Vec<String> = frame.families.iter().map(|family| format!("{family:?}").to_lowercase()).collect();
     let mut draft = Draft {
         name,

@@ -183,6 +183,7 @@ impl Run {
         self.draft.clients[0].set("timeout", timeout);
         self.expect("no valid request fails", "errors(w)", "subset ['invalid']");
         self.expect("no request is slow", "latency(w, max)", &format!("< {}", self.time(latency)));
+        // A request that is still open at the end of the period has neither a latency nor an error.
         self.expect_outage_below(latency.max(BRIEF_OUTAGE));
     }
 
