@@ -24,6 +24,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use evenkeel_mvcc::{Store, ValueRef};
 use evenkeel_raft::{Term, mutant};
+use evenkeel_storage::wal::{segment_capacity, space_for_values};
 use evenkeel_storage::{Purpose, SegmentUse, ValueError};
 
 use super::log::{Log, WeakLog};
@@ -44,11 +45,6 @@ const BACKLOG_SPEEDUP: u32 = 50;
 const BATCH_BYTES: usize = 1024 * 1024;
 /// The rate limit for moving values.
 const BYTES_PER_SECOND: u64 = 16 * 1024 * 1024;
-/// The approximate size of a value record, excluding the value.
-const CARRY_OVERHEAD: u64 = 16;
-/// The approximate size of a batch's header and padding. If this were ignored, small batches of small values would fill
-/// segments that look mostly dead again, and those values would be moved forever.
-const BATCH_OVERHEAD: usize = 512;
 /// On a full disk, collection may use the remaining WAL space divided by this number.
 const SHARE_WHEN_FULL: u64 = 4;
 /// The number of versions to visit before yielding to other tasks.
@@ -165,21 +161,24 @@ impl Round<'_> {
         Ok(Found::Moved { values: moved, bytes, is_at_limit })
     }
 
-    /// Selects the candidates that reclaim the most space, among those whose values would take less than half of the
-    /// segment as value records. `left` is the free space in the current segment.
+    /// Selects the candidates that reclaim the most space, among those that are worth moving. `left` is the free space in
+    /// the current segment.
     async fn worthwhile(&self, store: &Store, candidates: BTreeMap<u32, u64>, left: u64) -> BTreeSet<u32> {
-        let mut needs: BTreeMap<u32, u64> = candidates.keys().map(|segment| (*segment, 0)).collect();
-        let overhead =
-            CARRY_OVERHEAD + (BATCH_OVERHEAD / self.stored.context.config.limits.collect_values.max(1)) as u64;
+        let mut live: BTreeMap<u32, LiveValues> =
+            candidates.keys().map(|segment| (*segment, LiveValues::default())).collect();
         for (count, (_, at)) in values_of(store).enumerate() {
-            if let Some(needs) = needs.get_mut(&at.segment) {
-                *needs += u64::from(at.len) + overhead;
+            if let Some(live) = live.get_mut(&at.segment) {
+                live.count += 1;
+                live.bytes += u64::from(at.len);
             }
             turn(count).await;
         }
-        needs.retain(|segment, needs| 2 * *needs < candidates[segment]);
+        let batch_values = self.stored.context.config.limits.collect_values as u64;
+        let needs = live
+            .into_iter()
+            .filter_map(|(segment, live)| Some((segment, live.space_if_moved(candidates[&segment], batch_values)?)));
         if is_full(self.stored) {
-            let least = needs.into_iter().min_by_key(|(_, needs)| *needs);
+            let least = needs.min_by_key(|(_, needs)| *needs);
             return least
                 .filter(|(_, needs)| *needs < left / SHARE_WHEN_FULL)
                 .map(|(segment, _)| segment)
@@ -187,7 +186,7 @@ impl Round<'_> {
                 .collect();
         }
         let mut gains: Vec<(u64, u32)> =
-            needs.into_iter().map(|(segment, needs)| (candidates[&segment] - needs, segment)).collect();
+            needs.map(|(segment, needs)| (candidates[&segment] - needs, segment)).collect();
         gains.sort_unstable_by(|a, b| b.cmp(a));
         gains.into_iter().take(self.stored.context.config.limits.collect_segments).map(|(_, segment)| segment).collect()
     }
@@ -220,6 +219,25 @@ impl Round<'_> {
         failpoint!(self.stored.context, "gc.index_updated");
         drop(pin);
         Ok(moved)
+    }
+}
+
+/// The live values of one segment.
+#[derive(Default)]
+struct LiveValues {
+    count: u64,
+    bytes: u64,
+}
+
+impl LiveValues {
+    /// Returns the space that the values need at the end of the WAL, or `None` if that exceeds half of their segment's capacity.
+    ///
+    /// The values of any two collected segments therefore fit into one, so collection ends. If headers or padding were
+    /// ignored, each moved batch could get a segment of its own, look like garbage again, and be moved forever.
+    fn space_if_moved(&self, file_bytes: u64, batch_values: u64) -> Option<u64> {
+        let batches = self.count.div_ceil(batch_values) + self.bytes / BATCH_BYTES as u64;
+        Some(space_for_values(self.count, self.bytes, batches))
+            .filter(|space| 2 * space <= segment_capacity(file_bytes))
     }
 }
 
@@ -260,6 +278,15 @@ mod tests {
             next_index: Index(u64::from(segment) * 10),
             last_index: Index(u64::from(segment) * 10 + 9),
         }
+    }
+
+    #[test]
+    fn values_are_moved_only_if_twice_as_many_would_fit_into_their_segment() {
+        let space = |count, bytes, batch_values| LiveValues { count, bytes }.space_if_moved(4_096, batch_values);
+        assert_eq!(space(2, 1_480, 1_000), Some(1_536));
+        assert_eq!(space(2, 1_481, 1_000), None);
+        assert_eq!(space(3, 30, 1), Some(1_536));
+        assert_eq!(space(4, 40, 1), None);
     }
 
     #[test]

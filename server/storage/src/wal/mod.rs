@@ -36,6 +36,7 @@ mod replay;
 mod salvage;
 pub(crate) mod scan;
 pub(crate) mod segment;
+mod space;
 mod spares;
 mod survey;
 mod writer;
@@ -52,6 +53,7 @@ pub use loss::{Loss, LossKind};
 pub use release::{Release, Released};
 pub use salvage::Salvage;
 pub use segment::path as segment_path;
+pub use space::{segment_capacity, space_for_values};
 pub use survey::Survey;
 
 use crate::disk::{Disk, File};

@@ -14,6 +14,7 @@ use evenkeel_mvcc::Store;
 use evenkeel_raft::{Index, Term};
 use evenkeel_storage::SegmentUse;
 use evenkeel_storage::guard::GUARD;
+use evenkeel_storage::wal::segment_capacity;
 
 use super::{Findings, GARBAGE, Machine, Probe, SimHost, rules};
 
@@ -22,9 +23,9 @@ use super::{Findings, GARBAGE, Machine, Probe, SimHost, rules};
 const LATE_ENTRIES_MAX: u64 = 100;
 /// A large store takes a checkpoint only after one entry for this many versions.
 const VERSIONS_PER_ENTRY: u64 = 16;
-/// The space that a moved value and a batch of such values need in addition to the values themselves.
-const RECORD_BYTES: u64 = 16;
-const BATCH_BYTES: u64 = 512;
+/// The most space that a moved value and a batch of such values need for their headers and padding.
+const RECORD_BYTES: u64 = 8;
+const BATCH_BYTES: u64 = 552;
 
 /// Checks the key index, the size of the store and the keys of each lease.
 pub(super) fn check_store(findings: &mut Findings, store: &Store, model: Option<&Model>) {
@@ -137,7 +138,7 @@ fn newest_checkpoint(files: &[(String, u64)]) -> u64 {
 }
 
 /// Checks that garbage collection has done its work: while the WAL exceeds twice its live data plus the slack, no segment before
-/// the checkpoint may be kept by values that would fit into less than half of it.
+/// the checkpoint may be kept by values that would fit into half of its capacity.
 pub(super) fn check_garbage(
     findings: &mut Findings,
     files: &[(String, u64)],
@@ -161,11 +162,12 @@ pub(super) fn check_garbage(
     if size <= 2 * live + limits.collect_slack as u64 * u64::from(machine.config.wal_segment_bytes) {
         return;
     }
-    let (mut moved, overhead) =
-        (BTreeMap::<u32, u64>::new(), RECORD_BYTES + BATCH_BYTES / limits.collect_values as u64);
-    state.store.each_value(|value| *moved.entry(value.segment).or_default() += u64::from(value.len) + overhead);
+    let mut values = BTreeMap::<u32, u64>::new();
+    state.store.each_value(|value| *values.entry(value.segment).or_default() += 1);
     let is_garbage = |it: &&SegmentUse| {
-        it.segment < replayed_from && moved.get(&it.segment).is_some_and(|bytes| 2 * bytes < u64::from(it.file_bytes))
+        let Some(count) = values.get(&it.segment).filter(|_| it.segment < replayed_from) else { return false };
+        let batches = count.div_ceil(limits.collect_values as u64) + (it.live_bytes >> 20);
+        2 * (it.live_bytes + count * RECORD_BYTES + batches * BATCH_BYTES) <= segment_capacity(it.file_bytes.into())
     };
     findings.exactly(GARBAGE, segments.iter().filter(is_garbage).count(), 0);
 }
