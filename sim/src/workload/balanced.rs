@@ -119,7 +119,12 @@ impl Client {
         let opened = run_log.now();
         // The library may have taken its position from a diverged member's progress notification, which it does not pass on.
         let is_excused = || run_log.divergence().excuses(opened);
-        let (watcher, mut answers) = self.balancer().watch(create).await?;
+        let channel = self.balancer();
+        let (watcher, mut answers) = tokio::select! {
+            biased;
+            created = channel.watch(create) => created?,
+            () = self.library_password_outdated() => return Ok(()),
+        };
         let mut last = signed(Some(watcher.header()));
         if is_excused() {
             return Ok(());
