@@ -33,8 +33,11 @@ pub struct Args {
     #[arg(long, value_name = "N", default_value_t = 0)]
     sample_seed: u64,
     /// Maximum number of runs of each mutation
-    #[arg(long, value_name = "N", default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..))]
     runs: u32,
+    /// Maximum number of surviving mutations that share one run
+    #[arg(long, value_name = "N", default_value_t = 32, value_parser = clap::value_parser!(u16).range(1..))]
+    group: u16,
     /// Run only this mutation of the sample, even if it has a result; can be repeated
     #[arg(long, value_name = "ID")]
     only: Vec<String>,
@@ -71,7 +74,7 @@ pub fn measure(args: &Args) -> Result<()> {
     numbers.retain(|number| only.is_empty() || only.contains(number));
     let results = Mutex::new(results);
     let names: Vec<String> = mutations.iter().map(Mutation::to_string).collect();
-    let seeds = run_all(&numbers, &names, &args.options, &results)?;
+    let seeds = run_all(&numbers, &names, args, &results)?;
 
     let results = lock(&results);
     let failed: Vec<u64> =
@@ -110,32 +113,40 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// Executes the runs that are missing from `results`, until all mutations are decided. Returns the seeds that it used.
-fn run_all(numbers: &[usize], names: &[String], options: &Options, results: &Mutex<Results>) -> Result<Range<u64>> {
+fn run_all(numbers: &[usize], names: &[String], args: &Args, results: &Mutex<Results>) -> Result<Range<u64>> {
+    let options = &args.options;
     let (work, all) = (Path::new(WORK), options.seeds());
     let mut seeds = all.start..all.start;
     let mut open = numbers.to_vec();
     while seeds.end < all.end && !open.is_empty() {
         let batch = seeds.end..all.end.min(seeds.end + BATCH_SEEDS);
         seeds.end = batch.end;
-        let missing: Vec<u64> = batch.filter(|&seed| lock(results).get(None, seed).is_none()).collect();
+        let missing: Vec<u64> = batch.clone().filter(|&seed| lock(results).get(None, seed).is_none()).collect();
         eprintln!("seeds {seeds:?} of {all:?}: {} of {} mutations are undecided", open.len(), numbers.len());
         in_parallel(&missing, options.jobs(), |&seed, directory| {
-            let baseline = Trial::run(work, directory, None, &Run { seed, ..Run::default() })?;
+            let baseline = Trial::run(work, directory, &[], &Run { seed, ..Run::default() })?;
             lock(results).add(baseline)
         })?;
-        in_parallel(&open, options.jobs(), |&number, directory| {
-            loop {
-                let Some(baseline) = lock(results).next(number, &seeds) else { return Ok(()) };
-                let trial = Trial::run(work, directory, Some(number), &baseline)?;
-                if let Some(failure) = &trial.run.failure {
-                    // A run that ends without a verdict may be the victim of an overloaded machine.
-                    if failure.signature == "error" {
-                        confirm(work, directory, &baseline)?;
-                    }
-                    eprintln!("  killed by {}, seed {}: {}", failure.signature, baseline.seed, names[number]);
+        in_parallel(&Vec::from_iter(batch), options.jobs(), |&seed, directory| {
+            let baseline = lock(results).get(None, seed).cloned().expect("every seed of the batch has a baseline");
+            let groups = lock(results).groups(&open, &seeds, seed, args.group.into());
+            for mut group in groups {
+                group.retain(|&number| !lock(results).is_decided(number, &seeds));
+                if group.is_empty() {
+                    continue;
                 }
-                lock(results).add(trial)?;
+                for trial in trials::bisect(&group, &mut |group| Trial::run(work, directory, group, &baseline))? {
+                    if let (Some(failure), Some(number)) = (&trial.run.failure, trial.mutation) {
+                        // A run that ends without a verdict may be the victim of an overloaded machine.
+                        if failure.signature == "error" {
+                            confirm(work, directory, &baseline)?;
+                        }
+                        eprintln!("  killed by {}, seed {seed}: {}", failure.signature, names[number]);
+                    }
+                    lock(results).add(trial)?;
+                }
             }
+            Ok(())
         })?;
         open.retain(|&number| !lock(results).is_decided(number, &seeds));
     }
@@ -144,7 +155,7 @@ fn run_all(numbers: &[usize], names: &[String], options: &Options, results: &Mut
 
 /// Fails unless a baseline can still be reproduced.
 fn confirm(work: &Path, directory: &Path, baseline: &Run) -> Result<()> {
-    if Trial::run(work, directory, None, baseline)?.run.hash == baseline.hash {
+    if Trial::run(work, directory, &[], baseline)?.run.hash == baseline.hash {
         return Ok(());
     }
     Err(format!("seed {} no longer repeats its run without a mutation; check the machine's load", baseline.seed).into())

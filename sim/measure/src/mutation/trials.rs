@@ -18,6 +18,8 @@ use crate::{Result, files};
 /// A mutated run may use this many times the CPU time of its baseline, and at least `CPU_SECONDS_MIN`.
 const CPU_FACTOR: u64 = 10;
 const CPU_SECONDS_MIN: u64 = 10;
+/// A mutation runs alone so many times before it joins a group. Most kills happen in these runs.
+const SINGLE_RUNS: usize = 4;
 /// How the simulator reports SIGXCPU, and how Rust reports a failed allocation.
 const LIMIT_MESSAGES: [(&str, &str); 2] = [("by signal 24", "CPU limit"), ("memory allocation of", "memory limit")];
 
@@ -27,6 +29,8 @@ pub struct Trial {
     /// The enabled mutation, or `None` in a baseline.
     pub mutation: Option<usize>,
     pub run: Run,
+    /// Whether other mutations were enabled too, so that a changed hash says nothing about this one.
+    in_group: bool,
     /// The mutations whose code a baseline executed.
     reached: BTreeSet<usize>,
     /// Those of them that would have computed something else at least once.
@@ -35,14 +39,15 @@ pub struct Trial {
 
 impl Trial {
     /// Runs one seed in `directory`, with the simulator that was built in `work`.
-    pub fn run(work: &Path, directory: &Path, mutation: Option<usize>, baseline: &Run) -> Result<Trial> {
+    pub fn run(work: &Path, directory: &Path, mutations: &[usize], baseline: &Run) -> Result<Trial> {
+        let mutation = mutations.first().copied();
         files::empty_directory(directory)?;
         let reached = directory.join("reached");
         let mut sim = Command::new(simulator::program(work));
         match mutation {
-            Some(number) => {
+            Some(_) => {
                 let seconds = (baseline.cpu_ns * CPU_FACTOR).div_ceil(1_000_000_000).max(CPU_SECONDS_MIN);
-                sim.env("EVENKEEL_MUTATION", number.to_string())
+                sim.env("EVENKEEL_MUTATION", Vec::from_iter(mutations.iter().map(usize::to_string)).join(","))
                     .env("EVENKEEL_MUTATION_CPU_SECONDS", seconds.to_string())
             }
             None => sim.env_remove("EVENKEEL_MUTATION").env("EVENKEEL_MUTATION_REACHED", &reached),
@@ -65,6 +70,19 @@ impl Trial {
     }
 }
 
+/// Tries `group` on one seed, and returns a trial for each mutation. `run` executes the seed with some mutations enabled.
+///
+/// A run that passes counts for all of its mutations. One that fails is repeated with each half, so only a mutation that fails
+/// alone is killed. Mutations that hide each other can lower the score, but nothing can raise it.
+pub fn bisect(group: &[usize], run: &mut impl FnMut(&[usize]) -> Result<Trial>) -> Result<Vec<Trial>> {
+    let (trial, in_group) = (run(group)?, 1 < group.len());
+    if in_group && trial.run.failure.is_some() {
+        let (left, right) = group.split_at(group.len() / 2);
+        return Ok([bisect(left, run)?, bisect(right, run)?].concat());
+    }
+    Ok(group.iter().map(|&number| Trial { mutation: Some(number), in_group, ..trial.clone() }).collect())
+}
+
 /// What the runs have shown about a mutation.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Outcome {
@@ -74,7 +92,7 @@ pub enum Outcome {
         seed: u64,
         runs: usize,
     },
-    /// All runs passed. `changed` lists the seeds whose hash differs from the baseline's.
+    /// All runs passed. `changed` lists the seeds on which the mutation alone has changed the hash.
     Survived {
         runs: usize,
         changed: Vec<u64>,
@@ -138,12 +156,20 @@ impl Results {
         differing.map(|baseline| &baseline.run).take(self.runs_max)
     }
 
-    /// The baseline of the next seed to try, unless the mutation is killed or has no seed left.
-    pub fn next(&self, number: usize, seeds: &Range<u64>) -> Option<Run> {
-        let has_passed =
-            |baseline: &&Run| self.get(Some(number), baseline.seed).is_some_and(|run| run.failure.is_none());
-        let baseline = self.relevant(number, seeds).find(|baseline| !has_passed(baseline))?;
-        self.get(Some(number), baseline.seed).is_none().then(|| baseline.clone())
+    /// Divides the mutations that still need a run on `seed` into groups of at most `size`, which differ from seed to seed.
+    pub fn groups(&self, numbers: &[usize], seeds: &Range<u64>, seed: u64, size: usize) -> Vec<Vec<usize>> {
+        let (mut groups, mut shared) = (Vec::new(), Vec::new());
+        for &number in numbers.iter().filter(|&&it| self.get(Some(it), seed).is_none() && !self.is_decided(it, seeds)) {
+            match self.relevant(number, seeds).position(|baseline| baseline.seed == seed) {
+                Some(..SINGLE_RUNS) => groups.push(vec![number]),
+                Some(_) => shared.push(number),
+                None => {}
+            }
+        }
+        shared.sort_by_key(|number| files::hash(seed, number.to_string()));
+        let count = shared.len().div_ceil(size);
+        groups.extend((0..count).map(|first| shared.iter().copied().skip(first).step_by(count).collect()));
+        groups
     }
 
     /// Whether more seeds could not change the outcome of a mutation.
@@ -155,16 +181,16 @@ impl Results {
         }
     }
 
-    /// Classifies a mutation for which [`Results::next`] has no more seeds.
+    /// Classifies a mutation by the runs so far.
     pub fn outcome(&self, number: usize, seeds: &Range<u64>) -> Outcome {
         let (mut runs, mut changed) = (0, Vec::new());
         for baseline in self.relevant(number, seeds) {
-            let Some(run) = self.get(Some(number), baseline.seed) else { break };
+            let Some(Trial { run, in_group, .. }) = self.trials.get(&(Some(number), baseline.seed)) else { continue };
             runs += 1;
             if let Some(failure) = &run.failure {
                 return Outcome::Killed { check: failure.signature.clone(), seed: run.seed, runs };
             }
-            changed.extend((run.hash != baseline.hash).then_some(run.seed));
+            changed.extend((!in_group && run.hash != baseline.hash).then_some(run.seed));
         }
         match self.passing(seeds).filter(|baseline| baseline.reached.contains(&number)).count() {
             _ if 0 < runs => Outcome::Survived { runs, changed },
@@ -185,6 +211,17 @@ mod tests {
     }
 
     #[test]
+    fn only_a_mutation_that_fails_alone_is_killed() {
+        let fails = |group: &[usize]| group.contains(&5) || group.starts_with(&[0, 1]);
+        let mut execute = |group: &[usize]| Ok(Trial { run: run(0, "", fails(group)), ..Trial::default() });
+        let trials = bisect(&[0, 1, 2, 3, 4, 5, 6, 7], &mut execute).unwrap();
+        let having = |has: fn(&&Trial) -> bool| Vec::from_iter(trials.iter().filter(has).flat_map(|it| it.mutation));
+        assert_eq!(trials.len(), 8);
+        assert_eq!(having(|it| it.run.failure.is_some()), [5]);
+        assert_eq!(having(|it| it.in_group), [2, 3, 6, 7]);
+    }
+
+    #[test]
     fn a_mutation_runs_only_on_passing_seeds_where_it_differs_until_one_fails() {
         let (mut results, seeds) = (Results { trials: BTreeMap::new(), runs_max: 2, file: None }, 0..5);
         let baselines: [(bool, &[usize], &[usize]); 5] = [
@@ -196,11 +233,16 @@ mod tests {
         ];
         for (seed, (fails, reached, differing)) in (0..).zip(baselines) {
             let (reached, differing) = (reached.iter().copied().collect(), differing.iter().copied().collect());
-            results.add(Trial { mutation: None, run: run(seed, "same", fails), reached, differing }).unwrap();
+            results
+                .add(Trial { mutation: None, run: run(seed, "same", fails), reached, differing, in_group: false })
+                .unwrap();
         }
         let mut tried = Vec::new();
         for number in 0..4 {
-            while let Some(Run { seed, .. }) = results.next(number, &seeds) {
+            for seed in seeds.clone() {
+                if results.groups(&[number], &seeds, seed, 1).is_empty() {
+                    continue;
+                }
                 tried.push((number, seed));
                 let run = run(seed, if seed == 2 { "other" } else { "same" }, number == 0);
                 results.add(Trial { mutation: Some(number), run, ..Trial::default() }).unwrap();
