@@ -48,7 +48,10 @@ impl Options {
     /// that expands to additional compiler flags.
     pub fn build(&self, workspace: &Path, work: &Path, flags: &str) -> Result<Command> {
         // Optimization level 0 would otherwise enable the debug assertions, which `cargo sim` does not have.
-        let script = format!("#!/bin/sh\nexec \"$@\" -Copt-level={} -Cdebug-assertions=off {flags}\n", self.opt_level);
+        let script = format!(
+            "#!/bin/sh\nexec \"$@\" -Copt-level={} -Cdebug-assertions=off -Coverflow-checks=on {flags}\n",
+            self.opt_level
+        );
         // Cargo distinguishes builds by the wrapper's path, and does not look at its contents.
         let wrapper = absolute(work.join(format!("rustc-{:016x}", files::hash(0, &script))))?;
         files::write(&wrapper, script)?;
