@@ -270,14 +270,23 @@ impl Calls {
             self.wake(stream);
         }
         self.http2.release_buffers(self.listener.budget.is_crowded());
-        let scratch_bytes = self.gathered.capacity() + self.lengths.capacity() * size_of::<usize>();
-        self.in_flight.buffer_bytes = input_bytes + self.http2.buffer_bytes() + scratch_bytes;
+        self.in_flight.buffer_bytes = input_bytes + self.http2.buffer_bytes() + self.scratch_bytes();
         self.in_flight.settle();
         (self.review.written, self.review.is_blocked) = (self.review.written.saturating_add(bytes), !is_all);
         self.plan_review();
         self.unclog_at =
             self.is_clogged().then(|| self.unclog_at.unwrap_or(self.listener.clock.monotonic() + CLOGGED_MAX));
         is_all
+    }
+
+    /// Returns the size of the buffers in which responses are gathered.
+    pub(super) fn scratch_bytes(&self) -> usize {
+        self.gathered.capacity() + self.lengths.capacity() * size_of::<usize>()
+    }
+
+    pub(super) fn shrink_scratch(&mut self) {
+        self.gathered.shrink_to_fit();
+        self.lengths = Vec::new();
     }
 
     pub(super) fn wake(&mut self, stream: StreamId) {
@@ -385,6 +394,10 @@ impl Calls {
         let mut call = self.open.remove(&stream)?;
         call.asking.release(&mut self.in_flight);
         self.in_flight.ran(call.running_bytes);
+        assert!(
+            !self.open.is_empty() || self.in_flight.holds_no_request(),
+            "requests are counted without an open call"
+        );
         call.deadline.into_iter().for_each(|at| _ = self.deadlines.remove(&(at, stream)));
         if call.work.is_none() {
             self.waiting.remove(&stream);

@@ -107,6 +107,10 @@ impl InFlight {
         }
     }
 
+    pub(super) fn holds_no_request(&self) -> bool {
+        [self.running, self.running_bytes, self.held_bytes, self.large_bytes] == [0; 4]
+    }
+
     fn bytes_max(&self) -> usize {
         self.share.min(self.listener.capacity.bytes_per_connection)
     }

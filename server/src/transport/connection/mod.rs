@@ -49,6 +49,8 @@ const LINGER_BYTES: u64 = 1 << 20;
 const READ_BYTES: (usize, usize) = (2 << 10, 128 << 10);
 /// While the member is overloaded, a turn reads about this much.
 const SHORT_READ_BYTES: usize = 8 << 10;
+/// Buffers that have grown beyond [`SHORT_READ_BYTES`] are freed after this long without a large read.
+const SHRINK_AFTER: Duration = Duration::from_secs(5);
 /// The estimated memory of a connection, excluding its buffers: its task, header tables and TLS session.
 const CONNECTION_BYTES: usize = 16 << 10;
 
@@ -75,7 +77,17 @@ pub async fn resume(
 ) {
     let calls = Calls::new(&listener, ClientInfo::new(known));
     let stop = PollOnWake::new(async move { _ = stop.wait_for(|stop| *stop).await });
-    let mut serving = Serving { io, input, read_bytes: READ_BYTES.0, calls, listener, stop, cut_at: None, timer: None };
+    let mut serving = Serving {
+        io,
+        input,
+        read_bytes: READ_BYTES.0,
+        shrink_at: None,
+        calls,
+        listener,
+        stop,
+        cut_at: None,
+        timer: None,
+    };
     let end = loop {
         let (mut place, mut is_first) = (serving.calls.queue_up().await, true);
         let turns = poll_fn(|cx| {
@@ -105,6 +117,7 @@ struct Serving<Io> {
     io: Io,
     input: BytesMut,
     read_bytes: usize,
+    shrink_at: Option<Duration>,
     calls: Calls,
     listener: Arc<ListenerConfig>,
     stop: PollOnWake<()>,
@@ -137,6 +150,9 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> Serving<Io> {
         }
         self.calls.tick(now).map_err(End::Failed)?;
         self.calls.advance();
+        if SHORT_READ_BYTES < self.calls.scratch_bytes() {
+            self.shrink_at.get_or_insert(now + SHRINK_AFTER);
+        }
         let may_write = self.write(cx)?;
         if self.calls.http2.is_done() {
             return Poll::Ready(Err(End::Done));
@@ -157,6 +173,10 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> Serving<Io> {
         if has_rest {
             self.calls.receive(&mut self.input, now).map_err(End::Failed)?;
         }
+        if self.shrink_at.take_if(|at| *at <= now).is_some() {
+            (self.input, self.read_bytes) = (BytesMut::from(&self.input[..]), READ_BYTES.0);
+            self.calls.shrink_scratch();
+        }
         let most = if self.listener.is_overloaded() { SHORT_READ_BYTES } else { READ_BYTES.1 };
         while read < most && self.calls.wants_input() && !self.calls.has_inflated_enough() {
             if self.input.capacity() - self.input.len() < self.read_bytes / 2 {
@@ -172,6 +192,9 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> Serving<Io> {
                     read += bytes.max(READ_BYTES.0);
                     self.calls.read_bytes += bytes;
                     self.read_bytes = (4 * bytes).max(self.read_bytes / 2).clamp(READ_BYTES.0, most);
+                    if SHORT_READ_BYTES < self.read_bytes {
+                        self.shrink_at = Some(now + SHRINK_AFTER);
+                    }
                 }
             }
         }
@@ -197,7 +220,9 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> Serving<Io> {
     }
 
     fn poll_timer(&mut self, cx: &mut Context<'_>, now: Duration) -> Poll<()> {
-        let Some(due) = self.calls.next_tick().into_iter().chain(self.cut_at).min() else { return Poll::Pending };
+        let Some(due) = self.calls.next_tick().into_iter().chain(self.cut_at).chain(self.shrink_at).min() else {
+            return Poll::Pending;
+        };
         self.timer.take_if(|(at, _)| due < *at || *at < now);
         let (_, timer) = self.timer.get_or_insert_with(|| (due, self.listener.clock.sleep(due.saturating_sub(now))));
         timer.as_mut().poll(cx).map(|()| self.timer = None)

@@ -72,6 +72,10 @@ impl Unsent {
         self.by_size.remove(&(entry.bytes, stream));
         self.bytes -= entry.bytes;
         self.unreserved_bytes -= entry.unreserved_bytes();
+        assert!(
+            !self.entries.is_empty() || self.bytes + self.unreserved_bytes == 0,
+            "bytes are counted without a response"
+        );
         Some(entry)
     }
 
