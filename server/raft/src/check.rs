@@ -9,6 +9,7 @@
 
 use crate::Raft;
 use crate::mutant;
+use crate::progress::Progress;
 use crate::role::RoleState;
 
 impl Raft {
@@ -40,6 +41,7 @@ impl Raft {
                 assert!(leading.own_term_start <= last);
                 let others = leading.progress.keys().filter(|&&member| self.configuration().contains(member));
                 assert_eq!(others.count(), leading.progress.len(), "the leader replicates to a non-member");
+                leading.progress.values().for_each(Progress::check);
                 if self.committed == last {
                     assert_eq!(leading.uncommitted_bytes, 0, "uncommitted bytes remain in a fully committed log");
                 }

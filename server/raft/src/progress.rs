@@ -98,6 +98,11 @@ impl Progress {
         }
     }
 
+    pub(crate) fn check(&self) {
+        let is_streaming = self.state == ReplicationState::Replicate;
+        assert!(is_streaming || self.window.messages.is_empty(), "appends are in flight in the state {:?}", self.state);
+    }
+
     pub(crate) fn view(&self) -> ProgressView {
         ProgressView { matched: self.matched, next: self.next, state: self.state, active: self.active }
     }
