@@ -232,6 +232,20 @@ mutant_table! {
         "a connection runs only one call at a time";
     LeaderLossCounted, "leader-loss-counted",
         "the metric for leader changes also counts the loss of a leader";
+    AlarmRaisedAgain, "alarm-raised-again",
+        "every rejected write proposes the active NOSPACE alarm again";
+    PutsFillTheWal, "puts-fill-the-wal",
+        "a member with a full disk accepts puts until no compaction fits into its WAL";
+    LongReadsUnlimited, "long-reads-unlimited",
+        "long reads do not wait for each other";
+    ResponseNotPinned, "response-not-pinned",
+        "the values of a write's response can be freed before they are sent";
+    CheckpointNotDeferred, "checkpoint-not-deferred",
+        "checkpoints follow each other without a pause under heavy load";
+    ParkedRequestStays, "parked-request-stays",
+        "a request that waits for a leader is kept after its timeout";
+    ApplySkipsRepair, "apply-skips-repair",
+        "a member exits instead of waiting for the repair of a value that an entry needs";
 }
 
 /// The set of mutants enabled in one member. Without the `mutants` feature, this type has no size.

@@ -42,6 +42,7 @@ impl SpaceAlarm {
     /// Rejects a request whose `cost` exceeds the remaining quota. As in etcd, the alarm is active by the time the
     /// client gets the error, unless raising it takes longer than an election timeout.
     pub async fn admit(self: &Arc<Self>, cost: Option<u64>) -> Result<(), RequestError> {
+        mutant!(self.context.config.mutants, PutsFillTheWal, when self.context.space.room() == FreeSpace::Low => return Ok(()));
         match cost {
             Some(_) if FreeSpace::Low <= self.context.space.room() && self.consensus.leader_term().is_some() => {
                 Err(RequestError::NoSpace)
@@ -78,7 +79,9 @@ impl SpaceAlarm {
     }
 
     fn begin_to_raise(self: &Arc<Self>, cost: u64) {
-        if self.shared.has_alarm(pb::AlarmType::Nospace) {
+        let is_active = self.shared.has_alarm(pb::AlarmType::Nospace);
+        mutant!(self.context.config.mutants, AlarmRaisedAgain, when is_active && 0 < cost => let is_active = false);
+        if is_active {
             return;
         }
         if !self.raising.send_replace(true) {

@@ -90,6 +90,7 @@ impl Checkpointer {
         let count = Count::of(behind, config.snapshot_count, versions);
         let was_put_off = self.is_put_off;
         self.is_put_off = count == Count::Enough && stored.context.now() < self.rested_at;
+        mutant!(config.mutants, CheckpointNotDeferred, when self.is_put_off => self.is_put_off = false);
         let many = count != Count::Few && !self.is_put_off;
         let large = config.checkpoint_log_bytes <= self.bytes;
         let soon = self.last.0.saturating_add(config.snapshot_count / EARLIER_MAX).max(self.last.0 + 1) <= index.0;

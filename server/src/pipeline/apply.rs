@@ -364,6 +364,7 @@ impl Applier {
         // Pin before anything is freed: the caller reads the values later, and the WAL may shrink until then.
         let shown = outcome.result.as_ref().ok().filter(|_| awaited);
         let pin = shown.and_then(|response| self.shared.values().pin_shown(response));
+        mutant!(self.context.config.mutants, ResponseNotPinned, when pin.is_some() => let pin = None);
         if let Some(events) = &outcome.events {
             for event in &events.events {
                 // A put with `ignore_value` refers to the previous value's bytes, which are already counted.

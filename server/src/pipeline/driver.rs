@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use evenkeel_raft::message::{Body, Message};
 use evenkeel_raft::ready::{Input as RaftInput, ProposeError, Role, WriteSeq};
-use evenkeel_raft::{ChangeError, Data, Index, Raft, Term};
+use evenkeel_raft::{ChangeError, Data, Index, Raft, Term, mutant};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::apply::ApplyWork;
@@ -283,7 +283,9 @@ impl Driver {
         metrics.read_indexes_failed.inc_by(self.reads.expire(now, self.context.request_timeout()));
         self.consensus.publish_kept_bytes(self.raft.log_bytes());
         metrics.limits.waiting_reads.used.set(self.reads.len() as i64);
-        for id in self.parking.expire(now, self.context.request_timeout()) {
+        let timeout = self.context.request_timeout();
+        mutant!(self.context.config.mutants, ParkedRequestStays => let timeout = 1_000 * timeout);
+        for id in self.parking.expire(now, timeout) {
             self.consensus.answer(id, Err(RequestError::TimeoutLeaderFail));
         }
         if self.raft.soft_state().leader.is_some() && self.raft.transferring().is_none() {

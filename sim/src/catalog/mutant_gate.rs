@@ -64,6 +64,13 @@ const DETECTIONS: &[(Mutant, u64, &str)] = &[
     (Mutant::LeaderLossCounted, 5, "resources"),
     (Mutant::NoCollection, 1, "resources"),
     (Mutant::SnapshotNoRetention, 152, "single fault: one snapshot is enough"),
+    (Mutant::AlarmRaisedAgain, 49, "recovery"),
+    (Mutant::PutsFillTheWal, 94, "recovery"),
+    (Mutant::LongReadsUnlimited, 49, "recovery"),
+    (Mutant::ResponseNotPinned, 94, "recovery"),
+    (Mutant::CheckpointNotDeferred, 4, "recovery"),
+    (Mutant::ParkedRequestStays, 94, "recovery"),
+    (Mutant::ApplySkipsRepair, 4, "recovery"),
 ];
 
 /// Returns the first seed to try and the check that must fail, if the gate must detect this mutant.

@@ -119,6 +119,7 @@ pub(super) const SPECIAL: [&str; 4] = ["power", "membership", "watch", "lease"];
 /// The profiles whose runs come from `single_fault.rs`, which ignores the other fields.
 pub(super) const SINGLE_FAULT: &str = "single-fault";
 pub(super) const RARE: &str = "rare";
+pub(super) const OPERATIONS: &str = "operations";
 
 /// Enables the common features in every seed. About two thirds of swarm seeds omit at least one of any two common
 /// features, and so miss the bugs that need both.
@@ -223,6 +224,7 @@ pub const PROFILES: &[Profile] = &[
         ..PREFERRING
     },
     Profile { name: RARE, about: "situations that need much data, much time or an operator", ..PREFERRING },
+    Profile { name: OPERATIONS, about: "drills, corruption checks and the failover of clients", ..PREFERRING },
 ];
 
 impl Profile {

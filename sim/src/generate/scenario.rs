@@ -6,7 +6,7 @@ use evenkeel_scenario::cluster::MutantList;
 use super::choice::{Choices, ms};
 use super::draft::{Draft, Table};
 use super::knobs::{Frame, cluster};
-use super::profile::{Family, PLAIN, Profile, RARE, SINGLE_FAULT, SPECIAL};
+use super::profile::{Family, PLAIN, Profile, SPECIAL};
 use super::single_fault;
 use super::{corruption, faults, load, locks, misbehavior, operations, quota, recovery, users};
 
@@ -28,11 +28,6 @@ const FULL_RECOVERY_FRACTION: f64 = 0.2;
 const JOIN_MS: f64 = 12_000.0;
 /// The time allowed for a rolling upgrade.
 const ROLL_MS: f64 = 60_000.0;
-
-/// The period and the remainder of the default profile's seeds that have a single fault and strict expectations.
-const SINGLE_FAULT_SEEDS: (u64, u64) = (5, 2);
-/// The same for the seeds that stage a rare situation.
-const RARE_SEEDS: (u64, u64) = (15, 8);
 
 /// The selectors that choose members by their current role.
 const ROLES: [&str; 3] = ["leader", "follower", "minority"];
@@ -61,19 +56,10 @@ pub fn parse(draft: &Draft) -> Scenario {
 pub fn draft(profile: &Profile, seed: u64, planted: &MutantList) -> Draft {
     let choices = &mut Choices::new(seed, profile.name);
     let name = format!("{}-{seed}", profile.name);
-    let turn = |name, (period, remainder)| match profile.name == name {
-        true => Some(seed),
-        false => (0.0 < profile.special && seed % period == remainder).then_some(seed / period),
-    };
-    let empty = |name| {
-        let cluster = planted.toml().map_or_else(Table::new, |plants| Table::new().with("mutants", plants));
-        Draft { name, seed, cluster, ..Draft::default() }
-    };
-    if let Some(turn) = turn(SINGLE_FAULT, SINGLE_FAULT_SEEDS) {
-        return single_fault::generate(empty(name), turn, choices);
-    }
-    if let Some(turn) = turn(RARE, RARE_SEEDS) {
-        return single_fault::generate_rare(empty(name), turn, choices);
+    let mutants = planted.toml().map_or_else(Table::new, |plants| Table::new().with("mutants", plants));
+    let empty = Draft { name: name.clone(), seed, cluster: mutants, ..Draft::default() };
+    if let Some(draft) = single_fault::generate(profile, empty, choices) {
+        return draft;
     }
     let profile = if choices.chance("plain", profile.plain) {
         &PLAIN
@@ -240,7 +226,7 @@ pub(super) fn timed_verbs(steps: &[Table]) -> Vec<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::generate::profile::PROFILES;
+    use crate::generate::profile::{OPERATIONS, PROFILES, RARE, SINGLE_FAULT};
     use evenkeel_scenario::Decisions;
 
     /// Enough for every combination of two families to occur.
@@ -307,6 +293,7 @@ mod tests {
             seeds.map(|seed| draft(Profile::find(profile).unwrap(), seed, &nothing()).about).collect()
         };
         assert!(abouts(SINGLE_FAULT, 0..100).is_subset(&abouts("default", 1_234..1_234 + 105)));
+        assert!(abouts(OPERATIONS, 0..100).is_subset(&abouts("default", 1_234..1_234 + 150)));
         assert!(abouts(RARE, 0..100).is_subset(&abouts("default", 1_234..1_234 + 225)));
     }
 

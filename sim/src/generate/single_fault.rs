@@ -10,11 +10,13 @@
 
 mod elections;
 mod healthy;
+mod operations;
 mod rare;
 
 use super::choice::{Choices, ms};
 use super::draft::{Draft, Table};
 use super::load;
+use super::profile::{OPERATIONS, Profile, RARE, SINGLE_FAULT};
 use super::scenario::reconcile;
 
 /// The prefix of the IDs of the strict expectations.
@@ -33,7 +35,7 @@ const BRIEF_REQUEST: f64 = 0.5;
 const SNAPSHOT_SECONDS: u64 = 3;
 
 /// The ID of a step whose end also ends the faults, and the time that it may take.
-const LAST_STEP: (&str, f64) = ("last", 90_000.0);
+const LAST_STEP: (&str, f64) = ("last", 120_000.0);
 
 /// Adds a fault and its expectations to the run.
 type Fault = fn(&mut Run, &mut Choices);
@@ -72,17 +74,34 @@ struct Run {
     repetition: u64,
 }
 
-/// Generates a run with a common fault. `draft` has only its name, its seed and its mutants. Consecutive values of `turn` take
-/// the faults in order, so that a short search misses none.
-pub(super) fn generate(draft: Draft, turn: u64, choices: &mut Choices) -> Draft {
-    let count = FAULTS.len() as u64;
-    generate_with(draft, FAULTS[(turn % count) as usize], turn / count, choices)
+/// A list of situations, and the seeds that stage them.
+struct Series {
+    /// The profile that has only these runs.
+    profile: &'static str,
+    /// The period and the remainder of their seeds in the default profile.
+    seeds: (u64, u64),
+    situations: &'static [(&'static str, Fault)],
 }
 
-/// Works like [`generate`], with one of the [`rare`] situations.
-pub(super) fn generate_rare(draft: Draft, turn: u64, choices: &mut Choices) -> Draft {
-    let count = rare::SITUATIONS.len() as u64;
-    generate_with(draft, rare::SITUATIONS[(turn % count) as usize], turn / count, choices)
+const SERIES: [Series; 3] = [
+    Series { profile: SINGLE_FAULT, seeds: (5, 2), situations: &FAULTS },
+    Series { profile: RARE, seeds: (15, 8), situations: &rare::SITUATIONS },
+    Series { profile: OPERATIONS, seeds: (15, 4), situations: &operations::SITUATIONS },
+];
+
+/// Generates the run of a seed that belongs to a series. `draft` has only its name, its seed and its mutants. The seeds of a
+/// series take its situations in order, so that a short search misses none.
+pub(super) fn generate(profile: &Profile, draft: Draft, choices: &mut Choices) -> Option<Draft> {
+    let (situations, turn) = SERIES.iter().find_map(|series| {
+        let (period, remainder) = series.seeds;
+        let turn = match profile.name == series.profile {
+            true => Some(draft.seed),
+            false => (0.0 < profile.special && draft.seed % period == remainder).then_some(draft.seed / period),
+        };
+        Some((series.situations, turn?))
+    })?;
+    let count = situations.len() as u64;
+    Some(generate_with(draft, situations[(turn % count) as usize], turn / count, choices))
 }
 
 fn generate_with(mut draft: Draft, (about, add_fault): (&str, Fault), repetition: u64, choices: &mut Choices) -> Draft {

@@ -1,43 +1,69 @@
 //! The `drill` step, which causes an incident in a separate cluster and then follows the manual's procedure for it.
 //!
-//! These incidents lose or corrupt acknowledged data, or need an operator, so the usual checkers cannot judge them. Each
-//! drill instead requires that the members refuse to continue, name the cause, and serve the right data after the procedure.
+//! The usual checkers must allow for overlapping faults, and cannot judge a run that loses acknowledged data. Nothing else
+//! happens in a drill's cluster, so a drill can require exactly the errors, metrics, warnings and data that the manual promises.
 
+mod clients;
 mod cluster;
+mod corruption;
+mod disk;
+mod load;
+mod members;
+mod memory;
 
+use std::fmt::{Debug, Display};
+use std::ops::RangeBounds;
 use std::time::Duration;
 
-use evenkeel::config::{ClusterState, Config};
-use evenkeel::env::InjectedFault;
-use evenkeel::offline::check::Verdict;
-use evenkeel::release::Release;
+use evenkeel::error::RequestError;
 use evenkeel_check::suite::RECOVERY;
-use evenkeel_client::{AlarmAction, AlarmType, Compare, CompareOp, GetOptions, Txn, TxnOp};
 use evenkeel_scenario::Word;
 use evenkeel_scenario::verb::{self, Incident};
-use tonic::Code;
+use futures_util::FutureExt;
 
-use self::cluster::{DrillCluster, key, value};
-use super::recover::{check, require};
+use super::recover::require;
 use super::side_cluster::SideCluster;
 use super::steps::Nemesis;
+use crate::observe::server_log::take_warnings;
 
 /// The maximum number of keys that a drill writes between two of its actions.
 const WRITES_MAX: u64 = 12;
-/// The maximum number of crashes during one rejoin.
-const CRASHES_MAX: u64 = 4;
-/// The interval between the members' corruption checks, in a drill that needs them.
-const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// The maximum duration of a drill.
+const TIMEOUT: Duration = Duration::from_secs(85);
 
 impl Nemesis {
     pub(super) async fn drill(&self, step: &verb::Drill, id: &str) {
-        let side = SideCluster::new(self, id).await;
-        let outcome = match step.incident {
-            Incident::RolledBackQuorum => Box::pin(rolled_back_quorum(&side)).await,
-            Incident::NoMajorityHash => Box::pin(no_majority_hash(&side)).await,
-            Incident::LostDisk => Box::pin(lost_disk(&side)).await,
-            Incident::LostValue => Box::pin(lost_value(&side)).await,
-            Incident::FailingDisk => Box::pin(failing_disk(&side)).await,
+        let side = &SideCluster::new(self, id).await;
+        take_warnings();
+        let drill = match step.incident {
+            Incident::RolledBackQuorum => corruption::rolled_back_quorum(side).boxed(),
+            Incident::NoMajorityHash => corruption::no_majority_hash(side).boxed(),
+            Incident::LostDisk => corruption::lost_disk(side).boxed(),
+            Incident::LostValue => corruption::lost_value(side).boxed(),
+            Incident::FailingDisk => corruption::failing_disk(side).boxed(),
+            Incident::CorruptValue => corruption::corrupt_value(side).boxed(),
+            Incident::CorruptLastWrite => corruption::corrupt_last_write(side).boxed(),
+            Incident::FullDisk => disk::full_disk(side).boxed(),
+            Incident::SlowDisk => disk::slow_disk(side).boxed(),
+            Incident::ExceededQuota => disk::exceeded_quota(side).boxed(),
+            Incident::LostQuorum => members::lost_quorum(side).boxed(),
+            Incident::AbsentLearner => members::absent_learner(side).boxed(),
+            Incident::RemovedMember => members::removed_member(side).boxed(),
+            Incident::MixedLoad => load::mixed_load(side).boxed(),
+            Incident::WriteBurst => load::write_burst(side).boxed(),
+            Incident::ExpensiveReads => load::expensive_reads(side).boxed(),
+            Incident::UnreadResponses => memory::unread_responses(side).boxed(),
+            Incident::UnfinishedRequests => memory::unfinished_requests(side).boxed(),
+            Incident::FailedCandidate => clients::failed_candidate(side).boxed(),
+            Incident::DivergedState => corruption::diverged_state(side).boxed(),
+            Incident::HungDisk => disk::hung_disk(side).boxed(),
+            Incident::GrowingHistory => load::growing_history(side).boxed(),
+            Incident::PlannedShutdown => members::planned_shutdown(side).boxed(),
+        };
+        let outcome = tokio::select! {
+            biased;
+            outcome = drill => outcome,
+            () = self.run_log.time().sleep(TIMEOUT) => Err(format!("an action has not ended after {TIMEOUT:?}")),
         };
         if let Err(wrong) = outcome {
             self.run_log.report(RECOVERY, format!("in the drill `{}`, {wrong}", step.incident.name()));
@@ -51,153 +77,44 @@ fn writes(side: &SideCluster<'_>) -> u64 {
     1 + side.below("writes", WRITES_MAX)
 }
 
-/// Requires that a request has failed because of corrupt data.
-fn require_data_loss<T>(request: &str, outcome: evenkeel_client::Result<T>) -> Result<(), String> {
+trait MustSucceed<T> {
+    /// Turns an error into the failure of the drill.
+    fn must_succeed(self, action: &str) -> Result<T, String>;
+}
+
+impl<T, E: Display> MustSucceed<T> for Result<T, E> {
+    fn must_succeed(self, action: &str) -> Result<T, String> {
+        self.map_err(|error| format!("{action} fails: {error}"))
+    }
+}
+
+fn require_equal<T: PartialEq + Debug>(what: &str, actual: T, expected: T) -> Result<(), String> {
+    require(actual == expected, || format!("{what} is {actual:?} instead of {expected:?}"))
+}
+
+fn require_within<T: PartialOrd + Debug>(
+    what: &str,
+    actual: T,
+    range: impl RangeBounds<T> + Debug,
+) -> Result<(), String> {
+    require(range.contains(&actual), || format!("{what} is {actual:?}, which is not in {range:?}"))
+}
+
+/// Requires that a request has failed with this error, and that the client library shows its text.
+fn require_rejection<T>(
+    request: &str,
+    outcome: evenkeel_client::Result<T>,
+    expected: RequestError,
+) -> Result<(), String> {
     match outcome.map(drop) {
-        Err(error) if error.code() == Code::DataLoss => Ok(()),
-        other => Err(format!("{request} must fail with DataLoss, but it ends with {other:?}")),
+        Err(error) if error.code() == expected.code() && error.to_string().contains(expected.text()) => Ok(()),
+        other => Err(format!("{request} must fail with \"{expected}\", but it ends with {other:?}")),
     }
 }
 
-/// A member whose disk was rolled back elects a leader together with one that was down. The third member then has the only
-/// copy of some acknowledged writes, and must protect it.
-async fn rolled_back_quorum(side: &SideCluster<'_>) -> Result<(), String> {
-    const CAUSE: &str = "the leader lacks entries that this member has committed";
-    let (survivor, rolled_back, lagging) = (0, 1, 2);
-    let mut cluster = DrillCluster::bootstrap(side, 3, |_| {}).await?;
-    cluster.power_off(lagging);
-    let copied = writes(side);
-    cluster.write(survivor, 0..copied).await?;
-    cluster.disk(rolled_back).copy();
-    let acknowledged = copied + writes(side);
-    cluster.write(survivor, copied..acknowledged).await?;
-
-    let partition = cluster.isolate(survivor);
-    cluster.power_off(rolled_back);
-    cluster.disk(rolled_back).put_back();
-    cluster.start(rolled_back, |_| {}).await?;
-    cluster.start(lagging, |_| {}).await?;
-    cluster.write(lagging, acknowledged..acknowledged + writes(side)).await?;
-    cluster.heal(partition);
-
-    cluster.require_exit(survivor, CAUSE).await?;
-    cluster.require_refusal(survivor, |_| {}, CAUSE).await?;
-    let (_, report) = check(cluster.disk(survivor)).await?;
-    require(report.verdict == Verdict::Unusable, || format!("`check` reports {report:?} for the stopped member"))?;
-    cluster.force_new_cluster(survivor).await?;
-    cluster.require_keys(survivor, acknowledged).await
-}
-
-/// Every member has different data, so none can be repaired. The cluster must stop all writes.
-async fn no_majority_hash(side: &SideCluster<'_>) -> Result<(), String> {
-    let (intact, size, keys) = (0, 2 + side.below("size", 2) as usize, writes(side));
-    let mut cluster = DrillCluster::bootstrap(side, size, |config| config.checks.every = Some(CHECK_INTERVAL)).await?;
-    cluster.write(intact, 0..keys).await?;
-    for (member, fault) in (1..size).zip([InjectedFault::WrongValue, InjectedFault::LostWrite]) {
-        cluster.require_keys(member, keys).await?;
-        cluster.inject(member, fault);
-    }
-    cluster.write(intact, keys..keys + 1).await?;
-
-    let client = &cluster.client(intact);
-    let is_alarmed = || async {
-        let listed = client.alarm(AlarmAction::Get, AlarmType::None, None).await.map_err(|error| error.to_string())?;
-        require(!listed.alarms().is_empty(), || "there is no alarm".into())
-    };
-    cluster.retry("the wait for the CORRUPT alarm", is_alarmed).await?;
-    for member in 0..size {
-        require_data_loss("a write during the alarm", cluster.client(member).put("rejected", "", None).await)?;
-    }
-    cluster.force_new_cluster(intact).await?;
-    cluster.retry("`alarm disarm`", || client.alarm(AlarmAction::Deactivate, AlarmType::Corrupt, None)).await?;
-    cluster.write(intact, keys + 1..keys + 2).await?;
-    cluster.require_keys(intact, keys + 2).await
-}
-
-/// A member loses its disk. It must refuse every start that could reuse its ID or join the wrong cluster, until the operator
-/// has removed it and added it again.
-async fn lost_disk(side: &SideCluster<'_>) -> Result<(), String> {
-    const USED_ID: &str = "has already been bootstrapped";
-    let (lost, other, keys) = (0, 1, writes(side));
-    let mut cluster = DrillCluster::bootstrap(side, 3, |_| {}).await?;
-    cluster.write(lost, 0..keys).await?;
-    cluster.power_off(lost);
-    cluster.disk(lost).wipe();
-    cluster.require_refusal(lost, |_| {}, USED_ID).await?;
-
-    let joins = |config: &mut Config| config.initial_cluster_state = ClusterState::Existing;
-    let mistake = side.below("mistake", 4) as usize;
-    let joins_wrongly = |config: &mut Config| {
-        joins(config);
-        match mistake {
-            0 => config.initial_cluster.truncate(2),
-            1 => config.initial_cluster[2].1 = vec!["http://misspelled.invalid:2380".into()],
-            2 => config.release = Release::V3_5,
-            _ => {}
-        }
-    };
-    let causes = ["member count is unequal", "unmatched member", "incompatible with current running cluster", USED_ID];
-    cluster.require_refusal(lost, joins_wrongly, causes[mistake]).await?;
-
-    let (client, id, urls) = (cluster.client(other), cluster.id(lost), cluster.peer_urls(lost));
-    cluster.retry("`member remove`", || client.member_remove(id.0)).await?;
-    cluster.require_refusal(lost, |_| {}, evenkeel::cluster::REMOVED).await?;
-    cluster.retry("`member add`", || client.member_add(&urls, None)).await?;
-    cluster.require_refusal(lost, |_| {}, "the cluster is running already").await?;
-    cluster.start(lost, joins).await?;
-    cluster.require_keys(lost, keys).await
-}
-
-/// A member with corrupt checkpoints rejoins automatically, even if crashes interrupt it. It must not do so while the
-/// others have no leader, nor a second time.
-async fn failing_disk(side: &SideCluster<'_>) -> Result<(), String> {
-    const CAUSE: &str = "cannot trust its data";
-    let (failing, other, keys) = (0, 1, writes(side));
-    let mut cluster = DrillCluster::bootstrap(side, 3, |_| {}).await?;
-    cluster.write(failing, 0..keys).await?;
-    cluster.corrupt_checkpoints(failing);
-    if side.below("leaderless", 4) == 0 {
-        cluster.power_off(other);
-        cluster.require_refusal(failing, |_| {}, CAUSE).await?;
-        cluster.start(other, |_| {}).await?;
-    }
-    cluster.require_keys(other, keys).await?;
-    for _ in 0..=side.below("crashes", CRASHES_MAX) {
-        cluster.crash_during_start(failing).await?;
-    }
-    cluster.start(failing, |_| {}).await?;
-    cluster.require_keys(failing, keys).await?;
-    let (client, old_id) = (&cluster.client(other), cluster.id(failing).0);
-    let is_replaced = || async {
-        let listed = client.member_list().await.map_err(|error| error.to_string())?;
-        let is_settled = listed.members().iter().all(|member| !member.is_learner() && member.id() != old_id);
-        require(is_settled && listed.members().len() == 3, || format!("the members are {listed:?}"))
-    };
-    cluster.retry("the wait for three voters without the old ID", is_replaced).await?;
-    cluster.corrupt_checkpoints(failing);
-    cluster.require_refusal(failing, |_| {}, CAUSE).await
-}
-
-/// A value is corrupt on the disk of the only member. Exactly the requests that need it must fail, until it is overwritten.
-async fn lost_value(side: &SideCluster<'_>) -> Result<(), String> {
-    let keys = 1 + writes(side);
-    let cluster = DrillCluster::bootstrap(side, 1, |config| config.value_cache_bytes = 0).await?;
-    cluster.write(0, 0..keys).await?;
-    let (lost, client) = (side.below("key", keys), cluster.client(0));
-    cluster.corrupt(0, &value(lost))?;
-
-    require_data_loss("a read of the value", client.get(key(lost), None).await)?;
-    require_data_loss("a read of all values", client.get("", Some(GetOptions::new().with_all_keys())).await)?;
-    let compares = Txn::new().when([Compare::value(key(lost), CompareOp::Equal, value(lost))]);
-    require_data_loss("a comparison", client.txn(compares.and_then([TxnOp::put("rejected", "", None)])).await)?;
-    let backup = async {
-        let mut chunks = client.snapshot().await?;
-        while chunks.message().await?.is_some() {}
-        Ok(())
-    };
-    require_data_loss("a backup", backup.await)?;
-    let other = client.get(key((lost + 1) % keys), None).await;
-    other.map_err(|error| format!("a read of an intact value fails: {error}"))?;
-    cluster.write(0, lost..lost + 1).await?;
-    cluster.require_keys(0, keys).await
+/// Requires that a member has logged a warning with all of these parts since the previous call.
+fn require_warning(parts: &[&str]) -> Result<(), String> {
+    let warnings = take_warnings();
+    let is_logged = warnings.iter().any(|warning| parts.iter().all(|part| warning.contains(part)));
+    require(is_logged, || format!("no warning contains {parts:?}; the last one is {:?}", warnings.last()))
 }

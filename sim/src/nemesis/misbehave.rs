@@ -4,7 +4,7 @@
 //! RFC 9113 and gRPC require. A connection that ends or falls silent proves nothing, because other faults can cause that.
 //! [`unread`] reads large responses late.
 
-mod frames;
+pub(super) mod frames;
 mod invalid;
 mod unread;
 mod valid;
@@ -19,7 +19,8 @@ use futures_util::future::join_all;
 use prost::Message;
 
 use self::frames::{END_STREAM, INITIAL_WINDOW_SIZE, Peer, data, grpc_message, request};
-use self::unread::{SlowReader, all_keys, repeated_read};
+pub(super) use self::unread::all_keys;
+use self::unread::{SlowReader, repeated_read};
 use super::steps::Nemesis;
 use crate::cluster::connection::ROOT;
 use crate::cluster::{Cluster, Host};

@@ -154,6 +154,13 @@ impl Rehearsal<'_> {
             }
         };
         self.note(&format!("{:?}", report.verdict), &report.problems.join("; "));
+        if let Some(loss) = directory.wal.as_ref().ok().and_then(|wal| wal.loss())
+            && let Some(last) = loss.last.map(|last| last.index).filter(|last| loss.first <= *last)
+        {
+            let text = loss.to_string();
+            let names = |index: Index| text.split(' ').any(|word| word == index.to_string());
+            require(names(loss.first) && names(last), || format!("{loss:?} is described as \"{text}\""))?;
+        }
         let blocking = directory.blocking_entry().await;
         // A member opens its data before it reaches an entry that it cannot apply.
         self.try_start(if blocking.is_some() { Verdict::Degraded } else { report.verdict }).await?;

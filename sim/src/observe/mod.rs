@@ -22,6 +22,7 @@ mod message_peek;
 pub mod names;
 pub mod ops_text;
 pub mod run_log;
+pub mod scrape;
 pub mod server_log;
 pub mod stats;
 pub mod status;

@@ -1,6 +1,7 @@
-//! Copies the members' log messages into the trace, and reports warnings as events. Runs that need neither do not
-//! format them at all.
+//! Copies the members' log messages into the trace, reports warnings as events, and keeps them for drills. Runs that need
+//! none of that do not format them at all.
 
+use std::collections::VecDeque;
 use std::fmt::{Debug, Write};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,16 +19,30 @@ struct ServerLog {
     run_log: RunLog,
     machines: Mutex<Vec<String>>,
     current: AtomicU64,
+    warnings: Mutex<VecDeque<String>>,
 }
 
 /// The ID of the spans that belong to no known machine.
 const UNKNOWN: u64 = u64::MAX;
+/// The maximum number of warnings that are kept.
+const WARNINGS_MAX: usize = 256;
 
 /// Sends this thread's log messages to the trace from now on. Call this before the machines are created.
 pub fn capture(run_log: &RunLog) {
-    let log = ServerLog { run_log: run_log.clone(), machines: Mutex::default(), current: AtomicU64::new(UNKNOWN) };
+    let log = ServerLog {
+        run_log: run_log.clone(),
+        machines: Mutex::default(),
+        current: AtomicU64::new(UNKNOWN),
+        warnings: Mutex::default(),
+    };
     // The thread ends with the run.
     std::mem::forget(tracing::subscriber::set_default(log));
+}
+
+/// Returns the warnings and errors that the machines outside the main cluster have logged since the previous call.
+pub fn take_warnings() -> Vec<String> {
+    let take = |log: &ServerLog| log.warnings.lock().expect("one thread").drain(..).collect();
+    tracing::dispatcher::get_default(|dispatch| dispatch.downcast_ref().map(take)).expect("the log is captured")
 }
 
 #[derive(Default)]
@@ -74,8 +89,15 @@ impl Subscriber for ServerLog {
         let machine = self.machines.lock().expect("one thread").get(place as usize).cloned();
         let (level, text) = (*event.metadata().level(), fields.message + &fields.others);
         self.run_log.aside("log", || json!({"machine": machine, "level": level.as_str(), "text": text}));
+        let number = machine.as_ref().and_then(|name| name.strip_prefix('n')?.parse().ok());
+        if level <= Level::WARN && number.is_none() {
+            let mut warnings = self.warnings.lock().expect("one thread");
+            if warnings.len() == WARNINGS_MAX {
+                warnings.pop_front();
+            }
+            warnings.push_back(text.clone());
+        }
         if level <= Level::WARN && self.run_log.wants(WARNING) {
-            let number = machine.as_ref().and_then(|name| name.strip_prefix('n')?.parse().ok());
             self.run_log.note_quietly(WARNING, number, Default::default());
             self.run_log.aside("warning", || json!({"what": WARNING, "node": number, "message": text}));
         }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use evenkeel_raft::mutant;
 use evenkeel_storage::LogStart;
 
 use super::Applier;
@@ -61,6 +62,7 @@ impl Applier {
     /// Called when an entry whose processing started at `began` needs an unreadable value. Waits briefly and returns
     /// true if another member may still supply the value.
     pub(super) async fn waited_for_repair(&self, began: Duration) -> bool {
+        mutant!(self.context.config.mutants, ApplySkipsRepair => return false);
         let has_others = 1 < self.shared.published().known_cluster().1.members.len();
         self.context.config.checks.repair
             && has_others

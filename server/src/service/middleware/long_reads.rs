@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use evenkeel_mvcc::{CompareTarget, End, Op, RangeQuery, Store, Txn};
+use evenkeel_raft::mutant;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::env::block_in_place;
@@ -64,6 +65,7 @@ impl LongReads {
     }
 
     async fn turn(&self, is_long: bool) -> ReadPermit<'_> {
+        mutant!(self.context.config.mutants, LongReadsUnlimited, when is_long => let is_long = false);
         if !is_long {
             return ReadPermit { context: &self.context, long: None };
         }

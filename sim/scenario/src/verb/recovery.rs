@@ -38,7 +38,7 @@ words! {
 }
 
 words! {
-    /// An incident that a cluster cannot recover from without an operator.
+    /// A situation for which the manual describes the cluster's reaction, or a procedure.
     pub enum Incident, "incident" {
         /// A member whose disk was rolled back helps to elect a leader that lacks committed entries.
         RolledBackQuorum = "rolled-back-quorum",
@@ -50,6 +50,42 @@ words! {
         LostValue = "lost-value",
         /// A member's checkpoints are corrupt, it loses power while it rejoins, and its disk then fails again.
         FailingDisk = "failing-disk",
+        /// A follower needs a corrupt value to apply an entry.
+        CorruptValue = "corrupt-value",
+        /// The last write of a stopped follower is corrupt.
+        CorruptLastWrite = "corrupt-last-write",
+        /// The disk of the only member fills up.
+        FullDisk = "full-disk",
+        /// A slow disk makes requests slow enough to be logged.
+        SlowDisk = "slow-disk",
+        /// The store reaches its quota.
+        ExceededQuota = "exceeded-quota",
+        /// Two of three members are down.
+        LostQuorum = "lost-quorum",
+        /// A learner is added, but never starts.
+        AbsentLearner = "absent-learner",
+        /// A member keeps running after its removal.
+        RemovedMember = "removed-member",
+        /// An operator compares the metrics with the requests that were sent.
+        MixedLoad = "mixed-load",
+        /// More than 20,000 writes arrive within a second.
+        WriteBurst = "write-burst",
+        /// Reads of many keys or bytes arrive together.
+        ExpensiveReads = "expensive-reads",
+        /// A client reads its responses late.
+        UnreadResponses = "unread-responses",
+        /// Clients stop in the middle of their requests.
+        UnfinishedRequests = "unfinished-requests",
+        /// The winner of an application's election dies.
+        FailedCandidate = "failed-candidate",
+        /// A member applies a put, a lease grant and a change of roles wrongly.
+        DivergedState = "diverged-state",
+        /// Authentication is enabled while a follower's disk hangs.
+        HungDisk = "hung-disk",
+        /// The history grows, and automatic compaction is enabled.
+        GrowingHistory = "growing-history",
+        /// A member is shut down while it has requests in flight.
+        PlannedShutdown = "planned-shutdown",
     }
 }
 

@@ -133,6 +133,7 @@ fn permission(wanted: authpb::Permission) -> api::Permission {
     let shape = Shape::of(&wanted.key, &wanted.range_end);
     assert_eq!(built.is_from_key(), matches!(shape, Shape::All | Shape::From), "{built:?}");
     assert!(built.is_prefix() || !matches!(shape, Shape::Prefix), "{built:?}");
+    assert!(!built.is_prefix() || !matches!(shape, Shape::Key), "{built:?}");
     assert_eq!(built, wanted.into());
     built
 }

@@ -33,7 +33,8 @@ pub(super) const SITUATIONS: [(&str, Fault); 15] = [
     ("large responses are read late, with enough memory", responses_are_not_read),
 ];
 
-const _: () = assert!(Incident::ALL.len() == 5, "give each incident a turn");
+/// The number of drills that have a turn above.
+pub(super) const DRILLS: usize = 5;
 
 /// Small requests are not affected while large responses wait for memory.
 fn responses_are_not_read(run: &mut Run, choices: &mut Choices) {

@@ -1,16 +1,19 @@
 //! The cluster of a drill, with the actions of its operator. Members are identified by their position, from 0.
 
+mod monitoring;
+
 use std::fmt::Display;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use bytes::Bytes;
 use evenkeel::Server;
 use evenkeel::cluster::bootstrap::initial_members;
 use evenkeel::config::Config;
 use evenkeel::env::{Event, InjectedFault, Observer};
 use evenkeel_client::raw::Channel;
-use evenkeel_client::{Client, GetOptions};
+use evenkeel_client::{Client, ConnectOptions, GetOptions};
 use evenkeel_disk_model::{Crash, Keep};
 use evenkeel_raft::NodeId;
 
@@ -98,7 +101,34 @@ impl<'a> DrillCluster<'a> {
     }
 
     pub fn client(&self, member: usize) -> Client {
-        Channel::pinned(&client_url(MACHINES[member]), self.side.client_options(None).with_timeout(TIMEOUT / 4)).into()
+        self.client_with(member, |options| options.with_timeout(TIMEOUT / 4))
+    }
+
+    pub fn client_with(&self, member: usize, options: impl FnOnce(ConnectOptions) -> ConnectOptions) -> Client {
+        Channel::pinned(&client_url(MACHINES[member]), options(self.side.client_options(None))).into()
+    }
+
+    pub fn now(&self) -> Duration {
+        self.side.nemesis.run_log.now()
+    }
+
+    pub async fn sleep(&self, duration: Duration) {
+        self.side.nemesis.run_log.time().sleep(duration).await;
+    }
+
+    /// Downloads a snapshot file.
+    pub async fn backup(&self, member: usize) -> evenkeel_client::Result<Bytes> {
+        let (mut chunks, mut file) = (self.client(member).snapshot().await?, Vec::new());
+        while let Some(chunk) = chunks.message().await? {
+            file.extend_from_slice(chunk.blob());
+        }
+        Ok(file.into())
+    }
+
+    /// Shuts a member down gracefully.
+    pub async fn stop(&mut self, member: usize) {
+        self.members[member].server.take().expect("the member was started").stop().await;
+        self.power_off(member);
     }
 
     /// Starts a member. `flags` applies only to this start.
@@ -151,10 +181,18 @@ impl<'a> DrillCluster<'a> {
 
     /// Drops all messages between a member and its peers, until the returned rules are healed.
     pub fn isolate(&self, member: usize) -> Vec<RuleId> {
-        let id = self.id(member);
-        let peers = self.members.iter().map(|peer| peer.id).filter(|peer| *peer != id);
-        let cut = |(from, to)| self.side.net.add_rule(Rule { from, to, kinds: Kinds::ALL, effect: Effect::Drop(1.0) });
-        peers.flat_map(|peer| [(id, peer), (peer, id)]).map(cut).collect()
+        self.cut(|from, to| from == member || to == member)
+    }
+
+    /// Drops the messages whose sender and receiver satisfy `is_cut`, until the returned rules are healed.
+    pub fn cut(&self, is_cut: impl Fn(usize, usize) -> bool) -> Vec<RuleId> {
+        let links = (0..self.members.len()).flat_map(|from| (0..self.members.len()).map(move |to| (from, to)));
+        let rule =
+            |(from, to)| Rule { from: self.id(from), to: self.id(to), kinds: Kinds::ALL, effect: Effect::Drop(1.0) };
+        links
+            .filter(|&(from, to)| from != to && is_cut(from, to))
+            .map(|link| self.side.net.add_rule(rule(link)))
+            .collect()
     }
 
     pub fn heal(&self, rules: Vec<RuleId>) {

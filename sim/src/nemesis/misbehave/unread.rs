@@ -144,10 +144,14 @@ impl SlowReader {
         let may_abort = lacks_memory || self.calls.values().any(|(kind, _)| *kind == Kind::RangeWithDeadline);
         // The frames that the member sent before it closed the connection are checked too.
         _ = self.peer.send([settings(&[(INITIAL_WINDOW_SIZE, OPEN_WINDOW)])]).await;
+        let mut aborted = Vec::new();
         while self.calls.values().any(|(kind, _)| *kind != Kind::Watch) {
             let frame = self.peer.read().await?;
             if frame.kind == GOAWAY && number(&frame.payload[4..8]) == ENHANCE_YOUR_CALM && !may_abort {
                 return Some("closes a connection with unread calls, although it has enough memory".into());
+            }
+            if aborted.contains(&frame.stream) {
+                return Some(format!("sends a frame of type {} on a stream that both sides have ended", frame.kind));
             }
             let Some((kind, body)) = self.calls.get_mut(&frame.stream) else { continue };
             let wrong = match frame.kind {
@@ -155,7 +159,9 @@ impl SlowReader {
                     self.peer.trailers = frame.payload;
                     let status = self.peer.field("grpc-status").unwrap_or("none");
                     // Other faults can also make a member unavailable.
-                    let may_abort = may_abort || !self.peer.says(RequestError::NoMemoryForResponse.text());
+                    let is_aborted = self.peer.says(RequestError::NoMemoryForResponse.text());
+                    aborted.extend(is_aborted.then_some(frame.stream));
+                    let may_abort = may_abort || !is_aborted;
                     kind.check(status, body, may_abort).err().map(|why| format!("the status {status}, {why}"))
                 }
                 // A client resumes a watch only after the first code, and repeats a request after REFUSED_STREAM.

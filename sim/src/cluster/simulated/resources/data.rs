@@ -40,6 +40,7 @@ pub(super) fn check_store(findings: &mut Findings, store: &Store, model: Option<
     let (usage, (indexed_keys, indexed_versions)) = (store.usage(), store.index_entries());
     findings.exactly("keys in the key index", indexed_keys, keys);
     findings.exactly("versions in the key index", indexed_versions, versions.len());
+    findings.exactly("the number of versions", store.version_count() as usize, versions.len());
     findings.exactly("versions in the store's size", usage.versions as usize, versions.len());
     findings.exactly(
         "key bytes in the store's size",

@@ -5,11 +5,11 @@ use std::time::Duration;
 use evenkeel::env::Event;
 use evenkeel::metrics::Metrics;
 use evenkeel::service::Inspector;
-use evenkeel::service::inspect::Inspect;
 use evenkeel_mvcc::EventKind;
 use evenkeel_raft::{NodeId, Role};
 
 use super::{Findings, Machine, SimHost};
+use crate::observe::scrape::Scrape;
 
 /// The range of the memory that the index may report for each version or lease, not counting the key.
 const ITEM_BYTES: (u64, u64) = (16, 512);
@@ -64,22 +64,15 @@ impl Tally {
     }
 }
 
-/// A scrape in the Prometheus text format.
+/// A scrape, and the metrics in it that are wrong.
 struct Page<'a> {
-    text: String,
+    scrape: Scrape,
     findings: &'a mut Findings,
 }
 
 impl Page<'_> {
-    /// Returns the sum of a family's series. `name` may continue with the beginning of the labels.
-    fn sum(&self, name: &str) -> Option<u64> {
-        let series = self.text.lines().filter_map(|line| line.strip_prefix(name));
-        let series = series.filter(|rest| name.contains('{') || rest.starts_with([' ', '{']));
-        series.filter_map(|rest| rest.rsplit(' ').next()?.parse::<u64>().ok()).reduce(u64::saturating_add)
-    }
-
     fn within(&mut self, name: &str, least: u64, most: u64) {
-        let value = self.sum(name);
+        let value = self.scrape.sum(name);
         if value.is_none_or(|value| value < least || most < value) {
             let due = match most {
                 _ if least == most => least.to_string(),
@@ -105,7 +98,7 @@ impl Page<'_> {
 
 /// Scrapes an idle member, and records the metrics that are wrong.
 pub(super) fn check(findings: &mut Findings, machine: &Machine<SimHost>, inspector: &Inspector, tally: Tally) {
-    let mut page = Page { text: inspector.metrics().render(&inspector.facts()), findings };
+    let mut page = Page { scrape: Scrape::of(inspector), findings };
     check_raft(&mut page, machine, inspector);
     check_store(&mut page, inspector);
     check_limits(&mut page, machine);
@@ -193,7 +186,7 @@ fn check_counters(page: &mut Page<'_>, tally: Tally) {
         }
     }
     // Every call that has started is counted once when it ends.
-    page.exactly("grpc_server_handled_total", page.sum("grpc_server_started_total").unwrap_or(0));
+    page.exactly("grpc_server_handled_total", page.scrape.sum("grpc_server_started_total").unwrap_or(0));
 }
 
 /// Returns the sum of the counters that report failed, slow or throttled work.

@@ -1,0 +1,135 @@
+//! Situations that test what operators and applications rely on: failover in the client library, corruption checks, and drills.
+
+use evenkeel_scenario::Word;
+use evenkeel_scenario::verb::Incident;
+
+use super::{BRIEF_REQUEST, Fault, Run, START, rare};
+use crate::generate::choice::Choices;
+use crate::generate::draft::Table;
+
+const DRILLS: &str = "an operator handles several incidents";
+/// The number of runs among which the drills are divided.
+const DRILL_TURNS: usize = 3;
+
+/// The situations in the order of their turns.
+pub(super) const SITUATIONS: [(&str, Fault); 10] = [
+    (DRILLS, |run, _| incidents_are_handled(run, 0)),
+    ("the holders of locks are paused", lock_holders_are_paused),
+    ("a value that nobody reads is corrupt", |run, choices| {
+        data_is_corrupt(run, "value", choices.pick("operations/node", &["leader", "follower"]))
+    }),
+    (DRILLS, |run, _| incidents_are_handled(run, 1)),
+    ("a connection breaks under a large value", large_value_is_interrupted),
+    ("clients leave a member that cannot serve", clients_fail_over),
+    (DRILLS, |run, _| incidents_are_handled(run, 2)),
+    ("the leader's state diverges", |run, _| data_is_corrupt(run, run.variant(&["write", "key"]), "leader")),
+    ("appends are duplicated and reordered", appends_are_reordered),
+    ("a cluster with users and leases is restored", secured_cluster_is_restored),
+];
+
+/// Runs a share of the drills that have no turn among the [`rare`] situations, so a new drill needs no change here.
+fn incidents_are_handled(run: &mut Run, turn: usize) {
+    run.draft.cluster.set("nodes", 1);
+    run.draft.clients[0].set("rate", 4);
+    run.add(run.step(START, "mark").text("id", "drills").text("name", "drills"));
+    let mut previous = "drills".to_owned();
+    for (incident, _) in Incident::ALL.iter().skip(rare::DRILLS + turn).step_by(DRILL_TURNS) {
+        let after = std::mem::replace(&mut previous, incident.replace('-', "_"));
+        run.add(Table::new().text("id", &previous).text("after", after).text("do", "drill").text("incident", incident));
+    }
+    run.end_with(Table::new().text("after", previous).text("do", "mark").text("name", "finished"));
+}
+
+/// Each pause outlasts the sessions, which must know that as soon as their process continues.
+fn lock_holders_are_paused(run: &mut Run, _: &mut Choices) {
+    const PAUSES: u32 = 3;
+    let every = 5_000.0 / run.election_ms;
+    run.period.1 = START + f64::from(PAUSES) * every;
+    run.draft.cluster.set("nodes", 1);
+    run.draft.clients[0].set("rate", 4);
+    for (id, count) in [("steady", 1), ("paused", 6)] {
+        let group = Table::new().text("id", id).with("mix", "{ lock = 2, election = 1 }").with("balanced", true);
+        run.draft.clients.push(group.text("lease_ttl", "2s").with("rate", 4 * count).with("count", count));
+    }
+    run.repeat(run.step(START, "pause_clients").text("client", "paused").text("for", "4s"), every, PAUSES);
+}
+
+/// No client reads, so only the member's own checks can find the corruption. The step checks the detection and the repair.
+fn data_is_corrupt(run: &mut Run, what: &str, node: &str) {
+    run.draft.cluster.set("nodes", 3);
+    run.draft.cluster.set("corrupt_check", "\"500ms\"");
+    run.draft.clients[0].set("mix", "{ put = 1 }");
+    run.draft.clients[0].set("rate", 10);
+    run.end_with(run.step(START, "corrupt").text("node", node).text("what", what).with("restart", true));
+}
+
+/// The value needs three election timeouts to cross a link. It must be sent only once more, and must not delay heartbeats.
+fn large_value_is_interrupted(run: &mut Run, choices: &mut Choices) {
+    const TRANSFER: f64 = 3.0;
+    let size = choices.log_whole("operations/size", 1 << 20, 1_400_000);
+    run.period.1 = START + 3.0 * TRANSFER;
+    run.draft.cluster.set("nodes", 3);
+    run.draft.clients[0].set("rate", 10);
+    let put = format!("[\"{} put large size={size}\"]", run.time(START + 0.1));
+    run.draft.clients.push(Table::new().text("id", "large").text("on", "leader").with("ops", put));
+    let bandwidth = size as f64 * 1_000.0 / (TRANSFER * run.election_ms);
+    run.add(run.step(START, "slow").text("link", "all -> all").with("bandwidth", bandwidth as u64));
+    run.add(run.step(START + 0.5 + choices.unit("operations/reset"), "reset").text("link", "leader -> others"));
+    run.expect_leader_stays();
+    run.expect_at_end(
+        "the link drains",
+        format!("writes(w) in {} >= 1", run.range(START + 2.5 * TRANSFER, run.period.1)),
+    );
+}
+
+/// The client library moves its calls and watches away from a member that has no leader, or that does not respond.
+fn clients_fail_over(run: &mut Run, choices: &mut Choices) {
+    let second = 1_000.0 / run.election_ms;
+    let noticed = START + 5.0 + 5.0 * second;
+    run.period = (noticed, noticed + 5.0 * second);
+    run.draft.cluster.set("nodes", 3);
+    run.choose_follower();
+    let clients = Table::new().text("id", "w").with("mix", "{ put = 1, get = 1 }").with("balanced", true);
+    run.draft.clients[0] = clients.with("rate", 18).with("count", 6).text("timeout", "3s");
+    let watches = vec![format!("{} watch .. for={}", run.time(START - 1.0), run.time(run.period.1 - START)); 8];
+    run.draft
+        .clients
+        .push(Table::new().text("id", "watchers").with("balanced", true).with("ops", format!("{watches:?}")));
+    if run.variant(&[true, false]) {
+        run.add(run.step(START, "cut").text("link", "F -/- others"));
+    } else {
+        let direction = choices.pick("operations/direction", &["both", "requests", "responses"]);
+        run.add(run.step(START, "cut_clients").text("node", "F").text("direction", direction));
+    }
+    run.expect_at_end("watches move", format!("watch_stall(watchers) < {}", run.time(noticed - START)));
+    run.expect("calls move", "errors(w)", "subset ['invalid']");
+    run.expect("no request is slow", "latency(w, max)", &format!("< {}", run.time(BRIEF_REQUEST)));
+}
+
+/// The leader gets outdated rejections. It must not mistake them for lost entries, or fall back to a Raft snapshot.
+fn appends_are_reordered(run: &mut Run, _: &mut Choices) {
+    run.period.1 = START + 4.0;
+    run.draft.cluster.set("nodes", 3);
+    run.draft.cluster.set("net", "{ latency = \"1ms..2ms\" }");
+    run.draft.cluster.set("disk", "{ fsync = \"1ms..2ms\" }");
+    run.draft.clients[0].set("mix", "{ put = 1 }");
+    run.draft.clients[0].set("rate", 100);
+    let fault = |run: &Run, verb| run.step(START, verb).text("link", "all -> all").text("match", "raft.append");
+    run.add(fault(run, "dup").with("fraction", 0.3));
+    run.add(fault(run, "reorder").with("fraction", 0.3).text("by", "1ms..15ms"));
+    run.expect("no member logs a warning", "count(log.warning)", "== 0");
+    run.expect("no snapshot is sent", "count(snapshot_begin)", "== 0");
+    run.expect_leader_stays();
+}
+
+/// The step compares all of the restored state with its source, so the source has every kind of state.
+fn secured_cluster_is_restored(run: &mut Run, _: &mut Choices) {
+    run.draft.cluster.set("nodes", 3);
+    run.draft.clients[0].set("mix", "{ put = 3, get = 1, delete = 1, lease = 1, compact = 0.2 }");
+    run.draft.clients[0].set("rate", 15);
+    run.draft.clients.push(Table::new().text("id", "u").text("user", "app").with("rate", 5));
+    run.add(run.step(START - 1.0, "users").text("id", "secured"));
+    let restore =
+        Table::new().text("after", "secured").text("delay", "1s").text("do", "restore").text("age", "1ms..500ms");
+    run.end_with(restore.with("bump_revision", run.variant(&[0, 1_000_000])));
+}

@@ -1,0 +1,73 @@
+//! The metrics and the status of the members in a drill.
+
+use std::time::Duration;
+
+use evenkeel::metrics::Metrics;
+use evenkeel::metrics::facts::Facts;
+use evenkeel::service::Inspector;
+use evenkeel::service::inspect::Inspect;
+use evenkeel_raft::Role;
+
+use super::{DrillCluster, RETRY_INTERVAL, TIMEOUT};
+use crate::nemesis::drill::require_equal;
+use crate::observe::scrape::Scrape;
+
+/// A new cluster has agreed on its version and its data format after this time, and then writes no entries of its own.
+const BOOTSTRAP: Duration = Duration::from_secs(5);
+
+impl DrillCluster<'_> {
+    fn inspector(&self, member: usize) -> &Inspector {
+        self.members[member].server.as_ref().expect("the member was started").inspector()
+    }
+
+    /// Waits until a new cluster is idle. Returns the positions of the leader and of the members after it.
+    pub async fn leader_first(&self) -> Result<[usize; 3], String> {
+        self.sleep(BOOTSTRAP).await;
+        let leader = (0..self.members.len()).find(|member| self.inspector(*member).standing().role == Role::Leader);
+        let leader = leader.ok_or("a healthy cluster has no leader")?;
+        Ok(std::array::from_fn(|offset| (leader + offset) % self.members.len()))
+    }
+
+    /// Returns the usage of a resource in the member's inventory.
+    pub fn resource(&self, member: usize, name: &str) -> usize {
+        self.inspector(member).resources().iter().find(|usage| usage.name == name).expect("the resource exists").value
+    }
+
+    /// Returns the member's counters, which is much cheaper than a scrape.
+    pub fn metrics(&self, member: usize) -> &Metrics {
+        self.inspector(member).metrics()
+    }
+
+    pub fn facts(&self, member: usize) -> Facts {
+        self.inspector(member).facts()
+    }
+
+    pub fn scrape(&self, member: usize) -> Scrape {
+        Scrape::of(self.inspector(member))
+    }
+
+    pub fn metric(&self, member: usize, name: &str) -> Result<u64, String> {
+        self.scrape(member).sum(name).ok_or_else(|| format!("member {member} lacks the metric {name}"))
+    }
+
+    pub fn require_metrics(&self, member: usize, expected: &[(&str, u64)]) -> Result<(), String> {
+        let scrape = self.scrape(member);
+        let check = |(name, value): &(&str, u64)| {
+            require_equal(&format!("the metric {name} of member {member}"), scrape.sum(name), Some(*value))
+        };
+        expected.iter().try_for_each(check)
+    }
+
+    /// Requires that the metrics reach these values. The pauses grow, because a scrape is expensive.
+    pub async fn await_metrics(&self, member: usize, expected: &[(&str, u64)]) -> Result<(), String> {
+        let mut pause = RETRY_INTERVAL;
+        loop {
+            self.sleep(pause).await;
+            pause *= 2;
+            match self.require_metrics(member, expected) {
+                Err(_) if pause < TIMEOUT => {}
+                outcome => return outcome,
+            }
+        }
+    }
+}

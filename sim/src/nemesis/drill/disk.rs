@@ -1,0 +1,147 @@
+//! Drills in which a disk is slow, hangs or is full, or the store reaches its quota.
+
+use std::time::Duration;
+
+use evenkeel::error::RequestError;
+use evenkeel::restore::{Options, restore};
+use evenkeel_client::raw::Call;
+use evenkeel_client::{AlarmAction, AlarmOptions, AlarmType, CompactionOptions, GetOptions};
+use evenkeel_proto::etcdserverpb as pb;
+use prost::Message;
+
+use super::cluster::{DrillCluster, key, value};
+use super::{MustSucceed, require_equal, require_rejection, require_warning, require_within, writes};
+use crate::cluster::connection::ROOT;
+use crate::env::disk::SimDisk;
+use crate::nemesis::recover::require;
+use crate::nemesis::side_cluster::{MACHINES, QUICK_DISK, SideCluster};
+
+/// The member reports its full disk as soon as a checkpoint fails. It rejects puts before its WAL is full, so that the operator can
+/// still delete and compact. It resumes without a restart, and has exactly the acknowledged writes.
+pub async fn full_disk(side: &SideCluster<'_>) -> Result<(), String> {
+    const DISK_FULL: &str = "evenkeel_disk_full";
+    const CHECKPOINT_ENTRIES: u64 = 10;
+    /// So many writes need more than the WAL's preallocated space.
+    const KEYS_MAX: u64 = 900;
+    let mut cluster = DrillCluster::bootstrap(side, 1, |config| config.snapshot_count = CHECKPOINT_ENTRIES).await?;
+    let (client, before) = (cluster.client(0), writes(side));
+    cluster.write(0, 0..before).await?;
+    cluster.disk(0).set_faults(|faults| faults.full = true);
+    let mut keys = before + CHECKPOINT_ENTRIES + 2;
+    cluster.write(0, before..keys).await?;
+    cluster.await_metrics(0, &[(DISK_FULL, 1)]).await?;
+    require_warning(&["the disk is full"])?;
+    let last_put = loop {
+        match client.put(key(keys), value(keys), None).await {
+            Ok(_) if keys < KEYS_MAX => keys += 1,
+            outcome => break outcome,
+        }
+    };
+    require_rejection("a put on a full disk", last_put, RequestError::NoSpace)?;
+    cluster.require_metrics(0, &[(DISK_FULL, 1), ("evenkeel_wal_full", 0)])?;
+    client.delete(key(keys - 1), None).await.must_succeed("a delete on a full disk")?;
+    client.compact(keys as i64, None).await.must_succeed("a compaction on a full disk")?;
+    cluster.require_keys(0, keys - 1).await?;
+
+    cluster.disk(0).set_faults(|faults| faults.full = false);
+    cluster.await_metrics(0, &[(DISK_FULL, 0)]).await?;
+    cluster.write(0, keys - 1..keys).await?;
+    cluster.power_off(0);
+    cluster.start(0, |_| {}).await?;
+    cluster.require_keys(0, keys).await
+}
+
+/// Slow requests are logged with their key and their sizes. As in etcd, a slow read counts as a slow apply, but a slow fsync does not.
+pub async fn slow_disk(side: &SideCluster<'_>) -> Result<(), String> {
+    const SLOW_APPLIES: &str = "etcd_server_slow_apply_total";
+    const SLOW: std::ops::Range<Duration> = Duration::from_millis(350)..Duration::from_millis(500);
+    let cluster = DrillCluster::bootstrap(side, 1, |config| config.value_cache_bytes = 0).await?;
+    let (client, keys) = (cluster.client(0), writes(side));
+    cluster.write(0, 0..keys).await?;
+    let call = async |method: &str, request: Vec<u8>| {
+        let response =
+            client.channel().unary_bytes(&Call::write(&format!("/etcdserverpb.KV/{method}")), &request).await;
+        response.must_succeed(method).map(|response| response.len())
+    };
+
+    cluster.disk(0).set_faults(|faults| faults.slow_sync = Some(SLOW));
+    let put = pb::PutRequest { key: "slow".into(), value: value(keys).into(), ..Default::default() };
+    let size = call("Put", put.encode_to_vec()).await?;
+    let sizes = format!("request size={} response count=0 response size={size} ", put.encoded_len());
+    require_warning(&["request stats", "KV/Put", "slow", &format!("value_size:{}", put.value.len()), &sizes])?;
+    call("DeleteRange", pb::DeleteRangeRequest { key: put.key, ..Default::default() }.encode_to_vec()).await?;
+    require_warning(&["request stats", "KV/DeleteRange", "slow", "response count=1 "])?;
+    cluster.require_metrics(0, &[(SLOW_APPLIES, 0)])?;
+
+    cluster.disk(0).set_faults(|faults| (faults.slow_sync, faults.slow_read) = (None, Some(SLOW)));
+    let range = pb::RangeRequest { key: key(0).into(), range_end: key(keys).into(), ..Default::default() };
+    let size = call("Range", range.encode_to_vec()).await?;
+    require_warning(&[
+        "apply request took too long",
+        &key(0),
+        &key(keys),
+        &format!("range_response_count:{keys} size:{size}"),
+    ])?;
+    cluster.require_metrics(0, &[(SLOW_APPLIES, 1)])
+}
+
+/// The member raises one alarm, which stops writes on all members until the operator has made space and disarmed it.
+pub async fn exceeded_quota(side: &SideCluster<'_>) -> Result<(), String> {
+    const QUOTA: u64 = 128 << 10;
+    const COMMITTED: &str = "etcd_server_proposals_committed_total";
+    let cluster = DrillCluster::bootstrap(side, 3, |config| config.quota_backend_bytes = Some(QUOTA)).await?;
+    let (client, other, size) = (cluster.client(0), cluster.client(1), 8_000 + side.below("size", 8_000));
+    let (put, mut written) = (|| client.put("large", vec![b'.'; size as usize], None), 0);
+    while written <= QUOTA && put().await.is_ok() {
+        written += size;
+    }
+    require_within("the size of the accepted values", written, QUOTA / 2..QUOTA)?;
+    require_warning(&["the space quota is exhausted"])?;
+    let committed = cluster.metric(0, COMMITTED)?;
+    require_rejection("a put beyond the quota", put().await, RequestError::NoSpace)?;
+    cluster.require_metrics(0, &[(COMMITTED, committed), ("etcd_debugging_server_alarms", 1)])?;
+    let listed = other.alarm(AlarmAction::Get, AlarmType::None, None).await.must_succeed("`alarm list`")?;
+    let alarms = Vec::from_iter(listed.alarms().iter().map(|alarm| (alarm.member_id(), alarm.alarm())));
+    require_equal("the list of alarms", alarms, vec![(cluster.id(0).0, AlarmType::Nospace)])?;
+
+    let (file, disk) =
+        (cluster.backup(1).await.must_succeed("a backup")?, SimDisk::new("copy", &side.nemesis.draws, QUICK_DISK));
+    let restored = restore(&side.config(MACHINES[0]), &disk.mount(), &file, Options::default()).await;
+    let warnings = restored.must_succeed("a restore")?.warnings;
+    require(matches!(&warnings[..], [only] if only.contains("NOSPACE")), || {
+        format!("a restore must warn about the alarm, but its warnings are {warnings:?}")
+    })?;
+
+    let deleted = client.delete("large", None).await.must_succeed("a delete during the alarm")?;
+    let (revision, physical) =
+        (deleted.header().map_or(0, |header| header.revision()), CompactionOptions::new().with_physical());
+    client.compact(revision, Some(physical)).await.must_succeed("a compaction during the alarm")?;
+    require_rejection("a put before `alarm disarm`", other.put("small", "", None).await, RequestError::NoSpace)?;
+    let raiser = AlarmOptions::new().with_member(cluster.id(0).0);
+    client.alarm(AlarmAction::Deactivate, AlarmType::Nospace, Some(raiser)).await.must_succeed("`alarm disarm`")?;
+    put().await.must_succeed("a put after `alarm disarm`").map(drop)
+}
+
+/// A follower that cannot apply the log keeps serving while users are only prepared. Once authentication is enabled, it must learn
+/// that from the leader and reject requests.
+pub async fn hung_disk(side: &SideCluster<'_>) -> Result<(), String> {
+    /// A member notices within three election timeouts that it is outdated.
+    const NOTICED: Duration = Duration::from_secs(3);
+    let cluster = DrillCluster::bootstrap(side, 3, |_| {}).await?;
+    let [leader, follower, _] = cluster.leader_first().await?;
+    let (operator, stranger) = (cluster.client(leader), cluster.client(follower));
+    let read = || stranger.get(key(0), Some(GetOptions::new().with_serializable()));
+    cluster.write(follower, 0..1).await?;
+    cluster.disk(follower).set_faults(|faults| faults.stuck = true);
+    operator.user_add(ROOT, "a long password", None).await.must_succeed("`user add`")?;
+    operator.user_grant_role(ROOT, ROOT).await.must_succeed("`user grant-role`")?;
+    cluster.sleep(NOTICED).await;
+    read().await.must_succeed("a read before `auth enable`")?;
+    operator.auth_enable().await.must_succeed("`auth enable`")?;
+    cluster.sleep(NOTICED).await;
+    require(read().await.is_err(), || "the follower serves a stranger after `auth enable`".into())?;
+    cluster.disk(follower).set_faults(|faults| faults.stuck = false);
+    cluster.sleep(NOTICED).await;
+    require_warning(&["users or roles have changed"])?;
+    require_rejection("a read after the disk has recovered", read().await, RequestError::UserEmpty)
+}
