@@ -150,6 +150,9 @@ section! {
         value_form: ValueForm = Some(ValueForm::Dots),
         /// Operations per simulated second, in total for the group.
         rate: f64 = Some(10.0),
+        /// The rate while the cluster has recovered: from 2 s after `quiesce` and the last start of a member, whenever no
+        /// expectation or check of availability is waiting. It makes a long fault-free phase cheap. By default, it is `rate`.
+        recovered_rate: Option<f64> = unset(),
         /// Number of concurrent clients in the group.
         count: u64 = Some(1),
         /// The members that the clients use, one at a time. With `leader` or `follower`, clients switch members when
@@ -248,6 +251,11 @@ pub(crate) fn read(cx: &mut Cx<'_>, node: &Node) -> Option<ClientSpec> {
             }
         };
         positive("rate", knobs.rate.extremes().into_iter().any(|rate| *rate <= 0.0), "greater than 0");
+        positive(
+            "recovered_rate",
+            knobs.recovered_rate.iter().flat_map(|it| it.extremes()).any(|rate| *rate <= 0.0),
+            "greater than 0",
+        );
         positive("keys", knobs.keys.extremes().contains(&&0), "at least 1");
         let counts = knobs.count.extremes();
         positive("count", counts.into_iter().any(|n| !(1..=CLIENTS_MAX).contains(n)), "between 1 and 10000");

@@ -146,6 +146,15 @@ fn group(
     table
 }
 
+/// Lets each client of a group send one request per second while the cluster has recovered, if that is less than before.
+pub(super) fn slow_down_after_recovery(group: &mut Table) {
+    let number = |key| group.get(key).and_then(|value| value.parse::<f64>().ok());
+    let count = number("count").unwrap_or(1.0);
+    if number("rate").is_some_and(|rate| count < rate) {
+        group.set("recovered_rate", count);
+    }
+}
+
 /// The minimum number of acknowledged operations in a run.
 const ACKS_MIN: f64 = 15.0;
 /// The minimum fraction of the requests in the fault phase that must be acknowledged.

@@ -24,6 +24,8 @@ const CALM_MORE_MS: f64 = 5_000.0;
 const SETTLE: &str = "\"1.5s\"";
 /// The fraction of runs that use the whole fault-free phase. Some permanent stalls are detected only at its end.
 const FULL_RECOVERY_FRACTION: f64 = 0.2;
+/// The fraction of those runs whose clients keep their full rate. In the others, time passes with a light load.
+const FULL_LOAD_FRACTION: f64 = 0.05;
 /// The maximum time that a joining member spends looking for its peers before it is restarted.
 const JOIN_MS: f64 = 12_000.0;
 /// The time allowed for a rolling upgrade.
@@ -111,6 +113,9 @@ pub fn draft(profile: &Profile, seed: u64, planted: &MutantList) -> Draft {
     quota::add(&mut draft, &frame, choices);
     reconcile(&mut draft);
     super::bandwidth::add(&mut draft, &frame, choices);
+    if draft.run.get("settle").is_none() && !choices.chance("patient/busy", FULL_LOAD_FRACTION) {
+        draft.clients.iter_mut().for_each(load::slow_down_after_recovery);
+    }
     draft
 }
 

@@ -11,6 +11,8 @@ use evenkeel::state::State;
 use evenkeel_auth::Auth;
 use evenkeel_mvcc::{Store, VersionKind};
 
+use crate::record::trace::Chain;
+
 /// The maximum number of digests of copied states that are kept.
 const DIGESTS_KEPT: usize = 1 << 12;
 
@@ -85,27 +87,35 @@ impl Contents {
 
 /// The digests of the states that members have copied into checkpoints and Raft snapshots, by log index.
 #[derive(Default)]
-pub struct Digests(BTreeMap<u64, [u32; 4]>);
+pub struct Digests(BTreeMap<u64, [u64; 4]>);
 
 /// The parts of the state, in the order of their digests.
 const PARTS: [&str; 4] = ["keys", "leases", "users and roles", "alarms"];
 
-struct Crc(u32);
+struct Digest(Chain);
 
-impl Hasher for Crc {
+impl Hasher for Digest {
     fn write(&mut self, bytes: &[u8]) {
-        self.0 = crc32c::crc32c_append(self.0, bytes);
+        self.0.bytes(bytes);
+    }
+
+    fn write_u64(&mut self, word: u64) {
+        self.0.word(word);
+    }
+
+    fn write_u32(&mut self, word: u32) {
+        self.0.word(word.into());
     }
 
     fn finish(&self) -> u64 {
-        self.0.into()
+        self.0.hash().0 as u64
     }
 }
 
-fn digest(items: impl IntoIterator<Item = impl Hash>) -> u32 {
-    let mut crc = Crc(0);
-    items.into_iter().for_each(|item| item.hash(&mut crc));
-    crc.0
+fn digest(items: impl IntoIterator<Item = impl Hash>) -> u64 {
+    let mut digest = Digest(Chain::default());
+    items.into_iter().for_each(|item| item.hash(&mut digest));
+    digest.finish()
 }
 
 impl Digests {

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use evenkeel_check::observation::Observation;
@@ -36,6 +37,8 @@ use crate::workload::{scripted, watcher};
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The interval at which members that exited on their own are restarted, once the cluster is required to work.
 const REVIVE_INTERVAL: Duration = Duration::from_secs(1);
+/// How long the cluster must have worked before clients change to their `recovered_rate`.
+const RECOVERED_RATE_AFTER: Duration = Duration::from_secs(2);
 
 /// The maximum number of members with an audit watch, in runs that do not rely on the members' internal state.
 const AUDITS_MAX: usize = 3;
@@ -215,6 +218,7 @@ impl Run {
             stop: stopped,
             finish: finished,
             quiet: Default::default(),
+            has_recovered: Default::default(),
             watches: Default::default(),
             newest: 1.into(),
             compacted: Default::default(),
@@ -314,7 +318,9 @@ impl Run {
             if over && !ActiveCluster::IS_REAL {
                 return self.never_quiesced(now);
             }
-            if over || self.settled(now) {
+            let recovered_for = self.recovered_for(now);
+            self.shared.has_recovered.store(RECOVERED_RATE_AFTER <= recovered_for, Ordering::Relaxed);
+            if over || self.resolved.settle.is_some_and(|settle| settle.to_std() <= recovered_for) {
                 return None;
             }
         }
@@ -352,19 +358,17 @@ impl Run {
         self.run_log.coverage().state(self.cluster.members().map(state));
     }
 
-    /// Whether the run may end early: there has been no fault and no start of a member for the `settle` time, and no
-    /// expectation, check of availability or administrative operation is pending.
-    fn settled(&mut self, now: Duration) -> bool {
-        let Some(settle) = self.resolved.settle else { return false };
+    /// Returns for how long there has been no fault and no start of a member. Returns zero while an expectation, a check of
+    /// availability or an administrative operation is pending.
+    fn recovered_for(&mut self, now: Duration) -> Duration {
         if !self.nemesis.is_quiesced() {
-            return false;
+            return Duration::ZERO;
         }
         let quiesced = *self.quiesced_since.get_or_insert(now);
-        let Some(recovered) = self.run_log.lock().oracles.recovered_since(now.as_nanos() as u64) else { return false };
-        let since = quiesced.max(Duration::from_nanos(recovered));
         let waits =
             self.monitors.iter().any(Monitor::waits) || self.nemesis.anybody_leaves() || self.nemesis.is_operated();
-        since + settle.to_std() <= now && !waits
+        let recovered = self.run_log.lock().oracles.recovered_since(now.as_nanos() as u64).filter(|_| !waits);
+        recovered.map_or(Duration::ZERO, |since| now.saturating_sub(quiesced.max(Duration::from_nanos(since))))
     }
 
     /// Records in the trace which random choices were made since the last call, so that tools can override them.

@@ -76,6 +76,8 @@ pub struct Shared {
     /// Set when all faults are healed and only watches are still running. A stream that is opened after that is not
     /// abandoned for being silent, so that the checkers can detect missing events.
     pub quiet: std::sync::atomic::AtomicBool,
+    /// Set while clients use their `recovered_rate`.
+    pub has_recovered: std::sync::atomic::AtomicBool,
     /// The number of watches opened so far. Watch keys and stream IDs are derived from it.
     pub watches: AtomicU64,
     /// The newest revision any client has seen.
@@ -296,15 +298,22 @@ impl Client {
         run_log.lock().stats.watched(self.group_index, first, run_log.now(), goes_on);
     }
 
+    /// Returns the average time between two operations of this client.
+    fn interval(&self) -> Duration {
+        let knobs = &self.group.knobs;
+        let rate =
+            knobs.recovered_rate.filter(|_| self.shared.has_recovered.load(Ordering::Relaxed)).unwrap_or(knobs.rate);
+        Duration::from_secs_f64(1.0 / (rate / knobs.count as f64))
+    }
+
     /// Sends requests until the load ends.
     pub async fn run(mut self) {
-        let per_second = self.group.knobs.rate / self.group.knobs.count as f64;
-        let interval = Duration::from_secs_f64(1.0 / per_second);
         self.wait_until_bound(&self.group.knobs.on).await;
         let mut member = self.member();
-        self.pause(self.between("start", Duration::ZERO, interval)).await;
+        self.pause(self.between("start", Duration::ZERO, self.interval())).await;
         let mut due = self.shared.run_log.now();
         while !self.stopped() {
+            let interval = self.interval();
             due += self.between("pace", interval / 2, interval * 3 / 2);
             let ended = self.answered(member).await;
             if ended == Some(Outcome::Unknown(UnknownReason::ConnectionReset)) {
