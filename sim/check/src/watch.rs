@@ -367,7 +367,8 @@ impl Watches {
     /// Returns the violation `late`, unless a watch on the same stream is still catching up, for example because it
     /// started at an old revision. Notifications queue behind that watch's events, so their delay is not a violation.
     fn unless_behind(&self, at: Moment, stream: StreamId, truth: &Linearizable, late: Box<Violation>) -> Verdict {
-        let late_now = |revision| truth.first_seen(revision).nanos + self.config.delivery_nanos <= at.nanos;
+        let late_now =
+            |revision| truth.first_seen(revision).nanos.saturating_add(self.config.delivery_nanos) <= at.nanos;
         let watches = self.streams.get(&stream).into_iter().flatten().filter_map(|key| self.watches.get(key));
         let mut created = watches.filter(|watch| watch.state == State::Created);
         if created.any(|watch| watch.first_missing(truth, late_now).is_some()) { Ok(()) } else { Err(late) }
@@ -483,7 +484,9 @@ impl Watches {
     /// far. Returns `None` if no watch is open.
     pub fn decidable_from(&self, healed_at: Moment, truth: &Linearizable) -> Option<u64> {
         let late = self.config.delivery_nanos + self.config.reader_nanos;
-        let newest = truth.first_seen(truth.model().head()).nanos;
+        // The revision of a store without any write is never seen.
+        let newest =
+            Some(truth.first_seen(truth.model().head())).filter(|at| *at != Moment::NEVER).map_or(0, |at| at.nanos);
         let open = self.watches.values().filter(|watch| watch.state != State::Over);
         open.map(|watch| watch.opened.nanos.max(healed_at.nanos).max(newest) + late).max()
     }
@@ -518,7 +521,7 @@ impl Watches {
             if watch.state == State::Opening {
                 return Err(fail(at, key, "was never created".to_string()));
             }
-            let due = |revision| truth.first_seen(revision).nanos + late <= at.nanos;
+            let due = |revision| truth.first_seen(revision).nanos.saturating_add(late) <= at.nanos;
             if let Some(write) = watch.first_missing(truth, due) {
                 let (revision, lost) = (write.0, watch.next < watch.compacted_at_open);
                 let end =
