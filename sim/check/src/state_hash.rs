@@ -56,6 +56,14 @@ impl StateHash {
         while self.seen.len() <= place {
             self.seen.push_back(None);
         }
+        // A hash that ignored the keys would hide every divergence from this checker.
+        if let Some(before) = place.checked_sub(1).and_then(|before| self.seen[before])
+            && before.hash == hash
+            && before.revision != revision
+        {
+            let message = format!("{member} has the same hash at {revision} as the state at {}", before.revision);
+            return Err(Violation::new(NAME, at, message).with([Related::Member(member), Related::Index(index)]));
+        }
         let slot = &mut self.seen[place];
         match slot {
             Some(first) if first.hash != hash => {

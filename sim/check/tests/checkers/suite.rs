@@ -28,6 +28,16 @@ fn different_state_at_equal_index_is_caught() {
 }
 
 #[test]
+fn a_hash_that_ignores_a_write_is_caught() {
+    let written = |hash| {
+        let applied = Applied { index: Index(6), revision: Revision(2), hash: Some(hash), ..Applied::default() };
+        Observation::Applied { member: MemberId(1), applied }
+    };
+    assert_eq!(hashes(&[apply(1, 4, 7), apply(1, 5, 7), written(8)]), "");
+    assert!(hashes(&[apply(1, 5, 7), written(7)]).contains("the same hash at r2 as the state at r1"));
+}
+
+#[test]
 fn a_checkpoint_or_snapshot_that_holds_something_else_is_caught() {
     let found = |member, index, hash| {
         let (index, revision) = (Index(index), Revision(1));
