@@ -29,6 +29,9 @@ pub struct Args {
     /// Number of mutations in the sample
     #[arg(long, value_name = "N", default_value_t = 200, value_parser = clap::value_parser!(u16).range(1..))]
     count: u16,
+    /// Leave out the first N mutations of the sample, for example because their survivors have led to new checks
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    skip: u16,
     /// Seed that selects the sample
     #[arg(long, value_name = "N", default_value_t = 0)]
     sample_seed: u64,
@@ -47,6 +50,9 @@ pub struct Args {
 
 /// Measures the mutation score and prints the report.
 pub fn measure(args: &Args) -> Result<()> {
+    if args.count <= args.skip {
+        return Err(format!("--skip {} leaves nothing of --count {}; raise --count", args.skip, args.count).into());
+    }
     let (root, work) = (Path::new("."), Path::new(WORK));
     let sources = source::load(root)?;
     let exclusions = Exclusions::load(root, &sources)?;
@@ -71,7 +77,9 @@ pub fn measure(args: &Args) -> Result<()> {
         results.forget(number);
     }
     let mut numbers = build.sample.clone();
-    numbers.retain(|number| only.is_empty() || only.contains(number));
+    numbers.retain(|number| {
+        if only.is_empty() { build.sample[usize::from(args.skip)] <= *number } else { only.contains(number) }
+    });
     let results = Mutex::new(results);
     let names: Vec<String> = mutations.iter().map(Mutation::to_string).collect();
     let seeds = run_all(&numbers, &names, args, &results)?;
@@ -91,12 +99,13 @@ pub fn measure(args: &Args) -> Result<()> {
         println!("WARNING: these seeds fail without a mutation, and were not used: {failed:?}");
     }
     if only.is_empty() {
-        let dropped = build.sample.last().map_or(0, |last| last + 1 - numbers.len());
+        let dropped = build.sample.last().map_or(0, |last| last + 1 - build.sample.len());
         println!(
-            "Sample {}: {} of {} mutations; {dropped} more did not compile.",
+            "Sample {}: {} of {} mutations, after {} that were skipped; {dropped} more did not compile.",
             args.sample_seed,
             numbers.len(),
-            mutations.len()
+            mutations.len(),
+            args.skip
         );
         println!("Seeds {seeds:?} of the default profile, and at most {} runs of each mutation.", args.runs);
         print!("{}", score(&Vec::from_iter(outcomes.into_iter().map(|(_, outcome)| outcome))));

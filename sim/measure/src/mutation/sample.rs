@@ -17,8 +17,8 @@ use crate::simulator::Options;
 use crate::source::Source;
 use crate::{Result, files};
 
-/// The number of mutations that are built for each one in the sample.
-const OVERSAMPLING: usize = 2;
+/// Mutations are built in blocks of this size, so a larger sample often needs no new build. About a tenth do not compile.
+const BLOCK: usize = 400;
 /// The maximum number of attempts to build the simulator.
 const BUILDS_MAX: usize = 40;
 /// The file that receives the run-time support.
@@ -86,7 +86,7 @@ pub fn build(
     let mut rejected: BTreeMap<String, String> =
         files::read(&saved).ok().and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default();
     for _ in 0..BUILDS_MAX {
-        let built = to_build(mutations.len(), count, |number| rejected.contains_key(&mutations[number].id));
+        let built = to_build(mutations.len(), count, BLOCK, |number| rejected.contains_key(&mutations[number].id));
         if built.len() < count {
             return Err(format!("only {} mutations are possible; lower --count", built.len()).into());
         }
@@ -129,14 +129,14 @@ pub fn build(
 }
 
 /// Chooses the numbers of the mutations to build: at least `count` if there are so many, and the spare ones.
-fn to_build(total: usize, count: usize, is_rejected: impl Fn(usize) -> bool) -> Vec<usize> {
-    let mut end = count * OVERSAMPLING;
+fn to_build(total: usize, count: usize, block: usize, is_rejected: impl Fn(usize) -> bool) -> Vec<usize> {
+    let mut end = block;
     loop {
         let numbers: Vec<usize> = (0..end.min(total)).filter(|&number| !is_rejected(number)).collect();
         if count <= numbers.len() || total <= end {
             return numbers;
         }
-        end += count;
+        end += block;
     }
 }
 
@@ -237,8 +237,8 @@ mod tests {
 
     #[test]
     fn a_rejected_mutation_is_replaced_by_the_next_one() {
-        assert_eq!(to_build(100, 2, |number| number == 1), [0, 2, 3]);
-        assert_eq!(to_build(100, 2, |number| number < 3), [3, 4, 5]);
-        assert_eq!(to_build(4, 2, |number| number < 3), [3]);
+        assert_eq!(to_build(100, 2, 4, |number| number == 1), [0, 2, 3]);
+        assert_eq!(to_build(100, 2, 4, |number| number < 3), [3, 4, 5, 6, 7]);
+        assert_eq!(to_build(4, 2, 4, |number| number < 3), [3]);
     }
 }
