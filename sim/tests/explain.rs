@@ -159,3 +159,18 @@ fn an_unexpected_warning_is_quoted_with_its_member() {
     let scenario = format!("{CLUSTER}expect = [{{ id = 'quiet', never = 'log.warning in 3s..8s' }}]");
     assert_explains(&scenario, &["`log.warning` occurs", "on n3 at", "with the message \""], &[]);
 }
+
+#[test]
+fn a_failed_drill_is_explained_by_its_own_cluster() {
+    let scenario = CLUSTER.replace("do = \"transfer\", to = \"n1\"", "do = \"drill\", incident = \"full-disk\"");
+    let text = sim("explain", &scenario, &["--mutant", "puts-fill-the-wal"]);
+    assert!(text.contains("logs: the disk is full") && text.contains("Observed: in the drill `full-disk`"), "{text}");
+    assert!(text.contains("restored201 starts") && !text.contains("cable") && !text.contains("near"), "{text}");
+}
+
+#[test]
+fn a_mutant_that_changed_nothing_is_not_the_cause() {
+    let scenario = format!("{CLUSTER}expect = [{{ id = \"e\", at_end = \"max_unavail(far) < 3s\" }}]");
+    let text = sim("explain", &scenario, &["--mutant", "puts-fill-the-wal"]);
+    assert!(text.contains(CABLE), "{text}");
+}

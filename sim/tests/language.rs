@@ -470,3 +470,54 @@ never = "leader == 'n4' || role(n4) == 'leader'"
     let (code, text) = played(scenario, &["--seed", "0", "--cell", "grows=false", "--strict"]);
     assert!(code == 1 && text.contains("NEVER TESTED n4 does not lead") && text.contains("n4 never started"), "{text}");
 }
+
+#[test]
+fn a_run_waits_for_its_drill() {
+    let drill = r#"{ id = "d", at = "1s", do = "drill", incident = "unread-responses" }"#;
+    let cluster = "cluster = { nodes = 1 }\nclient = [{ id = \"w\", rate = 2 }]";
+    holds(&format!("{cluster}\nstep = [{drill}, {{ after = \"d\", do = \"quiesce\" }}]"));
+    for (more, fails) in [("", true), ("run = { for = \"2s\" }", true), ("opt_out = [\"recovery\"]", false)] {
+        let scenario = format!("{cluster}\nstep = [{drill}]\n{more}");
+        let (code, text) = played(&scenario, &["--seed", "0", "--mutant", "response-not-pinned"]);
+        assert_eq!((code, text.contains("in the drill")), (i32::from(fails), fails), "{more}\n{text}");
+    }
+}
+
+#[test]
+fn a_drill_detects_the_mutants_of_its_subject() {
+    for (incident, mutant, told) in [
+        ("contended-lock", "lock-skips-recheck", "a request for a held lock must wait"),
+        ("dead-connection", "client-keeps-black-hole", "a stream on a dead connection"),
+        ("rolled-back-follower", "lost-entries-ignored", "a read still fails"),
+        ("last-copy", "votes-after-loss", "leader_changes_seen_total"),
+        ("idle-watches", "no-periodic-progress", "a progress notification"),
+        ("canceled-downgrade", "downgrade-unchecked", "a downgrade to 3.5"),
+        ("expired-tokens", "token-outlives-password", "a token for the old password"),
+    ] {
+        let scenario =
+            format!("cluster = {{ nodes = 1 }}\nstep = [{{ at = '1s', do = 'drill', incident = '{incident}' }}]");
+        holds(&scenario);
+        let (code, text) = played(&scenario, &["--seed", "0", "--mutant", mutant]);
+        assert!(code == 1 && text.contains(told), "{mutant}\n{text}");
+    }
+}
+
+#[test]
+fn a_store_without_writes_can_be_watched() {
+    holds(r#"client = [{ id = "w", mix = { watch = 1, get = 1 } }]"#);
+}
+
+#[test]
+fn clients_slow_down_only_while_nothing_is_awaited() {
+    holds(
+        r#"
+run = { for = "20s" }
+client = [{ id = "w", rate = 20, recovered_rate = 1 }, { id = "stops", recovered_rate = 1e-30 }]
+step = [{ at = "3s", do = "quiesce" }]
+expect = [
+    { id = "awaited", after = "quiesce", within = "9s", that = "acks(w) >= 100" },
+    { id = "slow", at_end = "acks(w) in 10s..20s >= 6 && acks(w) in 10s..20s <= 14" },
+]
+"#,
+    );
+}

@@ -39,7 +39,7 @@ pub const RECOVERY: &str = "recovery";
 pub const PROTOCOL: &str = "protocol";
 
 /// The names of all checkers.
-pub const NAMES: [&str; 15] = [
+pub const NAMES: [&str; 17] = [
     linearizable::NAME,
     watch::NAME,
     lease::NAME,
@@ -55,6 +55,8 @@ pub const NAMES: [&str; 15] = [
     locks::NAME,
     DETECTION,
     INSPECTION,
+    RECOVERY,
+    PROTOCOL,
 ];
 
 /// Parameters of the cluster and the run that the checkers depend on.

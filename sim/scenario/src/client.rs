@@ -151,7 +151,8 @@ section! {
         /// Operations per simulated second, in total for the group.
         rate: f64 = Some(10.0),
         /// The rate while the cluster has recovered: from 2 s after `quiesce` and the last start of a member, whenever no
-        /// expectation or check of availability is waiting. It makes a long fault-free phase cheap. By default, it is `rate`.
+        /// `within` expectation or built-in check is waiting. It makes a long fault-free phase cheap. `stall` and `max_unavail`
+        /// count the longer pauses between requests too. By default, it is `rate`.
         recovered_rate: Option<f64> = unset(),
         /// Number of concurrent clients in the group.
         count: u64 = Some(1),

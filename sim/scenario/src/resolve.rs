@@ -18,7 +18,7 @@ use crate::step::{Step, Trigger};
 use crate::swarm::Swarm;
 use crate::time::Nanos;
 use crate::value::Value;
-use crate::verb::Action;
+use crate::verb::{Action, Drill};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::Duration;
@@ -224,12 +224,14 @@ fn run_length(steps: &[Step], expects: &[Expect], cluster: &Cluster, clients: &[
         let after = if matches!(step.action, Action::Quiesce(_)) { heal } else { AFTER_LAST_STEP };
         end = end.max(start.unwrap_or(Nanos::ZERO) + again + step.action.busy() + after);
     }
-    if times.iter().all(Option::is_some) {
+    let drills = steps.iter().filter(|step| matches!(step.action, Action::Drill(_)));
+    let drills: f64 = drills.map(|step| step.repeat.as_ref().map_or(1.0, |repeat| repeat.times as f64)).sum();
+    if times.iter().all(Option::is_some) && drills == 0.0 {
         return RunLength::For(end);
     }
     let quiesces = steps.iter().any(|step| matches!(step.action, Action::Quiesce(_)));
     let after_last = if quiesces { heal } else { AFTER_LAST_STEP };
-    RunLength::Settled { after_last, at_least: windows, at_most: end + TRIGGER_TIMEOUT }
+    RunLength::Settled { after_last, at_least: windows, at_most: end + TRIGGER_TIMEOUT + Drill::TIMEOUT.times(drills) }
 }
 
 impl Resolved {

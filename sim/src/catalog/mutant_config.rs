@@ -22,7 +22,11 @@ pub fn of(settings: &Settings, number: u64) -> Mutants {
 /// Adds the client library's mutants to `options`. A client is not a member, so it gets only the mutants that are not
 /// restricted to one member.
 pub fn in_clients(settings: &Settings, options: ConnectOptions) -> ConnectOptions {
-    let planted = of(settings, 0);
+    in_library(of(settings, 0), options)
+}
+
+/// Enables those of the mutants that belong to the client library.
+pub fn in_library(planted: Mutants, options: ConnectOptions) -> ConnectOptions {
     options.with_mutants(std::sync::Arc::new(move |bug| {
         planted.on(match bug {
             InClient::StaysOnPartitionedMember => Mutant::ClientStaysOnPartitioned,

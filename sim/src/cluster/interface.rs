@@ -117,6 +117,11 @@ pub trait Cluster {
     /// Updates the members' fsync counts, unless their observers do that on their own.
     fn sample_syncs(&self) {}
 
+    /// Returns whether a step is still checking a separate cluster.
+    fn has_side_cluster(&self) -> bool {
+        false
+    }
+
     /// Releases what would outlive the run, such as processes.
     async fn end(&self) {}
 

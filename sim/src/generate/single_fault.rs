@@ -34,8 +34,8 @@ const BRIEF_REQUEST: f64 = 0.5;
 /// The time in which the throttled link carries a Raft snapshot.
 const SNAPSHOT_SECONDS: u64 = 3;
 
-/// The ID of a step whose end also ends the faults, and the time that it may take.
-const LAST_STEP: (&str, f64) = ("last", 120_000.0);
+/// The ID of a step whose end also ends the faults.
+const LAST_STEP: &str = "last";
 
 /// Adds a fault and its expectations to the run.
 type Fault = fn(&mut Run, &mut Choices);
@@ -70,6 +70,8 @@ struct Run {
     election_ms: f64,
     /// The period to which the expectations apply. The faults end with it.
     period: (f64, f64),
+    /// The time that the step [`LAST_STEP`] may take.
+    last_step_ms: f64,
     /// How often earlier seeds have had the same situation.
     repetition: u64,
 }
@@ -120,7 +122,7 @@ fn generate_with(mut draft: Draft, (about, add_fault): (&str, Fault), repetition
     draft.clients.push(clients.with("rate", (REQUESTS * 1_000.0 / election_ms).round()).with("count", 4));
 
     draft.about = format!("Generated: {about}.");
-    let mut run = Run { draft, election_ms, period: (START, START + 8.0), repetition };
+    let mut run = Run { draft, election_ms, period: (START, START + 8.0), last_step_ms: 120_000.0, repetition };
     add_fault(&mut run, choices);
     run.finish()
 }
@@ -159,7 +161,7 @@ impl Run {
     /// Adds a step of unknown duration. As with a rolling upgrade, the time of `quiesce` counts from its end.
     fn end_with(&mut self, step: Table) {
         self.period.1 = START + 4.0;
-        self.add(step.text("id", LAST_STEP.0));
+        self.add(step.text("id", LAST_STEP));
     }
 
     /// Gives a follower the name `F`, and connects the clients to the leader.
@@ -219,9 +221,9 @@ impl Run {
     }
 
     fn finish(mut self) -> Draft {
-        let (quiesce, step_ms) = if self.draft.steps.iter().any(|step| step.get_text("id") == Some(LAST_STEP.0)) {
-            let after = Table::new().text("after", LAST_STEP.0).text("delay", self.time(self.period.1));
-            (after.text("do", "quiesce"), LAST_STEP.1)
+        let (quiesce, step_ms) = if self.draft.steps.iter().any(|step| step.get_text("id") == Some(LAST_STEP)) {
+            let after = Table::new().text("after", LAST_STEP).text("delay", self.time(self.period.1));
+            (after.text("do", "quiesce"), self.last_step_ms)
         } else {
             (self.step(self.period.1, "quiesce"), 0.0)
         };

@@ -3,17 +3,21 @@
 //! The usual checkers must allow for overlapping faults, and cannot judge a run that loses acknowledged data. Nothing else
 //! happens in a drill's cluster, so a drill can require exactly the errors, metrics, warnings and data that the manual promises.
 
-mod clients;
+mod access;
+mod audit;
 mod cluster;
+mod connections;
 mod corruption;
 mod disk;
+mod leases;
 mod load;
+mod lost_entries;
 mod members;
 mod memory;
+mod requests;
 
 use std::fmt::{Debug, Display};
 use std::ops::RangeBounds;
-use std::time::Duration;
 
 use evenkeel::error::RequestError;
 use evenkeel_check::suite::RECOVERY;
@@ -25,16 +29,18 @@ use super::recover::require;
 use super::side_cluster::SideCluster;
 use super::steps::Nemesis;
 use crate::observe::server_log::take_warnings;
+use crate::record::trace::Value;
+use crate::record::{DRILL_ACTION, DRILL_BEGINS, DRILL_FAILURE};
 
 /// The maximum number of keys that a drill writes between two of its actions.
 const WRITES_MAX: u64 = 12;
-/// The maximum duration of a drill.
-const TIMEOUT: Duration = Duration::from_secs(85);
+const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
 impl Nemesis {
     pub(super) async fn drill(&self, step: &verb::Drill, id: &str) {
         let side = &SideCluster::new(self, id).await;
         take_warnings();
+        log_action(side, DRILL_BEGINS);
         let drill = match step.incident {
             Incident::RolledBackQuorum => corruption::rolled_back_quorum(side).boxed(),
             Incident::NoMajorityHash => corruption::no_majority_hash(side).boxed(),
@@ -42,7 +48,7 @@ impl Nemesis {
             Incident::LostValue => corruption::lost_value(side).boxed(),
             Incident::FailingDisk => corruption::failing_disk(side).boxed(),
             Incident::CorruptValue => corruption::corrupt_value(side).boxed(),
-            Incident::CorruptLastWrite => corruption::corrupt_last_write(side).boxed(),
+            Incident::CorruptLastWrite => lost_entries::corrupt_last_write(side).boxed(),
             Incident::FullDisk => disk::full_disk(side).boxed(),
             Incident::SlowDisk => disk::slow_disk(side).boxed(),
             Incident::ExceededQuota => disk::exceeded_quota(side).boxed(),
@@ -54,23 +60,54 @@ impl Nemesis {
             Incident::ExpensiveReads => load::expensive_reads(side).boxed(),
             Incident::UnreadResponses => memory::unread_responses(side).boxed(),
             Incident::UnfinishedRequests => memory::unfinished_requests(side).boxed(),
-            Incident::FailedCandidate => clients::failed_candidate(side).boxed(),
+            Incident::FailedCandidate => leases::failed_candidate(side).boxed(),
             Incident::DivergedState => corruption::diverged_state(side).boxed(),
             Incident::HungDisk => disk::hung_disk(side).boxed(),
             Incident::GrowingHistory => load::growing_history(side).boxed(),
             Incident::PlannedShutdown => members::planned_shutdown(side).boxed(),
+            Incident::SilentClients => connections::silent_clients(side).boxed(),
+            Incident::RestrictedUser => access::restricted_user(side).boxed(),
+            Incident::GrowingCluster => members::growing_cluster(side).boxed(),
+            Incident::OpenConnections => connections::open_connections(side).boxed(),
+            Incident::UserMistakes => access::user_mistakes(side).boxed(),
+            Incident::ShrinkingCluster => members::shrinking_cluster(side).boxed(),
+            Incident::BusyConnection => connections::busy_connection(side).boxed(),
+            Incident::ExpiredTokens => access::expired_tokens(side).boxed(),
+            Incident::DiscardedAddition => members::discarded_addition(side).boxed(),
+            Incident::DeadConnection => connections::dead_connection(side).boxed(),
+            Incident::FailedLogins => access::failed_logins(side).boxed(),
+            Incident::CanceledDowngrade => members::canceled_downgrade(side).boxed(),
+            Incident::InvalidRequests => requests::invalid_requests(side).boxed(),
+            Incident::LeaderChanges => leases::leader_changes(side).boxed(),
+            Incident::SlowSnapshot => members::slow_snapshot(side).boxed(),
+            Incident::ManyWatchers => requests::many_watchers(side).boxed(),
+            Incident::ContendedLock => leases::contended_lock(side).boxed(),
+            Incident::RolledBackFollower => lost_entries::rolled_back_follower(side).boxed(),
+            Incident::IdleWatches => requests::idle_watches(side).boxed(),
+            Incident::RepeatedReads => load::repeated_reads(side).boxed(),
+            Incident::LastCopy => lost_entries::last_copy(side).boxed(),
+            Incident::StalledRepair => corruption::stalled_repair(side).boxed(),
+            Incident::CorruptWal => lost_entries::corrupt_wal(side).boxed(),
+            Incident::DataAudit => audit::data_audit(side).boxed(),
+            Incident::TornWrite => lost_entries::torn_write(side).boxed(),
         };
+        let timeout = verb::Drill::TIMEOUT.to_std();
         let outcome = tokio::select! {
             biased;
             outcome = drill => outcome,
-            () = self.run_log.time().sleep(TIMEOUT) => Err(format!("an action has not ended after {TIMEOUT:?}")),
+            () = self.run_log.time().sleep(timeout) => Err(format!("an action has not ended after {timeout:?}")),
         };
         if let Err(wrong) = outcome {
-            self.run_log.report(RECOVERY, format!("in the drill `{}`, {wrong}", step.incident.name()));
+            self.run_log.report(RECOVERY, format!("{DRILL_FAILURE}{}`, {wrong}", step.incident.name()));
         }
         side.kill_all();
         self.ended(id, None);
     }
+}
+
+/// Records an action of the drill, so that `explain` can show what led to a failure.
+fn log_action(side: &SideCluster<'_>, action: &str) {
+    side.nemesis.run_log.log(DRILL_ACTION, &[("text", Value::Text(action))]);
 }
 
 fn writes(side: &SideCluster<'_>) -> u64 {
@@ -100,21 +137,48 @@ fn require_within<T: PartialOrd + Debug>(
     require(range.contains(&actual), || format!("{what} is {actual:?}, which is not in {range:?}"))
 }
 
-/// Requires that a request has failed with this error, and that the client library shows its text.
+/// Requires that a request has failed with this error, and that the client library shows its text and knows that it had no effect.
 fn require_rejection<T>(
     request: &str,
     outcome: evenkeel_client::Result<T>,
     expected: RequestError,
 ) -> Result<(), String> {
     match outcome.map(drop) {
-        Err(error) if error.code() == expected.code() && error.to_string().contains(expected.text()) => Ok(()),
-        other => Err(format!("{request} must fail with \"{expected}\", but it ends with {other:?}")),
+        Err(error) if error.code() == expected.code() && error.to_string().contains(expected.text()) => {
+            // etcd also returns this error for writes that it has applied.
+            let is_in_doubt = expected == RequestError::NoSpace;
+            require_equal(&format!("`may_have_happened` for \"{expected}\""), error.may_have_happened(), is_in_doubt)
+        }
+        Err(error) => Err(format!("{request} must fail with \"{expected}\", but it fails with \"{error}\"")),
+        Ok(()) => Err(format!("{request} must fail with \"{expected}\", but it succeeds")),
     }
 }
 
-/// Requires that a member has logged a warning with all of these parts since the previous call.
+/// Requires that a request has succeeded if it `is_valid`, and that it has failed with this error otherwise.
+fn require_verdict<T>(
+    request: &str,
+    outcome: evenkeel_client::Result<T>,
+    is_valid: bool,
+    otherwise: RequestError,
+) -> Result<(), String> {
+    if is_valid { outcome.map(drop).must_succeed(request) } else { require_rejection(request, outcome, otherwise) }
+}
+
+/// Requires that a member has logged a warning with all of these parts since the previous check of the warnings.
 fn require_warning(parts: &[&str]) -> Result<(), String> {
+    require_warnings(&[parts])
+}
+
+fn require_warnings(expected: &[&[&str]]) -> Result<(), String> {
     let warnings = take_warnings();
-    let is_logged = warnings.iter().any(|warning| parts.iter().all(|part| warning.contains(part)));
-    require(is_logged, || format!("no warning contains {parts:?}; the last one is {:?}", warnings.last()))
+    expected.iter().try_for_each(|parts| {
+        let is_logged = warnings.iter().any(|warning| parts.iter().all(|part| warning.contains(part)));
+        require(is_logged, || format!("no warning contains {parts:?}; the last one is {:?}", warnings.last()))
+    })
+}
+
+/// Requires that no member has logged a warning with this text since the previous check of the warnings.
+fn require_no_warning(text: &str) -> Result<(), String> {
+    let found = take_warnings().into_iter().find(|warning| warning.contains(text));
+    found.map_or(Ok(()), |warning| Err(format!("a member logs a warning without a cause: {warning}")))
 }

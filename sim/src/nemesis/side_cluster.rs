@@ -26,6 +26,7 @@ use crate::env::disk::SimDisk;
 use crate::env::net::{Quality, SimNet};
 use crate::env::runtime::{create_node, node_ip};
 use crate::env::secrets::SimSecrets;
+use crate::record::SIDE_MACHINE;
 
 /// The machines.
 pub(super) const MACHINES: [u8; 3] = [201, 202, 203];
@@ -38,7 +39,7 @@ const QUICK: std::ops::Range<Duration> = Duration::from_micros(200)..Duration::f
 pub(super) const QUICK_DISK: Latencies = Latencies { sync: QUICK, read: QUICK, name: QUICK };
 
 pub(super) fn name(machine: u8) -> String {
-    format!("restored{machine}")
+    format!("{SIDE_MACHINE}{machine}")
 }
 
 pub(super) fn client_url(machine: u8) -> String {

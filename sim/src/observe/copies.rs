@@ -42,7 +42,8 @@ fn access(auth: &Auth) -> impl Iterator<Item = String> {
         format!("the user {name} with the roles {:?} and the password hash {hash:?}", user.roles)
     });
     let roles = auth.roles().map(|(name, role)| format!("the role {name} with {:?}", role.permissions()));
-    let enabled = format!("authentication {}", if auth.is_enabled() { "enabled" } else { "disabled" });
+    let state = if auth.is_enabled() { "enabled" } else { "disabled" };
+    let enabled = format!("authentication {state} at the auth revision {}", auth.revision());
     [enabled].into_iter().chain(users).chain(roles)
 }
 

@@ -12,6 +12,7 @@ use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Metadata, Subscriber};
 
 use super::run_log::{RunLog, WARNING};
+use crate::record::{SIDE_MACHINE, SIDE_WARNING};
 
 /// The runtime has a span for each machine, which is the parent of the spans of its tasks. Here, all of them get the
 /// machine's position in `machines` as their ID.
@@ -90,7 +91,8 @@ impl Subscriber for ServerLog {
         let (level, text) = (*event.metadata().level(), fields.message + &fields.others);
         self.run_log.aside("log", || json!({"machine": machine, "level": level.as_str(), "text": text}));
         let number = machine.as_ref().and_then(|name| name.strip_prefix('n')?.parse().ok());
-        if level <= Level::WARN && number.is_none() {
+        if level <= Level::WARN && machine.as_ref().is_some_and(|name| name.starts_with(SIDE_MACHINE)) {
+            self.run_log.aside(SIDE_WARNING, || json!({"machine": machine, "text": text}));
             let mut warnings = self.warnings.lock().expect("one thread");
             if warnings.len() == WARNINGS_MAX {
                 warnings.pop_front();

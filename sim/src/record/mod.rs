@@ -27,6 +27,16 @@ pub type SharedRecorder = Arc<Mutex<Recorder>>;
 
 /// The failure name used when a checker cannot reach a verdict. It indicates a limit of the checker, not a server bug.
 pub const INCONCLUSIVE: &str = "inconclusive";
+/// The words with which the message of a failed drill begins.
+pub const DRILL_FAILURE: &str = "in the drill `";
+/// The kind of the events that describe the actions of a drill. The first action of each drill is [`DRILL_BEGINS`].
+pub const DRILL_ACTION: &str = "drill";
+/// See [`DRILL_ACTION`].
+pub const DRILL_BEGINS: &str = "a drill begins";
+/// The kind of the asides that hold the warnings of a separate cluster's members.
+pub const SIDE_WARNING: &str = "side_warning";
+/// The names of the machines of a separate cluster begin with this.
+pub const SIDE_MACHINE: &str = "restored";
 
 /// How a run ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::lifecycle;
 use crate::catalog::{limits, mutants};
 use crate::env::runtime::{self, RuntimeOptions};
-use crate::record::{RunEnd, RunInput, Verdict, World};
+use crate::record::{DRILL_ACTION, DRILL_FAILURE, RunEnd, RunInput, Verdict, World};
 
 /// The simulated cluster.
 pub const WORLD: World = World {
@@ -38,16 +38,21 @@ fn run(input: RunInput) -> RunEnd {
     let ended = runtime::run(options, move || lifecycle::run(resolved, metrics, decisions, recorder, ()));
     let verdict = match ended.broken {
         None => Verdict::Pass,
-        Some(broken) => Verdict::Violation {
-            what: broken.what,
-            at_ns: broken.at.as_nanos() as u64,
-            message: broken.message,
-            events: log.lock().expect("the world has ended without a panic").last_lines(
-                EVENTS_SHOWN,
-                broken.at,
-                relevant,
-            ),
-        },
+        Some(broken) => {
+            // The events of the scenario's own cluster say nothing about a drill.
+            let is_drill = broken.message.contains(DRILL_FAILURE);
+            let is_shown = |line: &str| {
+                if is_drill { line.split_whitespace().nth(1) == Some(DRILL_ACTION) } else { relevant(line) }
+            };
+            let events =
+                log.lock().expect("the world has ended without a panic").last_lines(EVENTS_SHOWN, broken.at, is_shown);
+            Verdict::Violation {
+                what: broken.what,
+                at_ns: broken.at.as_nanos() as u64,
+                message: broken.message,
+                events,
+            }
+        }
     };
     RunEnd {
         verdict,

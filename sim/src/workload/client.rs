@@ -35,6 +35,8 @@ const LATE_AFTER: Duration = Duration::from_millis(50);
 const RESET_PAUSE_MAX: Duration = Duration::from_millis(300);
 /// The maximum number of late operations in one group. It is divided evenly among the group's clients.
 const LATE_MAX: u64 = 64;
+/// The lowest rate of one client. Its interval is longer than any run, but still fits into a `Duration`.
+const RATE_MIN: f64 = 1e-9;
 /// The maximum number of retries of a read.
 const RETRIES_MAX: u32 = 5;
 /// The average delay before a retry.
@@ -303,7 +305,7 @@ impl Client {
         let knobs = &self.group.knobs;
         let rate =
             knobs.recovered_rate.filter(|_| self.shared.has_recovered.load(Ordering::Relaxed)).unwrap_or(knobs.rate);
-        Duration::from_secs_f64(1.0 / (rate / knobs.count as f64))
+        Duration::from_secs_f64(1.0 / (rate / knobs.count as f64).max(RATE_MIN))
     }
 
     /// Sends requests until the load ends.

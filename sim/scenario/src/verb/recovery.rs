@@ -86,6 +86,56 @@ words! {
         GrowingHistory = "growing-history",
         /// A member is shut down while it has requests in flight.
         PlannedShutdown = "planned-shutdown",
+        /// Clients send no preface, ignore pings, or only acknowledge them.
+        SilentClients = "silent-clients",
+        /// A user with random permissions sends every kind of request.
+        RestrictedUser = "restricted-user",
+        /// A single member gets a learner and then a third voter.
+        GrowingCluster = "growing-cluster",
+        /// A member is shut down while its clients keep their connections open.
+        OpenConnections = "open-connections",
+        /// An operator makes mistakes with users and roles.
+        UserMistakes = "user-mistakes",
+        /// A dead voter and then the leader are removed.
+        ShrinkingCluster = "shrinking-cluster",
+        /// A connection reaches its limits on streams and pings, and a call reaches its deadline.
+        BusyConnection = "busy-connection",
+        /// Tokens are forged, expire, and outlive their password.
+        ExpiredTokens = "expired-tokens",
+        /// An isolated leader accepts a `member add`.
+        DiscardedAddition = "discarded-addition",
+        /// The connection of the client library dies, loses responses, or is refused.
+        DeadConnection = "dead-connection",
+        /// Clients guess passwords, repeat a wrong one, and log in without a quorum.
+        FailedLogins = "failed-logins",
+        /// An operator enables a downgrade and cancels it.
+        CanceledDowngrade = "canceled-downgrade",
+        /// Transactions change a key twice, and requests exceed their limits.
+        InvalidRequests = "invalid-requests",
+        /// The leader changes twice during the lifetime of a lease.
+        LeaderChanges = "leader-changes",
+        /// The quorum depends on a Raft snapshot with a low rate limit.
+        SlowSnapshot = "slow-snapshot",
+        /// Watchers reach their limits, are canceled, and get fragments.
+        ManyWatchers = "many-watchers",
+        /// Several sessions wait for a lock.
+        ContendedLock = "contended-lock",
+        /// A follower's disk is rolled back.
+        RolledBackFollower = "rolled-back-follower",
+        /// Watches are idle, and then resume after a restart and a compaction.
+        IdleWatches = "idle-watches",
+        /// Values are read again from a slow disk.
+        RepeatedReads = "repeated-reads",
+        /// A member loses a write whose other copy is unreachable or lost too.
+        LastCopy = "last-copy",
+        /// The Raft snapshot that would repair a member does not arrive.
+        StalledRepair = "stalled-repair",
+        /// The WAL of the only member is corrupt.
+        CorruptWal = "corrupt-wal",
+        /// An operator compares the hashes and the revisions that a member reports with its history.
+        DataAudit = "data-audit",
+        /// The only member loses power during a write.
+        TornWrite = "torn-write",
     }
 }
 
@@ -130,4 +180,9 @@ section! {
         /// The number to add to the revision, as with `--bump-revision` and `--mark-compacted`.
         bump_revision: u64 = Some(0),
     }
+}
+
+impl Drill {
+    /// A drill that takes longer fails.
+    pub const TIMEOUT: Nanos = Nanos::from_secs(85);
 }

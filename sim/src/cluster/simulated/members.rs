@@ -361,6 +361,10 @@ impl Cluster for SimCluster {
         Handle::current().resume(self.machine(number).node.id());
     }
 
+    fn has_side_cluster(&self) -> bool {
+        self.side_machines.try_lock().is_err()
+    }
+
     fn sample_syncs(&self) {
         self.machines.iter().for_each(|machine| machine.observer.sample_syncs());
     }

@@ -1,7 +1,7 @@
 //! Situations that test what operators and applications rely on: failover in the client library, corruption checks, and drills.
 
 use evenkeel_scenario::Word;
-use evenkeel_scenario::verb::Incident;
+use evenkeel_scenario::verb::{Drill, Incident};
 
 use super::{BRIEF_REQUEST, Fault, Run, START, rare};
 use crate::generate::choice::Choices;
@@ -30,10 +30,12 @@ pub(super) const SITUATIONS: [(&str, Fault); 10] = [
 /// Runs a share of the drills that have no turn among the [`rare`] situations, so a new drill needs no change here.
 fn incidents_are_handled(run: &mut Run, turn: usize) {
     run.draft.cluster.set("nodes", 1);
-    run.draft.clients[0].set("rate", 4);
+    run.draft.clients[0].set("rate", 1);
+    run.draft.clients[0].set("count", 1);
     run.add(run.step(START, "mark").text("id", "drills").text("name", "drills"));
     let mut previous = "drills".to_owned();
     for (incident, _) in Incident::ALL.iter().skip(rare::DRILLS + turn).step_by(DRILL_TURNS) {
+        run.last_step_ms += Drill::TIMEOUT.to_std().as_millis() as f64;
         let after = std::mem::replace(&mut previous, incident.replace('-', "_"));
         run.add(Table::new().text("id", &previous).text("after", after).text("do", "drill").text("incident", incident));
     }

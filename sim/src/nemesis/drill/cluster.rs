@@ -1,5 +1,6 @@
 //! The cluster of a drill, with the actions of its operator. Members are identified by their position, from 0.
 
+mod clients;
 mod monitoring;
 
 use std::fmt::Display;
@@ -10,17 +11,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use evenkeel::Server;
 use evenkeel::cluster::bootstrap::initial_members;
-use evenkeel::config::Config;
+use evenkeel::config::{ClusterState, Config};
 use evenkeel::env::{Event, InjectedFault, Observer};
-use evenkeel_client::raw::Channel;
-use evenkeel_client::{Client, ConnectOptions, GetOptions};
+use evenkeel_client::raw::Call;
+use evenkeel_client::{GetOptions, MemberAddOptions};
 use evenkeel_disk_model::{Crash, Keep};
+use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::NodeId;
 
+pub use self::clients::PROMPT;
 use crate::env::disk::SimDisk;
 use crate::env::net::{Effect, Kinds, Rule, RuleId};
 use crate::nemesis::recover::require;
-use crate::nemesis::side_cluster::{MACHINES, QUICK_DISK, SideCluster, client_url, name};
+use crate::nemesis::side_cluster::{MACHINES, QUICK_DISK, SideCluster, name};
 
 /// The time within which the cluster must react to an action.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -34,6 +37,11 @@ pub fn key(number: u64) -> String {
 
 pub fn value(number: u64) -> String {
     format!("value/{number:03}")
+}
+
+/// Returns the member's name, which ends with the last part of its IP address.
+fn label(member: usize) -> String {
+    name(MACHINES[member])
 }
 
 /// Injects a fault once.
@@ -74,9 +82,7 @@ impl<'a> DrillCluster<'a> {
             config.initial_cluster.truncate(size);
             flags(&mut config);
             let id = NodeId(initial_members(&config).map_err(|error| error.to_string())?.0.member);
-            side.add(machine, id);
-            let disk = SimDisk::new(&name(machine), &side.nemesis.draws, QUICK_DISK);
-            cluster.members.push(Member { id, config, disk, injector: Arc::default(), server: None });
+            cluster.prepare(machine, id, config);
         }
         for member in 0..size {
             cluster.start(member, |_| {}).await?;
@@ -100,12 +106,38 @@ impl<'a> DrillCluster<'a> {
         &self.members[member].disk
     }
 
-    pub fn client(&self, member: usize) -> Client {
-        self.client_with(member, |options| options.with_timeout(TIMEOUT / 4))
+    /// Returns the ID, the name, the peer URLs and the client URLs with which the member must be listed.
+    pub fn listing(&self, member: usize) -> (u64, String, Vec<String>, Vec<String>) {
+        let Member { id, config, .. } = &self.members[member];
+        (id.0, config.name.clone(), self.peer_urls(member), config.advertise_client_urls.clone())
     }
 
-    pub fn client_with(&self, member: usize, options: impl FnOnce(ConnectOptions) -> ConnectOptions) -> Client {
-        Channel::pinned(&client_url(MACHINES[member]), options(self.side.client_options(None))).into()
+    /// Runs `member add` for the next machine, and prepares its flags. It gets the limits of the first member.
+    pub async fn add_member(&mut self, through: usize, is_learner: bool) -> Result<(), String> {
+        let (size, client) = (self.members.len() + 1, self.client(through));
+        let (machine, limits) = (MACHINES[size - 1], self.members[0].config.limits);
+        let mut config = Config { initial_cluster_state: ClusterState::Existing, limits, ..self.side.config(machine) };
+        config.initial_cluster.truncate(size);
+        let options = is_learner.then(|| MemberAddOptions::new().with_is_learner());
+        let add = || client.member_add(&config.initial_advertise_peer_urls, options.clone());
+        let id = self.retry("`member add`", add).await?.member().ok_or("`member add` returns no member")?.id();
+        self.prepare(machine, NodeId(id), config);
+        Ok(())
+    }
+
+    fn prepare(&mut self, machine: u8, id: NodeId, config: Config) {
+        self.side.add(machine, id);
+        let disk = SimDisk::new(&name(machine), &self.side.nemesis.draws, QUICK_DISK);
+        self.members.push(Member { id, config, disk, injector: Arc::default(), server: None });
+    }
+
+    pub async fn transfer(&self, leader: usize, successor: usize) -> Result<(), String> {
+        self.log(leader, &format!("is told to transfer its leadership to {}", label(successor)));
+        self.promptly("`move-leader`", self.client(leader).move_leader(self.id(successor).0)).await.map(drop)
+    }
+
+    fn log(&self, member: usize, action: &str) {
+        super::log_action(self.side, &format!("{} {action}", label(member)));
     }
 
     pub fn now(&self) -> Duration {
@@ -116,28 +148,35 @@ impl<'a> DrillCluster<'a> {
         self.side.nemesis.run_log.time().sleep(duration).await;
     }
 
-    /// Downloads a snapshot file.
-    pub async fn backup(&self, member: usize) -> evenkeel_client::Result<Bytes> {
-        let (mut chunks, mut file) = (self.client(member).snapshot().await?, Vec::new());
-        while let Some(chunk) = chunks.message().await? {
-            file.extend_from_slice(chunk.blob());
+    /// Downloads a snapshot file. Returns it with the storage version that the member has stated.
+    pub async fn backup(&self, member: usize) -> evenkeel_client::Result<(String, Bytes)> {
+        let (client, call) = (self.client(member), Call::read("/etcdserverpb.Maintenance/Snapshot"));
+        let ((requests, mut chunks), mut version, mut file) =
+            (client.channel().stream(&call).await?, String::new(), Vec::new());
+        requests.send(&pb::SnapshotRequest {})?;
+        requests.finish();
+        while let Some(chunk) = chunks.message::<pb::SnapshotResponse>().await? {
+            file.extend_from_slice(&chunk.blob);
+            version = chunk.version;
         }
-        Ok(file.into())
+        Ok((version, file.into()))
     }
 
     /// Shuts a member down gracefully.
     pub async fn stop(&mut self, member: usize) {
+        self.log(member, "begins a graceful shutdown");
         self.members[member].server.take().expect("the member was started").stop().await;
         self.power_off(member);
     }
 
     /// Starts a member. `flags` applies only to this start.
     pub async fn start(&mut self, member: usize, flags: impl FnOnce(&mut Config)) -> Result<(), String> {
+        self.log(member, "starts");
         let Member { id, config, disk, injector, server } = &mut self.members[member];
         let mut config = config.clone();
         flags(&mut config);
         let started = self.side.serve((MACHINES[member], *id), config, disk, injector.clone()).await;
-        *server = Some(started.map_err(|error| format!("member {member} does not start: {error}"))?);
+        *server = Some(started.map_err(|error| format!("{} does not start: {error}", label(member)))?);
         Ok(())
     }
 
@@ -166,6 +205,7 @@ impl<'a> DrillCluster<'a> {
     }
 
     fn crash(&mut self, member: usize, how: Crash) {
+        self.log(member, if matches!(how, Crash::Kill) { "is killed" } else { "is powered off" });
         self.disk(member).crash(how);
         self.side.kill_machine(MACHINES[member], self.id(member));
         self.members[member].server = None;
@@ -181,38 +221,42 @@ impl<'a> DrillCluster<'a> {
 
     /// Drops all messages between a member and its peers, until the returned rules are healed.
     pub fn isolate(&self, member: usize) -> Vec<RuleId> {
-        self.cut(|from, to| from == member || to == member)
+        self.cut(Kinds::ALL, |from, to| from == member || to == member)
     }
 
-    /// Drops the messages whose sender and receiver satisfy `is_cut`, until the returned rules are healed.
-    pub fn cut(&self, is_cut: impl Fn(usize, usize) -> bool) -> Vec<RuleId> {
+    /// Drops the messages of these kinds whose sender and receiver satisfy `is_cut`, until the returned rules are healed.
+    pub fn cut(&self, kinds: Kinds, is_cut: impl Fn(usize, usize) -> bool) -> Vec<RuleId> {
         let links = (0..self.members.len()).flat_map(|from| (0..self.members.len()).map(move |to| (from, to)));
-        let rule =
-            |(from, to)| Rule { from: self.id(from), to: self.id(to), kinds: Kinds::ALL, effect: Effect::Drop(1.0) };
+        let rule = |(from, to)| Rule { from: self.id(from), to: self.id(to), kinds, effect: Effect::Drop(1.0) };
         links
             .filter(|&(from, to)| from != to && is_cut(from, to))
+            .inspect(|&(from, to)| self.log(from, &format!("is cut off from {}", label(to))))
             .map(|link| self.side.net.add_rule(rule(link)))
             .collect()
     }
 
     pub fn heal(&self, rules: Vec<RuleId>) {
+        super::log_action(self.side, "the links work again");
         rules.into_iter().for_each(|rule| _ = self.side.net.remove_rule(rule));
     }
 
     /// Makes the member apply the next suitable entry wrongly.
     pub fn inject(&self, member: usize, fault: InjectedFault) {
+        self.log(member, &format!("will apply an entry wrongly ({fault:?})"));
         *self.members[member].injector.0.lock().expect("one thread") = Some(fault);
     }
 
     /// Stops a member, and flips a bit at the end of each of its checkpoints.
     pub fn corrupt_checkpoints(&mut self, member: usize) {
         self.power_off(member);
+        self.log(member, "gets a flipped bit in each checkpoint");
         let checkpoints = self.disk(member).files().into_iter().filter(|(file, _)| file.ends_with(".ckpt"));
         checkpoints.for_each(|(file, len)| _ = self.disk(member).rot(&file, len - 1, 1));
     }
 
     /// Flips a bit of a value in the member's WAL.
     pub fn corrupt(&self, member: usize, value: &str) -> Result<(), String> {
+        self.log(member, &format!("gets a flipped bit in the value \"{value}\""));
         let disk = self.disk(member);
         let locate = |(file, len): (String, u64)| {
             let bytes = disk.peek(&file, 0, len as usize)?;
@@ -246,6 +290,7 @@ impl<'a> DrillCluster<'a> {
 
     /// Writes the keys with these numbers through a member.
     pub async fn write(&self, member: usize, numbers: Range<u64>) -> Result<(), String> {
+        self.log(member, &format!("is asked to write the keys {numbers:?}"));
         let client = self.client(member);
         for number in numbers {
             self.retry("a write", || client.put(key(number), value(number), None)).await?;
@@ -260,17 +305,15 @@ impl<'a> DrillCluster<'a> {
         let text = |bytes: &[u8]| bytes.escape_ascii().to_string();
         let found = Vec::from_iter(read.kvs().iter().map(|kv| (text(kv.key()), text(kv.value()))));
         let expected = Vec::from_iter((0..count).map(|number| (key(number), value(number))));
-        require(found == expected, || format!("member {member} must have the first {count} keys, but it has {found:?}"))
+        require(found == expected, || {
+            format!("{} must have the first {count} keys, but it has {found:?}", label(member))
+        })
     }
 
     /// Requires that a running member stops with an error that contains `cause`.
     pub async fn require_exit(&mut self, member: usize, cause: &str) -> Result<(), String> {
         let server = self.members[member].server.as_ref().expect("the member was started");
-        let outcome = tokio::select! {
-            biased;
-            outcome = server.wait() => outcome,
-            () = self.side.nemesis.run_log.time().sleep(TIMEOUT) => Ok(()),
-        };
+        let outcome = self.within(TIMEOUT, server.wait()).await.unwrap_or(Ok(()));
         self.require_error(member, "stop", outcome, cause)
     }
 
@@ -294,6 +337,8 @@ impl<'a> DrillCluster<'a> {
     ) -> Result<(), String> {
         self.power_off(member);
         let actual = outcome.err().unwrap_or_else(|| "it is running".into());
-        require(actual.contains(cause), || format!("member {member} must {action} with \"{cause}\"; instead, {actual}"))
+        require(actual.contains(cause), || {
+            format!("{} must {action} with \"{cause}\"; instead, {actual}", label(member))
+        })
     }
 }

@@ -4,13 +4,15 @@ use std::time::Duration;
 
 use evenkeel::config::{ClusterState, Config};
 use evenkeel::env::InjectedFault;
+use evenkeel::error::RequestError;
 use evenkeel::offline::check::Verdict;
 use evenkeel::release::Release;
 use evenkeel_client::{AlarmAction, AlarmType, Compare, CompareOp, GetOptions, Txn, TxnOp};
 use tonic::Code;
 
 use super::cluster::{DrillCluster, key, value};
-use super::{MustSucceed, require_equal, writes};
+use super::{MustSucceed, require_equal, require_rejection, require_warning, writes};
+use crate::env::net::Kinds;
 use crate::nemesis::recover::{check, require};
 use crate::nemesis::side_cluster::SideCluster;
 
@@ -18,6 +20,8 @@ use crate::nemesis::side_cluster::SideCluster;
 const CRASHES_MAX: u64 = 4;
 /// The interval between the members' corruption checks, in a drill that needs them.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+type Flags = fn(&mut Config);
 
 /// Requires that a request has failed because of corrupt data.
 fn require_data_loss<T>(request: &str, outcome: evenkeel_client::Result<T>) -> Result<(), String> {
@@ -94,18 +98,19 @@ pub async fn lost_disk(side: &SideCluster<'_>) -> Result<(), String> {
     cluster.require_refusal(lost, |_| {}, USED_ID).await?;
 
     let joins = |config: &mut Config| config.initial_cluster_state = ClusterState::Existing;
-    let mistake = side.below("mistake", 4) as usize;
-    let joins_wrongly = |config: &mut Config| {
-        joins(config);
-        match mistake {
-            0 => config.initial_cluster.truncate(2),
-            1 => config.initial_cluster[2].1 = vec!["http://misspelled.invalid:2380".into()],
-            2 => config.release = Release::V3_5,
-            _ => {}
-        }
-    };
-    let causes = ["member count is unequal", "unmatched member", "incompatible with current running cluster", USED_ID];
-    cluster.require_refusal(lost, joins_wrongly, causes[mistake]).await?;
+    let mistakes: [(Flags, &str); 5] = [
+        (|config| config.initial_cluster.truncate(2), "member count is unequal"),
+        (|config| config.initial_cluster[2].1 = vec!["http://misspelled.invalid:2380".into()], "unmatched member"),
+        (
+            |config| config.initial_cluster[2].1[0] = config.initial_cluster[2].1[0].replace("2380", "2381"),
+            "unmatched member",
+        ),
+        (|config| config.release = Release::V3_5, "incompatible with current running cluster"),
+        (|_| {}, USED_ID),
+    ];
+    for (mistake, cause) in mistakes {
+        cluster.require_refusal(lost, |config| _ = (joins(config), mistake(config)), cause).await?;
+    }
 
     let (client, id, urls) = (cluster.client(other), cluster.id(lost), cluster.peer_urls(lost));
     cluster.retry("`member remove`", || client.member_remove(id.0)).await?;
@@ -188,29 +193,6 @@ pub async fn corrupt_value(side: &SideCluster<'_>) -> Result<(), String> {
     require_equal("the number of lost values after the repair", report.lost_values, 0)
 }
 
-/// The last write of a stopped follower is corrupt. It must start under its own ID, and get the entry from the leader.
-pub async fn corrupt_last_write(side: &SideCluster<'_>) -> Result<(), String> {
-    const MISSING: &str = "evenkeel_log_missing_entries";
-    let mut cluster = DrillCluster::bootstrap(side, 3, |config| config.checks.rejoin = false).await?;
-    let ([leader, follower, _], keys) = (cluster.leader_first().await?, writes(side));
-    cluster.write(follower, 0..keys).await?;
-    let last = cluster.metric(leader, "etcd_server_proposals_committed_total")?;
-    cluster.stop(follower).await;
-    cluster.corrupt(follower, &value(keys - 1))?;
-    let (_, report) = check(cluster.disk(follower)).await?;
-    require_equal("the range of lost entries", report.lost_entries, Some((last, last)))?;
-
-    let partition = cluster.isolate(follower);
-    for _ in 0..=side.below("restarts", 2) {
-        cluster.power_off(follower);
-        cluster.start(follower, |_| {}).await?;
-        cluster.await_metrics(follower, &[(MISSING, 1)]).await?;
-    }
-    cluster.heal(partition);
-    cluster.require_keys(follower, keys).await?;
-    cluster.await_metrics(follower, &[(MISSING, 0)]).await
-}
-
 /// Each part of the state diverges once, and exactly the affected member must repair itself. The `corrupt` step cannot notice a
 /// part that the state hash omits, because it learns from that hash whether the member still differs.
 pub async fn diverged_state(side: &SideCluster<'_>) -> Result<(), String> {
@@ -238,4 +220,39 @@ pub async fn diverged_state(side: &SideCluster<'_>) -> Result<(), String> {
         cluster.require_keys(member, keys).await?;
     }
     Ok(())
+}
+
+/// A follower's state has diverged, and the Raft snapshot for its repair does not arrive. It must serve no data and keep asking. A
+/// member that may not repair itself stays unavailable.
+pub async fn stalled_repair(side: &SideCluster<'_>) -> Result<(), String> {
+    const CORRUPT: &str = "evenkeel_data_corrupt";
+    let mut cluster = DrillCluster::bootstrap(side, 3, |config| config.checks.every = Some(CHECK_INTERVAL)).await?;
+    let [leader, follower, _] = cluster.leader_first().await?;
+    let client = cluster.client(follower);
+    let read = || client.get(key(0), Some(GetOptions::new().with_serializable()));
+    let lost = cluster.cut(Kinds::named(["raft.snapshot"])?, |_, to| to == follower);
+    cluster.inject(follower, InjectedFault::WrongValue);
+    cluster.write(leader, 0..1).await?;
+    cluster.await_metrics(follower, &[(CORRUPT, 1)]).await?;
+    require_rejection("a read on the corrupt member", read().await, RequestError::MemberDamaged)?;
+    client.status().await.must_succeed("`endpoint status` on the corrupt member")?;
+    let application = cluster.balanced_client(|options| options);
+    for number in 1..4 {
+        cluster.promptly("a put of an application", application.put(key(number), value(number), None)).await?;
+    }
+    // The member waits for the request timeout, which is 7 s.
+    cluster.sleep(Duration::from_secs(9)).await;
+    require_warning(&["the Raft snapshot for the repair has stalled"])?;
+    cluster.heal(lost);
+    cluster.require_keys(follower, 4).await?;
+    cluster.await_metrics(follower, &[(CORRUPT, 0), ("evenkeel_repairs_total", 1)]).await?;
+
+    cluster.power_off(follower);
+    cluster.start(follower, |config| config.checks.repair = false).await?;
+    cluster.require_keys(follower, 4).await?;
+    cluster.inject(follower, InjectedFault::LostWrite);
+    cluster.write(leader, 4..5).await?;
+    cluster.await_metrics(follower, &[(CORRUPT, 1)]).await?;
+    cluster.sleep(6 * CHECK_INTERVAL).await;
+    require_rejection("a read on a member that may not repair itself", read().await, RequestError::MemberDamaged)
 }

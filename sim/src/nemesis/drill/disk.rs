@@ -5,9 +5,12 @@ use std::time::Duration;
 use evenkeel::error::RequestError;
 use evenkeel::restore::{Options, restore};
 use evenkeel_client::raw::Call;
-use evenkeel_client::{AlarmAction, AlarmOptions, AlarmType, CompactionOptions, GetOptions};
+use evenkeel_client::{
+    AlarmAction, AlarmOptions, AlarmType, CompactionOptions, Compare, CompareOp, GetOptions, Txn, TxnOp,
+};
 use evenkeel_proto::etcdserverpb as pb;
 use prost::Message;
+use tonic::Code;
 
 use super::cluster::{DrillCluster, key, value};
 use super::{MustSucceed, require_equal, require_rejection, require_warning, require_within, writes};
@@ -71,6 +74,12 @@ pub async fn slow_disk(side: &SideCluster<'_>) -> Result<(), String> {
     require_warning(&["request stats", "KV/Put", "slow", &format!("value_size:{}", put.value.len()), &sizes])?;
     call("DeleteRange", pb::DeleteRangeRequest { key: put.key, ..Default::default() }.encode_to_vec()).await?;
     require_warning(&["request stats", "KV/DeleteRange", "slow", "response count=1 "])?;
+    let puts = |count| Vec::from_iter((0..count).map(|number| TxnOp::put(format!("slow/{number}"), "", None)));
+    for (relation, count) in [(CompareOp::Equal, 1), (CompareOp::NotEqual, 2)] {
+        let txn = Txn::new().when([Compare::version("slow", relation, 0)]).and_then(puts(1)).or_else(puts(2));
+        client.txn(txn).await.must_succeed("Txn")?;
+        require_warning(&["request stats", "KV/Txn", "slow/0", "slow/1", &format!("request count={count} ")])?;
+    }
     cluster.require_metrics(0, &[(SLOW_APPLIES, 0)])?;
 
     cluster.disk(0).set_faults(|faults| (faults.slow_sync, faults.slow_read) = (None, Some(SLOW)));
@@ -104,7 +113,7 @@ pub async fn exceeded_quota(side: &SideCluster<'_>) -> Result<(), String> {
     let alarms = Vec::from_iter(listed.alarms().iter().map(|alarm| (alarm.member_id(), alarm.alarm())));
     require_equal("the list of alarms", alarms, vec![(cluster.id(0).0, AlarmType::Nospace)])?;
 
-    let (file, disk) =
+    let ((_, file), disk) =
         (cluster.backup(1).await.must_succeed("a backup")?, SimDisk::new("copy", &side.nemesis.draws, QUICK_DISK));
     let restored = restore(&side.config(MACHINES[0]), &disk.mount(), &file, Options::default()).await;
     let warnings = restored.must_succeed("a restore")?.warnings;
@@ -129,7 +138,9 @@ pub async fn hung_disk(side: &SideCluster<'_>) -> Result<(), String> {
     const NOTICED: Duration = Duration::from_secs(3);
     let cluster = DrillCluster::bootstrap(side, 3, |_| {}).await?;
     let [leader, follower, _] = cluster.leader_first().await?;
-    let (operator, stranger) = (cluster.client(leader), cluster.client(follower));
+    // The follower tries to catch up for its request timeout, which is 7 s, before it rejects a request.
+    let (operator, stranger) =
+        (cluster.client(leader), cluster.client_with(follower, |it| it.with_timeout(4 * NOTICED)));
     let read = || stranger.get(key(0), Some(GetOptions::new().with_serializable()));
     cluster.write(follower, 0..1).await?;
     cluster.disk(follower).set_faults(|faults| faults.stuck = true);
@@ -139,7 +150,8 @@ pub async fn hung_disk(side: &SideCluster<'_>) -> Result<(), String> {
     read().await.must_succeed("a read before `auth enable`")?;
     operator.auth_enable().await.must_succeed("`auth enable`")?;
     cluster.sleep(NOTICED).await;
-    require(read().await.is_err(), || "the follower serves a stranger after `auth enable`".into())?;
+    let code = read().await.err().map(|error| error.code());
+    require_equal("the error of a stranger's read after `auth enable`", code, Some(Code::Unavailable))?;
     cluster.disk(follower).set_faults(|faults| faults.stuck = false);
     cluster.sleep(NOTICED).await;
     require_warning(&["users or roles have changed"])?;

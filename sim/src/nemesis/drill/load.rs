@@ -1,6 +1,6 @@
 //! Drills in which only the load changes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use evenkeel::config::CompactionRetention;
@@ -65,9 +65,12 @@ pub async fn mixed_load(side: &SideCluster<'_>) -> Result<(), String> {
         count("etcd_server_client_requests_total{client_api_version=\"unknown\",type=\"unary\"", 1);
         count("etcd_server_request_duration_seconds_count{success=\"true\"", u64::from(method != "HashKV"));
     }
-    cluster.backup(0).await.must_succeed("a backup")?;
+    let mut chunks = client.snapshot().await.must_succeed("a backup")?;
+    while chunks.message().await.must_succeed("a backup")?.is_some() {}
     count("evenkeel_backups_sent_total", 1);
     cluster.await_metrics(0, &Vec::from_iter(due.iter().map(|(name, value)| (&name[..], *value)))).await?;
+    let entries = cluster.metric(0, "evenkeel_memory_bytes{part=\"entries\"")?;
+    require_within("the memory of the Raft log", entries, 100..REQUESTS * 500)?;
 
     for open in [watches.len() as u64, 0] {
         for (watcher, _) in watches.split_off(open as usize) {
@@ -177,10 +180,12 @@ pub async fn growing_history(side: &SideCluster<'_>) -> Result<(), String> {
     for (retention, kept) in modes {
         cluster.power_off(0);
         cluster.start(0, |config| config.auto_compaction = Some(retention)).await?;
+        let mut compactions = BTreeSet::new();
         for number in 0..6 * WRITES {
             cluster.write(0, 0..1).await?;
             if 3 * WRITES <= number {
                 let (facts, what) = (cluster.facts(0), format!("the number of revisions that {retention:?} keeps"));
+                compactions.insert(facts.compact_revision);
                 require_within(
                     &what,
                     facts.current_revision - facts.compact_revision,
@@ -189,6 +194,43 @@ pub async fn growing_history(side: &SideCluster<'_>) -> Result<(), String> {
             }
             cluster.sleep(INTERVAL / WRITES).await;
         }
+        require_within("the number of compact revisions in three intervals", compactions.len(), 3..=5)?;
     }
     Ok(())
+}
+
+/// Values that were just written or read need no disk access. The cache keeps its size, and writes do not evict what is being read.
+pub async fn repeated_reads(side: &SideCluster<'_>) -> Result<(), String> {
+    const CACHE_BYTES: u64 = 256 << 10;
+    const SLOW: Duration = Duration::from_millis(50);
+    let cluster = DrillCluster::bootstrap(side, 1, |config| config.value_cache_bytes = CACHE_BYTES as usize).await?;
+    let (client, size) = (&cluster.client(0), 3_000 + side.below("size", 5_000));
+    let (cluster, keys) = (&cluster, 2 * CACHE_BYTES / size);
+    let write = |numbers: std::ops::Range<u64>| async move {
+        let puts = numbers.map(|number| client.put(key(number), vec![number as u8; size as usize], None));
+        try_join_all(puts).await.must_succeed("a put")
+    };
+    let require_cached = |what: &'static str, number: u64, expected: bool| async move {
+        let began = cluster.now();
+        client.get(key(number), None).await.must_succeed("a read")?;
+        require_equal(&format!("whether {what} is cached"), cluster.now() - began < SLOW, expected)
+    };
+    cluster.disk(0).set_faults(|faults| faults.slow_read = Some(SLOW..2 * SLOW));
+    write(0..keys).await?;
+    for number in keys..keys + 3 {
+        write(number..number + 1).await?;
+    }
+    for number in keys..keys + 3 {
+        require_cached("a new value", number, true).await?;
+    }
+    require_cached("an old value", 0, false).await?;
+    write(keys..2 * keys).await?;
+    require_cached("a value that was read before many writes", 0, true).await?;
+    for number in 1..keys {
+        require_cached("an old value", number, false).await?;
+    }
+    require_cached("a value that was read recently", keys * 3 / 4, true).await?;
+    require_cached("a value that was read long ago", 1, false).await?;
+    let used = cluster.metric(0, "evenkeel_memory_bytes{part=\"values\"")?;
+    require_within("the memory of a full cache", used, CACHE_BYTES * 3 / 4..=CACHE_BYTES * 9 / 8)
 }

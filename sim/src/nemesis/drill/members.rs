@@ -1,14 +1,20 @@
-//! Drills in which members are down, have not started yet, or were removed.
+//! Drills in which members are added, removed, shut down or missing.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use evenkeel::error::RequestError;
-use evenkeel_client::{AlarmAction, AlarmType, Client, DowngradeAction, GetOptions, MemberAddOptions};
+use evenkeel::config::Config;
+use evenkeel::error::RequestError::*;
+use evenkeel_client::{AlarmAction, AlarmType, Client, DowngradeAction, Error, GetOptions, Member, MemberAddOptions};
 
-use super::cluster::{DrillCluster, key, value};
+use super::cluster::{DrillCluster, PROMPT, key, value};
 use super::{MustSucceed, require_equal, require_rejection, require_warning, require_within, writes};
-use crate::nemesis::recover::require;
-use crate::nemesis::side_cluster::SideCluster;
+use crate::env::net::Kinds;
+use crate::nemesis::recover::{check, require};
+use crate::nemesis::side_cluster::{QUICK_DISK, SideCluster};
+
+/// A peer URL at which nothing runs.
+const SPARE_URL: &str = "http://10.0.0.250:2380";
 
 /// A member without a quorum serves only serializable reads, and reports how far its log goes. A write that has timed out while
 /// it waited for a leader must not be applied when the quorum returns.
@@ -23,7 +29,7 @@ pub async fn lost_quorum(side: &SideCluster<'_>) -> Result<(), String> {
     let client = |needs_leader| -> Client {
         cluster.client_with(0, |options| options.with_timeout(2 * TIMEOUT).with_require_leader(needs_leader))
     };
-    require_rejection("a put that requires a leader", client(true).put("a", "", None).await, RequestError::NoLeader)?;
+    require_rejection("a put that requires a leader", client(true).put("a", "", None).await, NoLeader)?;
 
     let (client, began) = (client(false), cluster.now());
     let succeeded = tokio::join!(
@@ -39,7 +45,10 @@ pub async fn lost_quorum(side: &SideCluster<'_>) -> Result<(), String> {
         cluster.now() - began,
         TIMEOUT..TIMEOUT + Duration::from_secs(1),
     )?;
-    let local = client.get("", Some(GetOptions::new().with_all_keys().with_serializable())).await;
+    cluster.backup(0).await.must_succeed("a backup without a quorum")?;
+    require_warning(&["the snapshot may lack the latest writes"])?;
+    // Even a client that requires a leader for its other calls is served.
+    let local = cluster.client(0).get("", Some(GetOptions::new().with_all_keys().with_serializable())).await;
     require_equal("the number of keys", local.must_succeed("a serializable read")?.count(), keys as i64)?;
     cluster.sleep(Duration::from_secs(1)).await;
     require_equal("the number of parked requests", cluster.resource(0, "parked"), 0)?;
@@ -53,22 +62,21 @@ pub async fn lost_quorum(side: &SideCluster<'_>) -> Result<(), String> {
 /// A learner that never starts can be neither promoted nor made the leader, and does not count for the quorum.
 pub async fn absent_learner(side: &SideCluster<'_>) -> Result<(), String> {
     let size = 1 + side.below("size", 3) as usize;
-    let cluster =
-        DrillCluster::bootstrap(side, size, |config| config.limits.healthy_for = Duration::from_millis(1)).await?;
+    let cluster = DrillCluster::bootstrap(side, size, connects_at_once).await?;
     let ([leader, ..], client, keys) = (cluster.leader_first().await?, cluster.client(0), writes(side));
     let add = |url: &'static str| client.member_add([url], Some(MemberAddOptions::new().with_is_learner()));
-    let added = cluster.retry("`member add`", || add("http://10.0.0.250:2380")).await?;
+    let added = cluster.retry("`member add`", || add(SPARE_URL)).await?;
     let id = added.member().ok_or("`member add` returns no member")?.id();
     cluster.write(0, 0..keys).await?;
-    require_rejection("the promotion", client.member_promote(id).await, RequestError::LearnerNotReady)?;
+    require_rejection("the promotion", client.member_promote(id).await, LearnerNotReady)?;
     cluster.require_metrics(
         leader,
         &[("etcd_server_learner_promote_failures", 1), ("etcd_server_learner_promote_successes", 0)],
     )?;
-    require_rejection("a transfer", cluster.client(leader).move_leader(id).await, RequestError::BadLeaderTransferee)?;
-    require_rejection("adding a second learner", add("http://10.0.0.251:2380").await, RequestError::TooManyLearners)?;
+    require_rejection("a transfer", cluster.client(leader).move_leader(id).await, BadLeaderTransferee)?;
+    require_rejection("adding a second learner", add("http://10.0.0.251:2380").await, TooManyLearners)?;
     client.member_remove(id).await.must_succeed("`member remove`")?;
-    require_rejection("a second removal", client.member_remove(id).await, RequestError::MemberNotFound)?;
+    require_rejection("a second removal", client.member_remove(id).await, MemberNotFound)?;
     cluster.require_metrics(0, &[("etcd_network_known_peers", size as u64)])
 }
 
@@ -79,7 +87,7 @@ pub async fn removed_member(side: &SideCluster<'_>) -> Result<(), String> {
     let [leader, removed, _] = cluster.leader_first().await?;
     let (client, partition, term) = (cluster.client(leader), cluster.isolate(removed), cluster.metric(leader, TERM)?);
     cluster.retry("`member remove`", || client.member_remove(cluster.id(removed).0)).await?;
-    let one_way = cluster.cut(|_, to| to == removed);
+    let one_way = cluster.cut(Kinds::ALL, |_, to| to == removed);
     cluster.heal(partition);
     cluster.sleep(Duration::from_secs(4)).await;
     require_warning(&["dropped a message from a peer", "not a member"])?;
@@ -111,4 +119,187 @@ pub async fn planned_shutdown(side: &SideCluster<'_>) -> Result<(), String> {
     )?;
     cluster.start(0, |_| {}).await?;
     cluster.require_keys(0, 1).await
+}
+
+/// Members count as connected at once, so that a drill need not wait between its changes.
+fn connects_at_once(config: &mut Config) {
+    config.limits.healthy_for = Duration::from_millis(1);
+}
+
+/// Requires that a member lists exactly these members, with their names and URLs.
+async fn require_members(cluster: &DrillCluster<'_>, member: usize, expected: &[usize]) -> Result<(), String> {
+    let (client, due) = (&cluster.client(member), &BTreeSet::from_iter(expected.iter().map(|it| cluster.listing(*it))));
+    let is_listed = || async {
+        let list = client.member_list().await.must_succeed("`member list`")?;
+        let listing = |it: &Member| (it.id(), it.name().to_owned(), it.peer_urls().to_vec(), it.client_urls().to_vec());
+        require_equal("the list of members", &BTreeSet::from_iter(list.members().iter().map(listing)), due)
+    };
+    cluster.retry("the wait for the list of members", is_listed).await
+}
+
+/// A single member grows to three. The learner serves only serializable reads, and the third member starts only once both others
+/// have confirmed that its ID is unused.
+pub async fn growing_cluster(side: &SideCluster<'_>) -> Result<(), String> {
+    let mut cluster = DrillCluster::bootstrap(side, 1, connects_at_once).await?;
+    let (client, keys) = (cluster.client(0), writes(side));
+    cluster.write(0, 0..keys).await?;
+    cluster.add_member(0, true).await?;
+    cluster.start(1, |_| {}).await?;
+    let learner = cluster.client(1);
+    let read = || learner.get("", Some(GetOptions::new().with_all_keys().with_serializable()));
+    require_equal(
+        "the number of keys on a learner",
+        cluster.retry("a serializable read", read).await?.count(),
+        keys as i64,
+    )?;
+    require_equal("a learner's `is_learner`", learner.status().await.must_succeed("`status`")?.is_learner(), true)?;
+    cluster.require_metrics(1, &[("etcd_server_is_learner", 1)])?;
+    let rejected = [
+        ("a put", learner.put("key", "", None).await.map(drop)),
+        ("a linearizable read", learner.get("key", None).await.map(drop)),
+        ("a watch", learner.watch("key", None).await.map(drop)),
+        ("`lease grant`", learner.lease_grant(10, None).await.map(drop)),
+        ("`member list`", learner.member_list().await.map(drop)),
+    ];
+    for (request, outcome) in rejected {
+        require_rejection(&format!("{request} on a learner"), outcome, NotSupportedForLearner)?;
+    }
+    cluster.retry("`member promote`", || client.member_promote(cluster.id(1).0)).await?;
+    require_rejection("a second promotion", client.member_promote(cluster.id(1).0).await, MemberNotLearner)?;
+    require_members(&cluster, 1, &[0, 1]).await?;
+    cluster.require_metrics(0, &[("etcd_server_learner_promote_successes", 1)])?;
+
+    let add = |urls: Vec<String>| client.member_add(urls, None);
+    require_rejection("adding a URL twice", add(cluster.peer_urls(1)).await, PeerUrlExists)?;
+    require_rejection("adding an invalid URL", add(vec!["10.0.0.250".into()]).await, MemberBadUrls)?;
+    cluster.add_member(1, false).await?;
+    require_rejection("adding a fourth voter early", add(vec![SPARE_URL.into()]).await, NotEnoughStartedMembers)?;
+    cluster.power_off(1);
+    cluster.require_refusal(2, |_| {}, "may have been bootstrapped before").await?;
+    cluster.start(1, |_| {}).await?;
+    cluster.start(2, |_| {}).await?;
+    cluster.require_keys(2, keys).await?;
+    require_members(&cluster, 2, &[0, 1, 2]).await
+}
+
+/// A cluster with a dead voter rejects the changes that would cost it its quorum. It then shrinks to one member, which can add a
+/// voter that is not running yet.
+pub async fn shrinking_cluster(side: &SideCluster<'_>) -> Result<(), String> {
+    let mut cluster = DrillCluster::bootstrap(side, 3, connects_at_once).await?;
+    let ([leader, last, dead], keys) = (cluster.leader_first().await?, writes(side));
+    let (client, dead_id) = (cluster.client(last), cluster.id(dead).0);
+    cluster.power_off(dead);
+    // The leader notices a closed connection without waiting for a timeout.
+    cluster.sleep(PROMPT).await;
+    require_rejection("an addition while a voter is down", client.member_add([SPARE_URL], None).await, Unhealthy)?;
+    require_rejection("the removal of a running voter", client.member_remove(cluster.id(last).0).await, Unhealthy)?;
+    require_rejection(
+        "a move to a used URL",
+        client.member_update(dead_id, cluster.peer_urls(last)).await,
+        PeerUrlExists,
+    )?;
+    let moved = client.member_update(dead_id, vec![SPARE_URL.into()]).await.must_succeed("`member update`")?;
+    let urls = moved.members().iter().find(|member| member.id() == dead_id).map(|member| member.peer_urls().concat());
+    require_equal("the URL after `member update`", urls.as_deref(), Some(SPARE_URL))?;
+    cluster.promptly("the removal of the dead voter", client.member_remove(dead_id)).await?;
+
+    cluster.promptly("the removal of the leader", client.member_remove(cluster.id(leader).0)).await?;
+    cluster.promptly("a write after the leader's removal", cluster.write(last, 0..keys)).await?;
+    cluster.require_exit(leader, evenkeel::cluster::REMOVED).await?;
+    // It may have exited before it applied its removal. It then hears of it from the other member.
+    match cluster.start(leader, |_| {}).await {
+        Ok(()) => cluster.require_exit(leader, evenkeel::cluster::REMOVED).await?,
+        Err(refusal) => require(refusal.contains(evenkeel::cluster::REMOVED), || refusal.clone())?,
+    }
+    require_members(&cluster, last, &[last]).await?;
+    let removal = client.member_remove(cluster.id(last).0).await;
+    require_rejection("the removal of the last member", removal, NotEnoughStartedMembers)?;
+    cluster.promptly("the addition of a second voter", client.member_add([SPARE_URL], None)).await?;
+    cluster
+        .require_waiting("a put without the second voter", Duration::from_millis(500), client.put("key", "", None))
+        .await
+}
+
+/// An isolated leader accepts a `member add` that the next leader discards. The former leader must forget that member.
+pub async fn discarded_addition(side: &SideCluster<'_>) -> Result<(), String> {
+    let cluster = DrillCluster::bootstrap(side, 3, connects_at_once).await?;
+    let ([leader, other, _], keys) = (cluster.leader_first().await?, writes(side));
+    let (client, partition) = (cluster.client(leader), cluster.isolate(leader));
+    let added = client.member_add([SPARE_URL], Some(MemberAddOptions::new().with_is_learner())).await.map(drop);
+    require(matches!(added, Err(Error::InDoubt(_))), || {
+        format!("`member add` must time out, but it ends with {added:?}")
+    })?;
+    let (copy, _) = check(&cluster.disk(leader).fork("copy", QUICK_DISK)).await?;
+    require_equal("the number of members in the isolated leader's log", copy.cluster().members.len(), 4)?;
+    cluster.write(other, 0..keys).await?;
+    cluster.heal(partition);
+    cluster.require_keys(leader, keys).await?;
+    let [successor, ..] = cluster.leader_first().await?;
+    cluster.transfer(successor, leader).await?;
+    require_members(&cluster, leader, &[0, 1, 2]).await?;
+    cluster.retry("a second `member add`", || client.member_add([SPARE_URL], None)).await.map(drop)
+}
+
+/// Transfers and downgrades with a wrong target are rejected. A canceled downgrade restores the cluster version.
+pub async fn canceled_downgrade(side: &SideCluster<'_>) -> Result<(), String> {
+    use DowngradeAction::{Cancel, Enable, Validate};
+    let cluster = DrillCluster::bootstrap(side, 3, |_| {}).await?;
+    let [leader, follower, _] = cluster.leader_first().await?;
+    let client = &cluster.client(follower);
+    require_rejection("`move-leader` on a follower", client.move_leader(cluster.id(follower).0).await, NotLeader)?;
+    require_rejection("a transfer to a stranger", cluster.client(leader).move_leader(1).await, BadLeaderTransferee)?;
+    cluster.transfer(leader, leader).await?;
+    let mistakes = [
+        ("3", WrongDowngradeVersionFormat),
+        ("3.5", InvalidDowngradeTargetVersion),
+        ("3.7", InvalidDowngradeTargetVersion),
+    ];
+    for (target, expected) in mistakes {
+        require_rejection(&format!("a downgrade to {target}"), client.downgrade(Enable, target).await, expected)?;
+    }
+    for (action, version) in [(Validate, "3.7"), (Enable, "3.6"), (Cancel, "3.7")] {
+        client.downgrade(action, "3.6").await.must_succeed(&format!("the downgrade action {action:?}"))?;
+        let is_stored = || async {
+            let status = client.status().await.must_succeed("`endpoint status`")?;
+            require_equal("the storage version", status.storage_version(), &format!("{version}.0"))
+        };
+        cluster.retry(&format!("the wait for the effect of {action:?}"), is_stored).await?;
+        cluster
+            .await_metrics(follower, &[(&format!("etcd_cluster_version{{cluster_version=\"{version}\""), 1)])
+            .await?;
+    }
+    Ok(())
+}
+
+/// The quorum depends on a follower that needs a Raft snapshot. The transfer keeps its rate limit, and the leader stays although it
+/// commits nothing for longer than it would otherwise wait.
+pub async fn slow_snapshot(side: &SideCluster<'_>) -> Result<(), String> {
+    const SECONDS: u64 = 5;
+    const TERM: &str = "evenkeel_raft_term";
+    let rate = 40_000 + side.below("rate", 40_000);
+    let flags = |config: &mut Config| {
+        (config.snapshot_count, config.snapshot_catchup_entries) = (5, 0);
+        (config.snapshot_transfer_rate, config.snapshot_piece_bytes) = (rate, 4_096);
+        config.limits.following_patience = Duration::from_secs(1);
+    };
+    let mut cluster = DrillCluster::bootstrap(side, 3, flags).await?;
+    let [leader, lagging, failed] = cluster.leader_first().await?;
+    let (client, term) =
+        (cluster.client_with(leader, |it| it.with_timeout(Duration::MAX)), cluster.metric(leader, TERM)?);
+    cluster.power_off(lagging);
+    for number in 0..4 * SECONDS {
+        client.put(key(number), vec![b'.'; rate as usize / 4], None).await.must_succeed("a put")?;
+    }
+    cluster.sleep(Duration::from_secs(2)).await;
+    cluster.start(lagging, |_| {}).await?;
+    cluster.power_off(failed);
+    let began = cluster.now();
+    client.put("key", "", None).await.must_succeed("a put that waits for the snapshot")?;
+    require_within(
+        "the duration of the snapshot in seconds",
+        (cluster.now() - began).as_secs(),
+        SECONDS - 1..=SECONDS,
+    )?;
+    cluster.await_metrics(leader, &[(TERM, term), ("etcd_network_snapshot_send_success", 1)]).await?;
+    cluster.require_metrics(lagging, &[("etcd_network_snapshot_receive_success", 1)])
 }

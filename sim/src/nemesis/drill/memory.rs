@@ -8,11 +8,12 @@ use evenkeel::config::Config;
 use evenkeel_client::CompactionOptions;
 use evenkeel_proto::etcdserverpb as pb;
 use prost::Message;
+use tonic::Code;
 
 use super::cluster::{DrillCluster, key};
 use super::{MustSucceed, require_equal, require_within};
 use crate::nemesis::misbehave::frames::*;
-use crate::nemesis::side_cluster::{MACHINES, SideCluster, client_url};
+use crate::nemesis::side_cluster::SideCluster;
 
 /// The member has reacted to a client after this time.
 const REACTION: Duration = Duration::from_millis(100);
@@ -25,13 +26,12 @@ const CALL_BYTES: u64 = 8 << 10;
 const OPEN_WINDOW: u32 = 1 << 30;
 /// The initial window of an HTTP/2 connection.
 const CONNECTION_WINDOW: usize = 65_535;
-const CLOSED: &str = "the member closes a connection";
 
 /// What the member has sent on a stream.
 #[derive(Default)]
 struct Received {
     body: Vec<u8>,
-    status: Option<String>,
+    status: Option<Code>,
     window: u64,
 }
 
@@ -43,9 +43,8 @@ struct SlowClient<'a> {
 }
 
 impl<'a> SlowClient<'a> {
-    async fn connect(side: &SideCluster<'_>, cluster: &'a DrillCluster<'a>) -> Result<Self, String> {
-        let connected = side.net.streams().connector(None, None).connect(&client_url(MACHINES[0])).await;
-        let mut peer = Peer::new(connected.must_succeed("a connection")?);
+    async fn connect(cluster: &'a DrillCluster<'a>) -> Result<Self, String> {
+        let mut peer = cluster.connect(0).await?;
         peer.greet(&[(INITIAL_WINDOW_SIZE, 0)]).await.ok_or(CLOSED)?;
         Ok(SlowClient { cluster, peer, streams: 0 })
     }
@@ -88,7 +87,7 @@ impl<'a> SlowClient<'a> {
                 (WINDOW_UPDATE, Some(stream)) => stream.window += u64::from(number(&frame.payload)),
                 (HEADERS, Some(stream)) => {
                     self.peer.trailers = frame.payload;
-                    stream.status = self.peer.field("grpc-status").map(str::to_owned);
+                    stream.status = self.peer.field("grpc-status").map(|code| Code::from_bytes(code.as_bytes()));
                 }
                 _ => {}
             }
@@ -98,7 +97,7 @@ impl<'a> SlowClient<'a> {
 
 impl Received {
     fn response<T: Message + Default>(&self) -> Result<T, String> {
-        require_equal("the status of a call that is read late", self.status.as_deref(), Some("0"))?;
+        require_equal("the status of a call that is read late", self.status.ok_or("a call does not end")?, Code::Ok)?;
         T::decode(self.body.get(5..).unwrap_or_default()).must_succeed("decoding a response")
     }
 }
@@ -126,7 +125,7 @@ pub async fn unread_responses(side: &SideCluster<'_>) -> Result<(), String> {
     }
     require_within("the memory of an idle connection", used_after(&cluster, IDLE).await, ..IDLE_BYTES)?;
 
-    let mut reader = SlowClient::connect(side, &cluster).await?;
+    let mut reader = SlowClient::connect(&cluster).await?;
     for number in 0..KEYS {
         let get = pb::RangeRequest { key: key(number).into(), ..Default::default() };
         reader.send("Range", &grpc_message(0, &get.encode_to_vec())).await?;
@@ -134,13 +133,14 @@ pub async fn unread_responses(side: &SideCluster<'_>) -> Result<(), String> {
     // The calls that wait hold about half of `CALL_BYTES` each.
     let held = ALLOWANCE - size + KEYS * CALL_BYTES / 3..2 * ALLOWANCE + KEYS * CALL_BYTES + IDLE_BYTES;
     require_within("the memory of unread responses", used_after(&cluster, REACTION).await, held)?;
+    require_within("the reserved memory", cluster.resource(0, "reserved_bytes") as u64, size..2 * ALLOWANCE)?;
     for (number, stream) in (0..).zip(reader.read().await?) {
         let kvs = stream.response::<pb::RangeResponse>()?.kvs;
         require_equal("the number of right values", kvs.iter().filter(|kv| kv.value == value(number)).count(), 1)?;
     }
     require_within("the memory after all responses are read", used_after(&cluster, IDLE).await, ..IDLE_BYTES)?;
 
-    let mut deleter = SlowClient::connect(side, &cluster).await?;
+    let mut deleter = SlowClient::connect(&cluster).await?;
     let delete = pb::DeleteRangeRequest { key: key(0).into(), range_end: key(KEYS).into(), prev_kv: true };
     deleter.send("DeleteRange", &grpc_message(0, &delete.encode_to_vec())).await?;
     cluster.sleep(REACTION).await;
@@ -160,18 +160,17 @@ pub async fn unread_responses(side: &SideCluster<'_>) -> Result<(), String> {
 /// limit. Large ones that fill their pool do not delay a request of a smaller size class.
 pub async fn unfinished_requests(side: &SideCluster<'_>) -> Result<(), String> {
     const LIMIT: u64 = 512 << 10;
-    const RESOURCE_EXHAUSTED: &str = "8";
     let flags = |config: &mut Config| {
         (config.capacity.bytes_per_connection, config.capacity.bytes_in_flight) = (LIMIT as usize, 16 << 20)
     };
     let cluster = DrillCluster::bootstrap(side, 1, flags).await?;
     for size in [4_000 + side.below("size", 4_000), 30_000 + side.below("size", 30_000)] {
-        let mut writer = SlowClient::connect(side, &cluster).await?;
+        let mut writer = SlowClient::connect(&cluster).await?;
         for _ in 0..2 * LIMIT / size {
             writer.leave_unfinished(size + 1, size).await?;
         }
         let mut streams = writer.read().await?;
-        streams.retain(|stream| stream.status.as_deref() != Some(RESOURCE_EXHAUSTED));
+        streams.retain(|stream| stream.status != Some(Code::ResourceExhausted));
         let held = streams.len() as u64 * size;
         require_within("the size of the admitted requests", held, LIMIT * 3 / 4..=LIMIT + size)?;
         require_equal(
@@ -186,11 +185,12 @@ pub async fn unfinished_requests(side: &SideCluster<'_>) -> Result<(), String> {
 
     let mut writers = Vec::new();
     for _ in 0..4 {
-        let mut writer = SlowClient::connect(side, &cluster).await?;
+        let mut writer = SlowClient::connect(&cluster).await?;
         writer.leave_unfinished(1_400_000, 0).await?;
         writers.push(writer);
     }
     cluster.sleep(REACTION).await;
+    require_within("the number of requests that wait for memory", cluster.resource(0, "waiting_reservations"), 1..4)?;
     let (began, size) = (cluster.now(), 70_000 + side.below("size", 500_000));
     cluster.client(0).put("medium", vec![b'.'; size as usize], None).await.must_succeed("a put")?;
     require_within("the latency of a smaller request", cluster.now() - began, ..5 * REACTION)

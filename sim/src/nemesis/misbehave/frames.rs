@@ -41,6 +41,9 @@ pub const MAX_FRAME_SIZE: u16 = 5;
 pub const HEALTH: &str = "/grpc.health.v1.Health/Check";
 pub const SERVING: [u8; 7] = [0, 0, 0, 0, 2, 8, 1];
 
+/// The description of a connection that has ended too early.
+pub const CLOSED: &str = "the member closes a connection";
+
 /// The gRPC codes that a fault or a memory shortage can cause for any call.
 const UNRELATED_CODES: [u8; 2] = [8, 14];
 
@@ -160,6 +163,16 @@ impl Peer {
         let mut payload = vec![0; number(&head[..3]) as usize];
         self.io.read_exact(&mut payload).await.ok()?;
         Some(Frame { kind: head[3], flags: head[4], stream: number(&head[5..]), payload })
+    }
+
+    /// Skips frames until one satisfies `is_wanted`.
+    pub async fn read_until(&mut self, is_wanted: impl Fn(&Frame) -> bool) -> Result<Frame, &'static str> {
+        loop {
+            let frame = self.read().await.ok_or(CLOSED)?;
+            if is_wanted(&frame) {
+                return Ok(frame);
+            }
+        }
     }
 
     /// Reads frames until `stream` or the connection ends, or until a ping with the payload `b"sentinel"` is acknowledged.

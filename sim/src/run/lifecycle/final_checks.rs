@@ -9,7 +9,7 @@ use evenkeel_check::linearizable::FinalRead;
 use evenkeel_check::suite::Finish;
 use evenkeel_check::{MemberId, Revision};
 
-use super::{POLL_INTERVAL, REVIVE_INTERVAL, Run, RunFailure};
+use super::{POLL_INTERVAL, REVIVE_INTERVAL, Run, RunFailure, UNDECIDED};
 use crate::cluster::connection::Connection;
 use crate::cluster::{ActiveCluster, Cluster};
 use crate::nemesis::steps;
@@ -36,6 +36,9 @@ const LAST_ANSWERS: Duration = Duration::from_secs(10);
 /// How long to wait for an administrative operation that is still in progress at the end of the run.
 const LAST_OPERATION: Duration = Duration::from_secs(100);
 
+/// How long to wait for the drills, and the checks of backups and copied disks, that have started.
+const LAST_SIDE_CLUSTERS: Duration = Duration::from_secs(600);
+
 /// How long to wait for the last watch events.
 const LAST_EVENTS_MAX: Duration = Duration::from_secs(5);
 
@@ -60,6 +63,14 @@ impl Run {
             self.run_log.time().sleep(POLL_INTERVAL).await;
         }
         self.quiet().await;
+        let give_up = self.run_log.now() + LAST_SIDE_CLUSTERS;
+        while self.cluster.has_side_cluster() {
+            if give_up < self.run_log.now() {
+                let message = "the run ended while a step was still checking a separate cluster".into();
+                return Some(RunFailure { what: UNDECIDED.into(), at: self.run_log.now(), message });
+            }
+            self.run_log.time().sleep(POLL_INTERVAL).await;
+        }
         let answers = self.last_reads().await;
         if let Some(broken) = self.judged() {
             return Some(broken);

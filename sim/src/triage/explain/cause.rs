@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::diagnosis::Focus;
 use super::members::Members;
-use super::setup::Setup;
 use super::steps::Step;
 use super::{member_list, seconds};
 use crate::record::trace_reader::Line;
@@ -77,7 +76,13 @@ impl Suspect<'_> {
 
 /// Returns the likely cause of a failure at the time `end_ns`. Returns `None` if a safety check failed and no mutant,
 /// fault or step preceded it.
-pub(super) fn likely(trace: &[Line], setup: &Setup, steps: &[Step<'_>], focus: &Focus, end_ns: u64) -> Option<Cause> {
+pub(super) fn likely(
+    trace: &[Line],
+    mutants: impl Iterator<Item = String>,
+    steps: &[Step<'_>],
+    focus: &Focus,
+    end_ns: u64,
+) -> Option<Cause> {
     let faults = Faults::until(trace, end_ns);
     let suspects = suspects(&faults, steps, focus, &Members::at(trace, focus.at_ns));
     let is_active = |it: &&Suspect<'_>| focus.at_ns <= it.until_ns;
@@ -87,7 +92,7 @@ pub(super) fn likely(trace: &[Line], setup: &Setup, steps: &[Step<'_>], focus: &
     let earlier = suspects.iter().max_by_key(|it| (it.is_direct, it.from_ns)).filter(|_| active.is_empty());
 
     let rejection = focus.rejection.iter().map(|reason| format!("the members reject the requests ({reason})"));
-    let causes: Vec<String> = rejection.chain(setup.harmful_mutants()).chain(listed(&active)).collect();
+    let causes: Vec<String> = rejection.chain(mutants).chain(listed(&active)).collect();
     let mut sentences = Vec::new();
     if !causes.is_empty() {
         sentences.push(format!("Likely cause: {}.", causes.join("; ")));

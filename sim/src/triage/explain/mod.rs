@@ -10,6 +10,7 @@
 mod cause;
 mod clients;
 mod diagnosis;
+mod drill;
 mod evidence;
 mod facts;
 mod leadership;
@@ -77,7 +78,7 @@ const PROMISES: &[(&str, &str)] = &[
     ("detection", "corruption is detected and repaired in time, by the member that has it"),
     ("resources", "a member keeps its limits, and releases all resources after the clients have left"),
     ("inspection", "a member reports its status, the membership and its health correctly"),
-    ("recovery", "the offline tools report all data loss, and a new cluster starts with the remaining data"),
+    ("recovery", "the members and the offline tools handle an incident as the manual says"),
     ("protocol", "a member follows HTTP/2 and gRPC, and a misbehaving client cannot block the others"),
     ("backup", "a cluster restored from a backup has the same data as the original"),
     ("heals", "every client makes progress after the faults have ended"),
@@ -122,6 +123,9 @@ pub fn explain(trace: &[Line], report: &RunReport, setup: &Setup) -> Explanation
     let evidence = Evidence::of(trace);
     let at_ns = failed_ns.unwrap_or_else(|| trace.last().map_or(0, |line| line.at_ns));
     let trace = &trace[..trace.partition_point(|line| line.at_ns <= at_ns)];
+    if message.contains(crate::record::DRILL_FAILURE) {
+        return drill::explain(trace, setup, at_ns, &plain(message));
+    }
     let before: Vec<&Line> = trace.iter().collect();
     let load_end_ns = evidence.load_end_ns.or(failed_ns.is_none().then_some(at_ns)).filter(|end| *end <= at_ns);
     let steps = steps::executed(trace, setup, load_end_ns, at_ns);
@@ -146,7 +150,8 @@ pub fn explain(trace: &[Line], report: &RunReport, setup: &Setup) -> Explanation
         }
         focus
     };
-    let cause = failed_ns.and_then(|_| cause::likely(trace, setup, &steps, &focus, at_ns));
+    let cause =
+        failed_ns.and_then(|_| cause::likely(trace, setup.harmful_mutants(&report.counters), &steps, &focus, at_ns));
     end.extend(cause.as_ref().map(|cause| cause.text.clone()));
 
     let mut sentences = vec![opening(&before)];

@@ -80,8 +80,16 @@ impl Setup {
     }
 
     /// Returns the mutants that can cause a failure, each as a noun phrase.
-    pub(super) fn harmful_mutants(&self) -> impl Iterator<Item = String> {
+    pub(super) fn harmful_mutants(&self, counters: &BTreeMap<String, u64>) -> impl Iterator<Item = String> {
+        // A mutant that was never reached has no counter.
+        let changed_nothing = |it: &MutantSelection| {
+            let name = mutants::find(&it.name).map_or(it.name.as_str(), |info| info.name);
+            counters.get(&mutants::diverged_counter(name)).is_none_or(|count| *count == 0)
+        };
         let is_benign = |it: &MutantSelection| mutants::find(&it.name).is_some_and(|it| it.origin == Origin::Benign);
-        self.mutants.iter().filter(move |it| !is_benign(it)).map(|it| format!("the mutant `{}`", it.name))
+        self.mutants
+            .iter()
+            .filter(move |it| !is_benign(it) && !changed_nothing(it))
+            .map(|it| format!("the mutant `{}`", it.name))
     }
 }

@@ -8,7 +8,7 @@ use evenkeel::service::Inspector;
 use evenkeel::service::inspect::Inspect;
 use evenkeel_raft::Role;
 
-use super::{DrillCluster, RETRY_INTERVAL, TIMEOUT};
+use super::{DrillCluster, RETRY_INTERVAL, TIMEOUT, label};
 use crate::nemesis::drill::require_equal;
 use crate::observe::scrape::Scrape;
 
@@ -38,6 +38,12 @@ impl DrillCluster<'_> {
         self.inspector(member).metrics()
     }
 
+    /// Returns the two hashes of the member's state.
+    pub fn state_hashes(&self, member: usize) -> (u128, u128) {
+        let state = self.inspector(member).shared().state();
+        (state.hash(), state.content_hash())
+    }
+
     pub fn facts(&self, member: usize) -> Facts {
         self.inspector(member).facts()
     }
@@ -47,13 +53,14 @@ impl DrillCluster<'_> {
     }
 
     pub fn metric(&self, member: usize, name: &str) -> Result<u64, String> {
-        self.scrape(member).sum(name).ok_or_else(|| format!("member {member} lacks the metric {name}"))
+        self.scrape(member).sum(name).ok_or_else(|| format!("{} lacks the metric {name}", label(member)))
     }
 
     pub fn require_metrics(&self, member: usize, expected: &[(&str, u64)]) -> Result<(), String> {
         let scrape = self.scrape(member);
         let check = |(name, value): &(&str, u64)| {
-            require_equal(&format!("the metric {name} of member {member}"), scrape.sum(name), Some(*value))
+            let sum = scrape.sum(name).ok_or_else(|| format!("{} lacks the metric {name}", label(member)))?;
+            require_equal(&format!("the metric {name} of {}", label(member)), sum, *value)
         };
         expected.iter().try_for_each(check)
     }
