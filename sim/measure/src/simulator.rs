@@ -47,9 +47,10 @@ impl Options {
     /// Returns the command that builds the workspace at `workspace` into [`program`]`(work)`. `flags` is shell text
     /// that expands to additional compiler flags.
     pub fn build(&self, workspace: &Path, work: &Path, flags: &str) -> Result<Command> {
-        // Optimization level 0 would otherwise enable the debug assertions, which `cargo sim` does not have.
+        // Optimization level 0 would otherwise enable the debug assertions, which `cargo sim` does not have. Debug
+        // information would slow down the build, and also each start of `sim fuzz`, which hashes its own program.
         let script = format!(
-            "#!/bin/sh\nexec \"$@\" -Copt-level={} -Cdebug-assertions=off -Coverflow-checks=on {flags}\n",
+            "#!/bin/sh\nexec \"$@\" -Copt-level={} -Cdebug-assertions=off -Coverflow-checks=on -Cdebuginfo=0 {flags}\n",
             self.opt_level
         );
         // Cargo distinguishes builds by the wrapper's path, and does not look at its contents.
