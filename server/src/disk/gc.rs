@@ -232,8 +232,8 @@ struct LiveValues {
 impl LiveValues {
     /// Returns the space that the values need at the end of the WAL, or `None` if that exceeds half of their segment's capacity.
     ///
-    /// The values of any two collected segments therefore fit into one, so collection ends. If headers or padding were
-    /// ignored, each moved batch could get a segment of its own, look like garbage again, and be moved forever.
+    /// The values of any two collected segments therefore fit into one, so collection ends. If headers, padding or the reserve
+    /// for votes were ignored, each moved batch could get a segment of its own, look like garbage again, and be moved forever.
     fn space_if_moved(&self, file_bytes: u64, batch_values: u64) -> Option<u64> {
         let batches = self.count.div_ceil(batch_values) + self.bytes / BATCH_BYTES as u64;
         Some(space_for_values(self.count, self.bytes, batches))
@@ -283,10 +283,12 @@ mod tests {
     #[test]
     fn values_are_moved_only_if_twice_as_many_would_fit_into_their_segment() {
         let space = |count, bytes, batch_values| LiveValues { count, bytes }.space_if_moved(4_096, batch_values);
-        assert_eq!(space(2, 1_480, 1_000), Some(1_536));
-        assert_eq!(space(2, 1_481, 1_000), None);
-        assert_eq!(space(3, 30, 1), Some(1_536));
-        assert_eq!(space(4, 40, 1), None);
+        assert_eq!(space(2, 968, 1_000), Some(1_024));
+        assert_eq!(space(2, 969, 1_000), None);
+        assert_eq!(space(2, 20, 1), Some(1_024));
+        assert_eq!(space(3, 30, 1), None);
+        // Twice as many would fit only into the space that is reserved for votes.
+        assert_eq!(LiveValues { count: 14, bytes: 6_667 }.space_if_moved(16_384, 1_000), None);
     }
 
     #[test]

@@ -16,6 +16,7 @@ use evenkeel_raft::{Entry, Index, Payload, Term, mutant};
 
 use super::end::{EndRecord, trailer_bytes};
 use super::format::{BATCH_HEADER, BatchBuilder, Record, SECTOR, SegmentHeader, sector_up};
+use super::space::reserved_for_votes;
 use super::spares::Spare;
 use super::{Batch, Committed, Current, Identity, ValueLocation, WAL_DIR, Wal, WalError, config_bytes, segment};
 use crate::RECORD_BYTES_MAX;
@@ -24,9 +25,6 @@ use crate::value_log::{SegmentEntry, ValueLog};
 
 /// The size limit of a batch with several records. Further records go into another batch.
 const BATCH_BYTES: u64 = 4 << 20;
-/// The space reserved for votes while there is no next segment, enough for about 2,000 votes. At most 1/8 of a segment
-/// is reserved.
-const VOTES_BYTES: u64 = 1 << 20;
 
 impl Wal {
     /// Writes `batch` and returns `Ok` when it is durable.
@@ -50,7 +48,7 @@ impl Wal {
         }
         let has_data = |entry: &Entry| matches!(entry.payload, Payload::Data(_));
         let kept = match self.spares.are_none() && (!batch.carries.is_empty() || batch.entries.iter().any(has_data)) {
-            true => VOTES_BYTES.min(u64::from(self.options.segment_bytes) / 8),
+            true => reserved_for_votes(self.options.segment_bytes.into()),
             false => 0,
         };
         self.begin()?;
