@@ -126,6 +126,13 @@ pub async fn exceeded_quota(side: &SideCluster<'_>) -> Result<(), String> {
         (deleted.header().map_or(0, |header| header.revision()), CompactionOptions::new().with_physical());
     client.compact(revision, Some(physical)).await.must_succeed("a compaction during the alarm")?;
     require_rejection("a put before `alarm disarm`", other.put("small", "", None).await, RequestError::NoSpace)?;
+    require_rejection("a grant before `alarm disarm`", other.lease_grant(10, None).await, RequestError::NoSpace)?;
+    let txn = other.txn(Txn::new().or_else([TxnOp::put("small", "", None)])).await;
+    require_rejection("a transaction that may put a key", txn, RequestError::NoSpace)?;
+    other
+        .txn(Txn::new().and_then([TxnOp::delete("small", None)]))
+        .await
+        .must_succeed("a transaction that only deletes")?;
     let raiser = AlarmOptions::new().with_member(cluster.id(0).0);
     client.alarm(AlarmAction::Deactivate, AlarmType::Nospace, Some(raiser)).await.must_succeed("`alarm disarm`")?;
     put().await.must_succeed("a put after `alarm disarm`").map(drop)
