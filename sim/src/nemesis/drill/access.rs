@@ -198,12 +198,12 @@ pub async fn restricted_user(side: &SideCluster<'_>) -> Result<(), String> {
 pub async fn expired_tokens(side: &SideCluster<'_>) -> Result<(), String> {
     const TTL: Duration = Duration::from_secs(4);
     let mut cluster = DrillCluster::bootstrap(side, 1, |config| config.auth.token_ttl = TTL).await?;
-    let (root, stranger) = (secure(&cluster).await?, cluster.client(0));
+    let (root, anonymous) = (secure(&cluster).await?, cluster.client(0));
     for tokens in [Tokens::Jwt(Default::default()), Tokens::Simple] {
         let is_extended = tokens == Tokens::Simple;
         cluster.power_off(0);
         cluster.start(0, |config| config.auth.tokens = tokens).await?;
-        let token = cluster.retry("a login", || log_in(&stranger, ROOT, PASSWORD)).await?;
+        let token = cluster.retry("a login", || log_in(&anonymous, ROOT, PASSWORD)).await?;
         let using = |token: &str| cluster.client_with(0, |options| options.with_token(token));
         let mut forged = token.clone().into_bytes();
         // The unused bits of a JWT's last character do not change its signature.
@@ -221,16 +221,16 @@ pub async fn expired_tokens(side: &SideCluster<'_>) -> Result<(), String> {
         }
         require_rejection("a read with an expired token", using(&token).get("key", None).await, InvalidAuthToken)?;
 
-        let token = log_in(&stranger, ROOT, PASSWORD).await.must_succeed("a login")?;
+        let token = log_in(&anonymous, ROOT, PASSWORD).await.must_succeed("a login")?;
         root.user_change_password(ROOT, PASSWORD).await.must_succeed("`user passwd`")?;
         let outdated = using(&token).user_list().await;
         let expected = if is_extended { InvalidAuthToken } else { AuthOldRevision };
         require_rejection("a request with a token for the old password", outdated, expected)?;
         root.put("key", "", None).await.must_succeed("a put of a client that has the password")?;
     }
-    require_rejection("a read without a token", stranger.get("key", None).await, UserEmpty)?;
+    require_rejection("a read without a token", anonymous.get("key", None).await, UserEmpty)?;
     root.auth_disable().await.must_succeed("`auth disable`")?;
-    stranger.get("key", None).await.must_succeed("a read after `auth disable`").map(drop)
+    anonymous.get("key", None).await.must_succeed("a read after `auth disable`").map(drop)
 }
 
 /// Guessing is throttled for that user alone, and a client that repeats one wrong password blocks no login. A login that finds no

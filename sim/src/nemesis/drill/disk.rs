@@ -146,9 +146,9 @@ pub async fn hung_disk(side: &SideCluster<'_>) -> Result<(), String> {
     let cluster = DrillCluster::bootstrap(side, 3, |_| {}).await?;
     let [leader, follower, _] = cluster.leader_first().await?;
     // The follower tries to catch up for its request timeout, which is 7 s, before it rejects a request.
-    let (operator, stranger) =
+    let (operator, anonymous) =
         (cluster.client(leader), cluster.client_with(follower, |it| it.with_timeout(4 * NOTICED)));
-    let read = || stranger.get(key(0), Some(GetOptions::new().with_serializable()));
+    let read = || anonymous.get(key(0), Some(GetOptions::new().with_serializable()));
     cluster.write(follower, 0..1).await?;
     cluster.disk(follower).set_faults(|faults| faults.stuck = true);
     operator.user_add(ROOT, "a long password", None).await.must_succeed("`user add`")?;
@@ -158,7 +158,7 @@ pub async fn hung_disk(side: &SideCluster<'_>) -> Result<(), String> {
     operator.auth_enable().await.must_succeed("`auth enable`")?;
     cluster.sleep(NOTICED).await;
     let code = read().await.err().map(|error| error.code());
-    require_equal("the error of a stranger's read after `auth enable`", code, Some(Code::Unavailable))?;
+    require_equal("the error of an unauthenticated read after `auth enable`", code, Some(Code::Unavailable))?;
     cluster.disk(follower).set_faults(|faults| faults.stuck = false);
     cluster.sleep(NOTICED).await;
     require_warning(&["users or roles have changed"])?;

@@ -247,7 +247,11 @@ pub async fn canceled_downgrade(side: &SideCluster<'_>) -> Result<(), String> {
     let [leader, follower, _] = cluster.leader_first().await?;
     let client = &cluster.client(follower);
     require_rejection("`move-leader` on a follower", client.move_leader(cluster.id(follower).0).await, NotLeader)?;
-    require_rejection("a transfer to a stranger", cluster.client(leader).move_leader(1).await, BadLeaderTransferee)?;
+    require_rejection(
+        "a transfer to an unknown member",
+        cluster.client(leader).move_leader(1).await,
+        BadLeaderTransferee,
+    )?;
     cluster.transfer(leader, leader).await?;
     let mistakes = [
         ("3", WrongDowngradeVersionFormat),
