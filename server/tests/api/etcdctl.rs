@@ -329,6 +329,12 @@ fn changes_of_membership_are_made_and_refused_as_by_etcd() {
 
     let unhealthy = "etcdserver: unhealthy cluster";
     ctl.cluster.nodes[other].kill();
+    // The leader notices the exit only when its next connection attempt is refused. This request fails either way,
+    // and its error shows whether that has happened.
+    let deadline = std::time::Instant::now() + support::TIMEOUT;
+    while !ctl.fails(&["member", "add", "x", &leaders]).ends_with(&format!("Error: {unhealthy}\n")) {
+        assert!(std::time::Instant::now() < deadline, "the leader does not notice that a voter has exited");
+    }
     for place in [leader, follower] {
         ctl.endpoints = ctl.cluster.nodes[place].endpoint.clone();
         let attempts: [&[&str]; 4] = [
