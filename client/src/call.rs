@@ -13,6 +13,7 @@ pub struct Call<'a> {
     pub(crate) is_repeatable: bool,
     pub(crate) needs_leader: bool,
     pub(crate) timeout: Option<Duration>,
+    pub(crate) attempts_max: Option<u32>,
     pub(crate) metadata: Vec<(String, Bytes)>,
 }
 
@@ -20,7 +21,15 @@ impl<'a> Call<'a> {
     /// Describes a call that must not be applied twice, such as `/etcdserverpb.KV/Put`. It is retried only if it is
     /// known not to have been applied. A stream stays on its member as long as the connection is open.
     pub fn write(path: &'a str) -> Self {
-        Call { path, writes: true, is_repeatable: false, needs_leader: false, timeout: None, metadata: Vec::new() }
+        Call {
+            path,
+            writes: true,
+            is_repeatable: false,
+            needs_leader: false,
+            timeout: None,
+            attempts_max: None,
+            metadata: Vec::new(),
+        }
     }
 
     /// Describes a call that is safe to repeat. It is retried after any transient failure, and it is moved off a member
@@ -39,6 +48,12 @@ impl<'a> Call<'a> {
     /// timeout applies only to opening it.
     pub fn with_timeout(self, timeout: Duration) -> Self {
         Call { timeout: Some(timeout), ..self }
+    }
+
+    /// Makes the call fail quickly instead of retrying until its timeout: after this many attempts, or as soon as a dial
+    /// to every endpoint has failed.
+    pub fn with_attempts(self, attempts: u32) -> Self {
+        Call { attempts_max: Some(attempts), ..self }
     }
 
     /// Adds a metadata header. The value is sent as given, without encoding.

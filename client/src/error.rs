@@ -119,6 +119,13 @@ impl Error {
     }
 }
 
+/// Classifies a status that a member returned.
+impl From<Status> for Error {
+    fn from(status: Status) -> Error {
+        Error::answered(status)
+    }
+}
+
 impl From<Error> for Status {
     fn from(error: Error) -> Status {
         let (Error::Refused(status) | Error::Unavailable(status) | Error::InDoubt(status)) = error;

@@ -13,7 +13,8 @@ use crate::error::Result;
 pub struct Messages<T>(BoxStream<'static, Result<T>>);
 
 impl<T> Messages<T> {
-    pub(crate) fn new(stream: impl Stream<Item = Result<T>> + Send + 'static) -> Self {
+    /// Wraps a stream of responses.
+    pub fn new(stream: impl Stream<Item = Result<T>> + Send + 'static) -> Self {
         Messages(Box::pin(stream.fuse()))
     }
 

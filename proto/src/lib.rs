@@ -65,3 +65,6 @@ pub use evenkeel::{peer, store};
 
 /// The descriptors of everything above, encoded as a `google.protobuf.FileDescriptorSet`.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
+
+/// The packages whose services a member's client port serves.
+pub const CLIENT_PACKAGES: [&str; 4] = ["etcdserverpb", "grpc.health.v1", "v3electionpb", "v3lockpb"];

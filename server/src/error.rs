@@ -184,7 +184,7 @@ errors! {
     PasswordTooLong = Unknown, "bcrypt: password length exceeds 72 bytes";
     /// This member has only a public key, so it can verify JWTs but not issue them.
     VerifyOnly = Unknown, "auth: token signing attempted with verify-only key";
-    /// The password is empty, so the user could never log in with it.
+    /// A password is changed to an empty one, with which the user could never log in.
     PasswordEmpty = InvalidArgument, "evenkeel: the password is empty; give one, or add the user with --no-password";
     /// The client sent a pre-hashed password that is not valid base64.
     BadPasswordHash = InvalidArgument, "evenkeel: hashedPassword is not in base64";

@@ -4,7 +4,7 @@
 //! ([`env::Env`]) and accesses the outside world only through them. It creates the components of a member, connects
 //! them and starts their tasks. No other file knows all components.
 //!
-//! The modules form layers, and each imports only from the layers below it. From the top: [`ports`]; [`service`] and
+//! The modules form layers, and each imports only from the layers below it. From the top: [`ports`] and [`proxy`]; [`service`] and
 //! [`pipeline`]; [`leader`] and [`integrity`]; [`cluster`]; [`peers`]; [`watch`] and [`disk`]; [`consensus`];
 //! [`state`] and [`transport`]; [`member`]; [`metrics`] and [`util`]; [`mod@env`]. All of them may import [`config`], [`error`] and [`release`].
 
@@ -23,6 +23,7 @@ pub mod offline;
 pub mod peers;
 pub mod pipeline;
 pub mod ports;
+pub mod proxy;
 pub mod release;
 pub mod restore;
 pub mod service;

@@ -1,12 +1,9 @@
 //! Leader election, compatible with `etcdctl elect` and etcd's Election service. An election is a lock whose holder
 //! publishes a value.
 
-use std::collections::VecDeque;
-
 use evenkeel_proto::v3electionpb as pb;
-use tonic::Status;
+use futures_util::TryStreamExt;
 
-use super::queue::{by_age, events, prefix, revision};
 use super::*;
 use crate::messages::Messages;
 
@@ -23,8 +20,8 @@ impl Client {
         value: impl Into<Vec<u8>>,
         lease: i64,
     ) -> Result<CampaignResponse> {
-        let (leader, header) = self.queue(bytes(name), bytes(value), lease).await?;
-        Ok(CampaignResponse { header, leader: Some(leader) })
+        let (leader, header) = self.queues().acquire(bytes(name), bytes(value), lease).await?;
+        Ok(pb::CampaignResponse { header, leader: Some(leader) }.into())
     }
 
     /// Updates the leader's value. Fails with `election: not leader` if the leadership has ended.
@@ -34,101 +31,29 @@ impl Client {
         options: Option<ProclaimOptions>,
     ) -> Result<ProclaimResponse> {
         let leader = given(options.unwrap_or_default().request.leader)?;
-        let put = TxnOp::put(leader.key(), value, Some(PutOptions::new().with_lease(leader.lease)));
-        match self.txn(Txn::new().when([leader.is_held()]).and_then([put])).await? {
-            answer if answer.succeeded() => Ok(ProclaimResponse { header: answer.header }),
-            _ => Err(Error::Refused(Status::failed_precondition("election: not leader"))),
-        }
+        Ok(pb::ProclaimResponse { header: self.queues().proclaim(&leader, bytes(value)).await? }.into())
     }
 
     /// Gives up leadership, so that the next candidate is elected.
     pub async fn resign(&self, options: Option<ResignOptions>) -> Result<ResignResponse> {
         let leader = given(options.unwrap_or_default().request.leader)?;
-        Ok(ResignResponse { header: self.leave(&leader.key, Some(leader.rev)).await? })
+        Ok(pb::ResignResponse { header: self.queues().release(&leader.key, Some(leader.rev)).await? }.into())
     }
 
     /// Returns the current leader's key and value. Fails with `election: no leader` if there is no leader.
     pub async fn leader(&self, name: impl Into<Vec<u8>>) -> Result<LeaderResponse> {
-        let first = self.first(&prefix(&name.into())).await?;
-        if first.kv.is_some() { Ok(first) } else { Err(Error::Refused(Status::not_found("election: no leader"))) }
+        Ok(self.queues().leader(&name.into()).await?.into())
     }
 
     /// Streams the current leader's value, each value that it proclaims, and then the same for later leaders. A leader
     /// whose leadership begins and ends between two reported leaders can be skipped.
     pub async fn observe(&self, name: impl Into<Vec<u8>>) -> Result<ObserveStream> {
-        let mut observer = Observer {
-            client: self.clone(),
-            prefix: prefix(&name.into()),
-            news: VecDeque::new(),
-            leader: None,
-            changes: None,
-        };
-        observer.step().await?;
-        Ok(Messages::new(futures_util::stream::try_unfold(observer, Observer::next)))
-    }
-
-    async fn first(&self, prefix: &[u8]) -> Result<LeaderResponse> {
-        let mut answer = self.get(prefix, Some(by_age(SortOrder::Ascend))).await?;
-        Ok(LeaderResponse { kv: answer.kvs.pop(), header: answer.header })
+        Ok(Messages::new(self.queues().observe(bytes(name)).await?.map_ok(Into::into)))
     }
 }
 
-fn given(leader: Option<pb::LeaderKey>) -> Result<LeaderKey> {
-    leader.map(LeaderKey::from).ok_or_else(|| Error::invalid("the leader key is missing; set it with with_leader"))
-}
-
-struct Observer {
-    client: Client,
-    prefix: Vec<u8>,
-    /// Updates that have not been delivered yet. They come from at most one watch response.
-    news: VecDeque<LeaderResponse>,
-    leader: Option<KeyValue>,
-    /// A watch on the leader's key, or on the whole prefix while there is no leader. `None` means that the next step
-    /// must look up the leader.
-    changes: Option<WatchStream>,
-}
-
-impl Observer {
-    async fn next(mut self) -> Result<Option<(LeaderResponse, Observer)>> {
-        let mut failures = 0;
-        loop {
-            if let Some(news) = self.news.pop_front() {
-                return Ok(Some((news, self)));
-            }
-            if let Err(error) = self.step().await {
-                self.client.back_off(error, &mut failures).await?;
-            }
-        }
-    }
-
-    async fn step(&mut self) -> Result<()> {
-        let Some(mut changes) = self.changes.take() else {
-            let first = self.client.first(&self.prefix).await?;
-            let since = WatchOptions::new().with_start_revision(revision(&first.header) + 1);
-            let (key, since) = match &first.kv {
-                Some(leader) => (leader.key(), since),
-                None => (&self.prefix[..], since.with_prefix()),
-            };
-            self.changes = Some(self.client.watch(key, Some(since)).await?.1);
-            self.learn(first);
-            return Ok(());
-        };
-        let Some(response) = events(&mut changes).await? else { return Ok(()) };
-        for event in response.events {
-            if self.leader.is_none() || event.event_type == EventType::Delete {
-                return Ok(());
-            }
-            self.learn(LeaderResponse { header: response.header.clone(), kv: event.kv });
-        }
-        self.changes = Some(changes);
-        Ok(())
-    }
-
-    fn learn(&mut self, first: LeaderResponse) {
-        if std::mem::replace(&mut self.leader, first.kv.clone()) != first.kv && first.kv.is_some() {
-            self.news.push_back(first);
-        }
-    }
+fn given(leader: Option<pb::LeaderKey>) -> Result<pb::LeaderKey> {
+    leader.ok_or_else(|| Error::invalid("the leader key is missing; set it with with_leader"))
 }
 
 options! {

@@ -7,9 +7,7 @@ use evenkeel_proto::v3lockpb as pb;
 
 use super::{Client, Compare, LeaderKey, ResponseHeader, bytes};
 use crate::error::Result;
-
-/// The TTL of the lease that is granted for a lock if the caller gives none. etcd uses the same value.
-const TTL_SECONDS: i64 = 60;
+use crate::raw::queue::DEFAULT_TTL_SECONDS;
 
 impl Client {
     /// Waits for the lock. Waiters acquire it in the order of their arrival. The lock is held until [`Client::unlock`]
@@ -19,21 +17,22 @@ impl Client {
     /// [`Error::InDoubt`](crate::Error::InDoubt), revoke the lease.
     pub async fn lock(&self, name: impl Into<Vec<u8>>, options: Option<LockOptions>) -> Result<LockResponse> {
         let (name, lease) = (bytes(name), options.unwrap_or_default().request.lease);
-        let session = if lease == 0 { Some(self.session(TTL_SECONDS).await?) } else { None };
+        let session = if lease == 0 { Some(self.session(DEFAULT_TTL_SECONDS).await?) } else { None };
+        let queues = self.queues();
         let (place, header) = match &session {
-            None => self.queue(name, Bytes::new(), lease).await?,
+            None => queues.acquire(name, Bytes::new(), lease).await?,
             Some(own) => tokio::select! {
                 biased;
                 error = own.lost() => return Err(error),
-                first = self.queue(name, Bytes::new(), own.lease()) => first?,
+                first = queues.acquire(name, Bytes::new(), own.lease()) => first?,
             },
         };
-        Ok(LockResponse { header, place })
+        Ok(LockResponse { header: header.map(Into::into), place: place.into() })
     }
 
     /// Releases the lock that has this [key](LockResponse::key).
     pub async fn unlock(&self, key: impl Into<Vec<u8>>) -> Result<UnlockResponse> {
-        Ok(UnlockResponse { header: self.leave(&key.into(), None).await? })
+        Ok(UnlockResponse { header: self.queues().release(&bytes(key), None).await?.map(Into::into) })
     }
 }
 

@@ -13,7 +13,6 @@ mod kv;
 mod lease;
 mod lock;
 mod maintenance;
-mod queue;
 mod range;
 mod session;
 mod txn;
@@ -38,13 +37,14 @@ pub use watch::*;
 use crate::address::Address;
 use crate::error::{Error, Result};
 use crate::options::ConnectOptions;
+use crate::raw::queue::{Queues, Turns};
 use crate::raw::{Call, Channel};
 
 /// A client of one cluster. Clones are cheap, and share its connections.
 #[derive(Clone)]
 pub struct Client {
     channel: Channel,
-    turns: Arc<queue::Turns>,
+    turns: Arc<Turns>,
 }
 
 impl Client {
@@ -72,6 +72,10 @@ impl Client {
     /// to one member, such as `status` and `defragment`.
     pub fn at(&self, endpoint: &str) -> Client {
         Client { channel: self.channel.at(endpoint), turns: self.turns.clone() }
+    }
+
+    fn queues(&self) -> Queues<Channel> {
+        Queues::exclusive(self.channel.clone(), self.turns.clone())
     }
 
     /// Returns the underlying channel, for raw calls.

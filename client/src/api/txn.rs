@@ -10,7 +10,6 @@ use pb::response_op::Response;
 use super::kv::{DeleteOptions, DeleteResponse, GetOptions, GetResponse, PutOptions, PutResponse};
 use super::range::Range;
 use super::{Client, FromWire, ResponseHeader, bytes, read, write};
-use crate::call::Call;
 use crate::error::Result;
 
 const PATH: &str = "/etcdserverpb.KV/Txn";
@@ -30,11 +29,6 @@ impl Client {
             false => write(PATH),
         };
         self.call(call, txn.0).await
-    }
-
-    /// Runs a transaction whose own write makes its comparison fail. A duplicate has no effect, so it is safe to retry.
-    pub(super) async fn guarded_txn(&self, txn: Txn) -> Result<TxnResponse> {
-        self.call(Call { is_repeatable: true, ..write(PATH) }, txn.0).await
     }
 }
 

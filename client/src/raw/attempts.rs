@@ -65,7 +65,8 @@ impl Channel {
         let (clock, options, is_balanced) = (balancer.clock, &balancer.options, !balancer.is_pinned);
         let attempt = Attempt { call, shape, token, deadline, is_balanced };
         let choosy_until = clock.after(options.check_timeout.saturating_mul(AVOID_SILENT_FACTOR));
-        let (mut wish, mut failures) = (if is_balanced { PickPolicy::Best } else { PickPolicy::Now }, 0u32);
+        let waits = is_balanced && call.attempts_max.is_none();
+        let (mut wish, mut failures) = (if waits { PickPolicy::Best } else { PickPolicy::Now }, 0u32);
         loop {
             let link = balancer.pick(wish, deadline).await?;
             let error = match Exchange::begin(&link, &attempt).await {
@@ -75,7 +76,8 @@ impl Channel {
             *is_in_doubt |= error.may_have_happened();
             // The first failure most likely affects only that member, so the first retry has no backoff.
             let next = if failures == 0 { clock.now() } else { clock.after(balancer.pause(failures)) };
-            let can_retry = is_balanced && error.is_transient() && next < deadline;
+            let has_attempts = call.attempts_max.is_none_or(|most| failures + 1 < most);
+            let can_retry = is_balanced && error.is_transient() && next < deadline && has_attempts;
             let is_safe = call.is_repeatable || !error.may_have_happened();
             mutant!(options, RepeatsDoubtfulWrite, when can_retry && !is_safe => let is_safe = true);
             if !(can_retry && is_safe) {
@@ -84,7 +86,7 @@ impl Channel {
             if 0 < failures {
                 clock.timer(next).await;
             }
-            if choosy_until <= next {
+            if waits && choosy_until <= next {
                 wish = PickPolicy::Any;
             }
             failures = failures.saturating_add(1);

@@ -14,6 +14,7 @@
 
 mod attempts;
 mod login;
+pub mod queue;
 pub(crate) mod watch;
 
 use std::sync::Arc;

@@ -8,6 +8,7 @@
 
 mod checkpoint;
 mod config;
+mod gateway;
 mod http2;
 mod log;
 pub mod parts;
@@ -38,13 +39,15 @@ pub struct Target {
 pub type Verdict = Result<(), Box<dyn std::error::Error>>;
 
 /// All fuzz targets.
-pub static TARGETS: [Target; 6] = [
+pub static TARGETS: [Target; 8] = [
     Target { name: "log", check: log::check, seeds: log::seeds, has_parts: true },
     Target { name: "checkpoint", check: checkpoint::check, seeds: checkpoint::seeds, has_parts: true },
     Target { name: "peer", check: peer::check, seeds: peer::seeds, has_parts: true },
     Target { name: "txn", check: txn::check, seeds: txn::seeds, has_parts: true },
     Target { name: "config", check: config::check, seeds: config::seeds, has_parts: false },
     Target { name: "http2", check: http2::check, seeds: http2::seeds, has_parts: true },
+    Target { name: "json", check: gateway::check_json, seeds: gateway::json_seeds, has_parts: false },
+    Target { name: "websocket", check: gateway::check_websocket, seeds: gateway::websocket_seeds, has_parts: false },
 ];
 
 /// Writes a file to an in-memory disk.

@@ -60,6 +60,19 @@ pub struct Headers {
     kinds: u8,
 }
 
+/// Builds a list that did not arrive on a connection. The fields are not validated.
+impl<'a> FromIterator<(&'a [u8], &'a [u8])> for Headers {
+    fn from_iter<I: IntoIterator<Item = (&'a [u8], &'a [u8])>>(fields: I) -> Headers {
+        let mut headers = Headers::default();
+        for (name, value) in fields {
+            headers.text.extend_from_slice(name);
+            headers.text.extend_from_slice(value);
+            headers.end_field(value.len(), Kind::Plain);
+        }
+        headers
+    }
+}
+
 impl Headers {
     /// Returns the value of the first field with this name. `name` must be lowercase.
     #[inline]

@@ -91,6 +91,10 @@ impl Streams {
         self.place(id).map(|at| &self.slots[at])
     }
 
+    pub fn resize_windows(&mut self, change: i32) {
+        self.slots.iter_mut().for_each(|stream| stream.window = stream.window.saturating_add(change));
+    }
+
     pub fn get_mut(&mut self, id: StreamId) -> Option<&mut Stream> {
         self.place(id).map(|at| &mut self.slots[at])
     }

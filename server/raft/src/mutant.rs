@@ -246,6 +246,13 @@ mutant_table! {
         "a request that waits for a leader is kept after its timeout";
     ApplySkipsRepair, "apply-skips-repair",
         "a member exits instead of waiting for the repair of a value that an entry needs";
+    WaiterWinsWithoutKey, "waiter-wins-without-key",
+        "the Lock and Election services report success to a waiter whose key is gone";
+    ProxyReadsLocally, "proxy-reads-locally", "the gRPC proxy forwards a linearizable read as a serializable one";
+    ProxyResumeSkipsRevision, "proxy-resume-skips-revision",
+        "the gRPC proxy skips a revision when it moves a watcher to another member";
+    ProxyProgressOvertakes, "proxy-progress-overtakes",
+        "the gRPC proxy sends a progress notification before every watcher has reached its revision";
 }
 
 /// The set of mutants enabled in one member. Without the `mutants` feature, this type has no size.

@@ -41,6 +41,10 @@ pub struct Config {
     pub listen_client_urls: Vec<String>,
     /// URLs to listen on for HTTP only. If there are any, `listen_client_urls` serves only gRPC.
     pub listen_client_http_urls: Vec<String>,
+    /// Whether the client ports serve the JSON gateway.
+    pub enable_grpc_gateway: bool,
+    /// Where to export traces; `None` disables distributed tracing.
+    pub tracing: Option<TracingConfig>,
     /// The origins allowed for CORS; `None` allows all.
     pub cors: Option<Vec<String>>,
     /// The host names accepted in HTTP requests without TLS; `None` allows all.
@@ -167,6 +171,19 @@ impl Config {
     }
 }
 
+/// The settings of distributed tracing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TracingConfig {
+    /// The address of the OTLP collector.
+    pub address: String,
+    /// The service name in all spans.
+    pub service_name: String,
+    /// The instance ID in all spans.
+    pub instance_id: Option<String>,
+    /// How many of a million calls are traced, among those whose caller has not decided that.
+    pub samples_per_million: u32,
+}
+
 /// `--initial-cluster-state`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClusterState {
@@ -198,6 +215,8 @@ impl Default for Config {
             data_dir: "default.etcd".into(),
             listen_client_urls: vec!["http://localhost:2379".into()],
             listen_client_http_urls: Vec::new(),
+            enable_grpc_gateway: true,
+            tracing: None,
             cors: None,
             host_whitelist: None,
             listen_peer_urls: vec![DEFAULT_PEER_URL.into()],

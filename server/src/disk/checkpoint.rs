@@ -141,7 +141,10 @@ async fn seal(
     let disk = &stored.context.env.disk;
     let began = stored.context.now();
     let sealed = seal_at(disk, stored.context.ids, state, start, level).await;
-    stored.context.metrics.checkpoint_duration.observe(stored.context.since(began).as_secs_f64());
+    let (metrics, took) = (&stored.context.metrics, stored.context.since(began).as_secs_f64());
+    [&metrics.checkpoint_duration, &metrics.snapshot_save_duration]
+        .iter()
+        .for_each(|histogram| histogram.observe(took));
     let lacking = sealed.as_ref().err().filter(|error| lacks_room(error));
     stored.context.space.checkpoint_lacks(lacking);
     if lacking.is_some() {

@@ -218,6 +218,25 @@ families! {
         backups: IntCounter = counter("evenkeel_backups_sent_total");
     "Time of a Hash." hash_duration: Histogram = histogram("etcd_mvcc_hash_duration_seconds", 0.01, 15);
     "Time of a HashKV." hash_kv_duration: Histogram = histogram("etcd_mvcc_hash_rev_duration_seconds", 0.01, 15);
+    "Total number of values that compactions have removed."
+        compacted_keys: IntCounter = counter("etcd_debugging_mvcc_db_compaction_keys_total");
+    "The Unix time of the last compaction, or 0 if there has been none since the member started."
+        last_compaction: IntGauge = gauge("etcd_debugging_mvcc_db_compaction_last");
+    "Milliseconds for which one step of a compaction delayed other entries."
+        compaction_pause: Histogram = histogram("etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds", 1.0, 13);
+    "Milliseconds for which one step of a compaction locked the key index."
+        index_compaction_pause: Histogram =
+            histogram("etcd_debugging_mvcc_index_compaction_pause_duration_milliseconds", 0.5, 14);
+    "Milliseconds from applying a compaction until all its versions were removed."
+        compaction_duration: Histogram = histogram("etcd_debugging_mvcc_db_compaction_total_duration_milliseconds", 100.0, 14);
+    "The total size of the keys and values that were put since the member started."
+        put_bytes: IntGauge = gauge("etcd_debugging_mvcc_total_put_size_in_bytes");
+    "Seconds to write and sync a checkpoint."
+        snapshot_save_duration: Histogram = histogram("etcd_debugging_snap_save_total_duration_seconds", 0.001, 14);
+    "Seconds to receive and store a Raft snapshot."
+        snapshot_store_duration: Histogram = histogram("etcd_snap_db_save_total_duration_seconds", 0.1, 10);
+    "Seconds that a Defragment call took. There is nothing to defragment."
+        defrag_duration: Histogram = histogram("etcd_disk_backend_defrag_duration_seconds", 0.1, 13);
     "Total number of keys." keys: IntGauge = gauge("etcd_debugging_mvcc_keys_total");
     "The current revision of store." current_revision: IntGauge = gauge("etcd_debugging_mvcc_current_revision");
     "The revision of the last compaction in store."

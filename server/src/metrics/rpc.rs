@@ -122,7 +122,7 @@ impl Methods {
             let files = FileDescriptorSet::decode(evenkeel_proto::DESCRIPTORS)
                 .expect("the build generated valid descriptors")
                 .file;
-            for file in files.iter().filter(|file| ["etcdserverpb", "grpc.health.v1"].contains(&file.package())) {
+            for file in files.iter().filter(|file| evenkeel_proto::CLIENT_PACKAGES.contains(&file.package())) {
                 for service in &file.service {
                     let name = format!("{}.{}", file.package(), service.name());
                     for method in &service.method {

@@ -82,6 +82,8 @@ pub struct Applier {
     checkpointer: Checkpointer,
     /// The number of versions that the current batch has created.
     written: AtomicUsize,
+    /// When the compaction that is being swept was applied.
+    compacting_since: std::sync::Mutex<Option<std::time::Duration>>,
 }
 
 /// A decoded entry that is about to be applied. It is about a kilobyte in size, so it is filled in place.
@@ -120,6 +122,7 @@ impl Applier {
             works,
             checkpointer: Checkpointer::new(log, parts.shared.applied_index()),
             written: AtomicUsize::new(0),
+            compacting_since: Default::default(),
         }
     }
 
@@ -372,6 +375,9 @@ impl Applier {
                 if before != Some(&event.row.value) {
                     self.shared.values().written(&event.row.value);
                 }
+                if event.row.version != 0 {
+                    self.context.metrics.put_bytes.add(event.row.key.len() as i64 + i64::from(event.row.value.len));
+                }
             }
             self.written.fetch_add(events.events.len(), Ordering::Relaxed);
             self.hub.publish(events);
@@ -381,6 +387,9 @@ impl Applier {
         }
         if let Ok(response) = &outcome.result {
             self.context.metrics.applied_command(response);
+            if matches!(command, Command::Compact { .. }) {
+                self.compaction_applied();
+            }
             if let Command::LeaseGrant { ttl_seconds, .. } = command {
                 self.context.metrics.lease_ttl.observe(*ttl_seconds as f64);
             }

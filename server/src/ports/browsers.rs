@@ -1,5 +1,5 @@
-//! `--host-whitelist` and `--cors`, which prevent a web page in a browser from reading a member's HTTP responses. As in
-//! etcd, neither applies to gRPC or to the metrics port.
+//! `--host-whitelist` and `--cors`, which restrict what a web page in a browser can do with a member. As in etcd, neither
+//! applies to gRPC or to the metrics port.
 
 use hyper::Request;
 use hyper::header::{self, HeaderMap, HeaderValue};
@@ -14,13 +14,31 @@ pub struct BrowserPolicy {
     origins: Option<Vec<String>>,
 }
 
+/// What the policy allows for one request.
+pub struct Admitted {
+    /// The CORS headers for the response.
+    pub headers: HeaderMap,
+    /// Whether the request comes from a page that `--cors` excludes. Hiding the response is not enough then, because the
+    /// page could still write.
+    pub is_forbidden: bool,
+    /// Whether the client's certificate and cookies identify the sender. That is false for a page that `--cors` does not
+    /// name explicitly.
+    pub has_own_credentials: bool,
+}
+
+/// Returns an origin as a browser sends it, which is without a default port.
+fn as_sent(origin: &str) -> &str {
+    let origin = origin.trim_end_matches('/');
+    origin.strip_suffix(if origin.starts_with("https:") { ":443" } else { ":80" }).unwrap_or(origin)
+}
+
 impl BrowserPolicy {
     pub fn of(config: &Config) -> BrowserPolicy {
         BrowserPolicy { hosts: config.host_whitelist.clone(), origins: config.cors.clone() }
     }
 
-    /// Returns the CORS headers for the response, or the reason why the request is rejected.
-    pub fn admit<B>(&self, request: &Request<B>) -> Result<HeaderMap, String> {
+    /// Returns what the request may do, or the reason why it is rejected.
+    pub fn admit<B>(&self, request: &Request<B>) -> Result<Admitted, String> {
         // With TLS, the browser has already verified the host name.
         if let Some(hosts) = self.hosts.as_ref().filter(|_| request.extensions().get() != Some(&Transport::Tls)) {
             let header = || Authority::try_from(request.headers().get(header::HOST)?.as_bytes()).ok();
@@ -33,12 +51,14 @@ impl BrowserPolicy {
                 ));
             }
         }
-        let origin = match &self.origins {
-            None => Some(HeaderValue::from_static("*")),
-            Some(all) => {
-                request.headers().get(header::ORIGIN).filter(|origin| all.iter().any(|one| one == *origin)).cloned()
-            }
+        let sent = request.headers().get(header::ORIGIN);
+        let is_named = |sent: &&HeaderValue| {
+            let sent = as_sent(sent.to_str().unwrap_or_default());
+            self.origins.iter().flatten().any(|one| as_sent(one).eq_ignore_ascii_case(sent))
         };
+        let named = sent.filter(is_named).cloned();
+        let has_own_credentials = sent.is_none() || named.is_some();
+        let origin = if self.origins.is_none() { Some(HeaderValue::from_static("*")) } else { named };
         let headers = |origin| {
             [
                 (header::ACCESS_CONTROL_ALLOW_ORIGIN, origin),
@@ -46,6 +66,7 @@ impl BrowserPolicy {
                 (header::ACCESS_CONTROL_ALLOW_HEADERS, HeaderValue::from_static("accept, content-type, authorization")),
             ]
         };
-        Ok(origin.into_iter().flat_map(headers).collect())
+        let is_forbidden = self.origins.is_some() && !has_own_credentials;
+        Ok(Admitted { headers: origin.into_iter().flat_map(headers).collect(), is_forbidden, has_own_credentials })
     }
 }

@@ -3,14 +3,18 @@
 use std::io;
 use std::sync::Arc;
 
+use evenkeel_proto::url::Url;
 use futures_core::future::BoxFuture;
-use hyper::header::CONTENT_TYPE;
-use hyper::{Request, Response, StatusCode};
+use futures_util::FutureExt;
+use hyper::{Method, Request, Response, StatusCode};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::browsers::BrowserPolicy;
+use super::gateway::{self, Gateway};
 use super::http::{Surface, plain};
+use super::routes::client_router;
+use super::spans::Tracing;
 use crate::config::Config;
 use crate::env::Env;
 use crate::env::real::clock::RealClock;
@@ -18,7 +22,7 @@ use crate::env::real::files::ConnectionClass;
 use crate::member::budget::Budget;
 use crate::service::Services;
 use crate::service::inspect::Inspect;
-use crate::transport::connection::{HttpHandler, ListenerConfig};
+use crate::transport::connection::{HttpHandler, HttpReply, ListenerConfig};
 use crate::transport::listen;
 use crate::transport::listen::Traffic;
 use crate::transport::socket::Port;
@@ -44,7 +48,16 @@ pub struct Listeners {
 pub async fn bind(config: &Config, _: &Env) -> Result<Listeners, BindError> {
     let urls =
         [&config.listen_client_urls[..], &config.listen_client_http_urls, &config.advertise_client_urls].concat();
-    let tls = config.client_tls.as_ref().map(|tls| Tls::open(tls, &urls)).transpose().map_err(BindError::Tls)?;
+    let mut listened =
+        config.listen_client_urls.iter().chain(&config.listen_client_http_urls).chain(&config.listen_metrics_urls);
+    let tls = match config.client_tls.as_ref().map(|tls| Tls::open(tls, &urls)).transpose() {
+        // etcd never reads the files in this case, so configurations name some that do not exist.
+        Err(error) if !listened.any(|url| Url::of(url).is_tls) => {
+            tracing::warn!(error, "ignoring the client TLS settings, because no client URL uses TLS");
+            None
+        }
+        opened => opened.map_err(BindError::Tls)?,
+    };
     let take = |urls, flag| Port::bind_all(urls, flag, tls.as_ref(), config.socket_reuse_port);
     Ok(Listeners {
         clients: take(&config.listen_client_urls, "listen-client-urls")?,
@@ -82,11 +95,14 @@ impl Listeners {
         let traffic =
             Traffic { sent: metrics.client_sent_bytes.clone(), received: metrics.client_received_bytes.clone() };
         evenkeel_http2::Error::NAMES.iter().for_each(|name| _ = metrics.connections_closed.with_label_values(&[name]));
-        let web: Arc<dyn HttpHandler> = Arc::new(Web { inspect: Arc::clone(&inspect), browsers: self.browsers });
-        let (mut calls, mut pages) =
-            (super::routes::client_listener(services.clone()), super::routes::client_listener(services));
+        let context = services.context();
+        let tracing = context.config.tracing.as_ref().map(Tracing::start).transpose().map_err(io::Error::other)?;
+        let router = || tracing.iter().fold(client_router(services.clone()), |router, tracing| tracing.around(router));
+        let gateway = context.config.enable_grpc_gateway.then(|| Arc::new(Gateway::new(context.clone(), router())));
+        let web: Arc<dyn HttpHandler> = Arc::new(Web { inspect: inspect.clone(), browsers: self.browsers, gateway });
+        let [mut calls, mut pages] = [(); 2].map(|()| ListenerConfig::for_clients(context, router()));
         calls.pages = self.http.is_empty().then(|| web.clone());
-        (pages.router, pages.pages, pages.budget) = (None, Some(web), calls.budget.clone());
+        (pages.router, pages.pages) = (None, Some(web));
         for (ports, listener_config, traffic) in
             [(self.clients, Arc::new(calls), Some(traffic)), (self.http, Arc::new(pages), None)]
         {
@@ -103,31 +119,35 @@ impl Listeners {
         inspect.draining().await;
         self.stop.send_replace(true);
         while self.serving.join_next().await.is_some() {}
+        if let Some(tracing) = tracing {
+            tracing.finish().await;
+        }
         Ok(())
     }
-}
-
-fn refuse(status: StatusCode, why: String) -> BoxFuture<'static, Response<String>> {
-    let response = Response::builder().status(status).header(CONTENT_TYPE, "text/plain; charset=utf-8");
-    Box::pin(std::future::ready(response.body(why).expect("a valid header")))
 }
 
 /// The plain HTTP endpoints of the client port.
 struct Web {
     inspect: Arc<dyn Inspect>,
     browsers: Arc<BrowserPolicy>,
+    gateway: Option<Arc<Gateway>>,
 }
 
 impl HttpHandler for Web {
     fn page(&self, request: Request<()>) -> BoxFuture<'static, Response<String>> {
         let inspect = Arc::clone(&self.inspect);
-        match self.browsers.admit(&request) {
-            Err(why) => refuse(StatusCode::MISDIRECTED_REQUEST, why),
-            Ok(headers) => Box::pin(async move {
-                let mut response = plain(request, Some(&*inspect), Surface::Client).await;
-                response.headers_mut().extend(headers);
+        Box::pin(async move { plain(request, Some(&*inspect), Surface::Client).await })
+    }
+
+    fn reply(&self, request: Request<()>) -> HttpReply {
+        let is_call = request.method() != Method::OPTIONS && gateway::route_of(request.uri().path()).is_some();
+        match (self.browsers.admit(&request), &self.gateway) {
+            (Err(why), _) => HttpReply::text(StatusCode::MISDIRECTED_REQUEST.as_u16(), why),
+            (Ok(browser), Some(gateway)) if is_call => gateway.serve(request, browser),
+            (Ok(browser), _) => HttpReply::Page(Box::pin(self.page(request).map(|mut response| {
+                response.headers_mut().extend(browser.headers);
                 response
-            }),
+            }))),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Binds the member's listeners and decides what each serves: gRPC and plain HTTP on the client port, HTTP only on the
+//! Binds the member's listeners and decides what each serves: gRPC, the JSON `gateway` and plain HTTP on the client port, HTTP only on the
 //! metrics port, and the streams between members (`peers`).
 //!
 //! Start reading at `client`. `routes` maps each RPC to its service, and [`crate::transport`] serves the connections.
@@ -15,12 +15,18 @@ mod browsers;
 #[cfg(not(madsim))]
 mod client;
 #[cfg(not(madsim))]
+pub mod gateway;
+#[cfg(not(madsim))]
 pub mod http;
 #[cfg(not(madsim))]
 pub mod peers;
+#[cfg(not(madsim))]
+mod reflection;
 pub(crate) mod routes;
 #[cfg(madsim)]
 mod simulated;
+#[cfg(not(madsim))]
+mod spans;
 
 #[cfg(not(madsim))]
 pub use client::{BindError, Listeners, bind};

@@ -14,16 +14,21 @@ use tonic::Status;
 use crate::service::Services;
 use crate::service::middleware::fast_path;
 use crate::transport::call::{Route, Weigh};
-use crate::transport::connection::{ClientInfo, ListenerConfig, Router};
+use crate::transport::connection::{ClientInfo, Router};
 use crate::transport::generated;
 
 /// No method path is longer than this. Longer paths are truncated in error messages.
 const PATH_BYTES_MAX: usize = 256;
 
 /// Creates the configuration of a listener that serves the client API.
-pub(crate) fn client_listener(services: Services) -> ListenerConfig {
+#[cfg(any(madsim, test))]
+pub(crate) fn client_listener(services: Services) -> crate::transport::connection::ListenerConfig {
     let context = services.context().clone();
-    ListenerConfig::for_clients(&context, Box::new(ClientRoutes(Arc::new(services))))
+    crate::transport::connection::ListenerConfig::for_clients(&context, client_router(services))
+}
+
+pub(super) fn client_router(services: Services) -> Box<dyn Router> {
+    Box::new(ClientRoutes(Arc::new(services)))
 }
 
 struct ClientRoutes(Arc<Services>);
@@ -41,6 +46,10 @@ impl Router for ClientRoutes {
         let Some((service, _)) = path.strip_prefix('/').and_then(|path| path.rsplit_once('/')) else {
             return Route::Refused(Status::unimplemented(format!("malformed method name: {path:?}")));
         };
+        #[cfg(not(madsim))]
+        if let Some(route) = super::reflection::route(service, headers, client_info) {
+            return route;
+        }
         // The connection has already enforced the message size limit.
         macro_rules! to {
             ($server:ident, $service:ident) => {
@@ -58,7 +67,9 @@ impl Router for ClientRoutes {
             "etcdserverpb.Cluster" => to!(ClusterServer, cluster),
             "etcdserverpb.Auth" => to!(AuthServer, auth),
             "grpc.health.v1.Health" => to!(HealthServer, health),
-            "etcdserverpb.Watch" => Route::Refused(generated::unknown_method(&path)),
+            "etcdserverpb.Watch" | "v3lockpb.Lock" | "v3electionpb.Election" => {
+                Route::Refused(generated::unknown_method(&path))
+            }
             _ => Route::Refused(Status::unimplemented(format!("unknown service {service}"))),
         }
     }

@@ -39,6 +39,7 @@ mod flags;
 mod log_lines;
 mod machine;
 mod notify;
+mod proxies;
 mod stuck_detector;
 mod util;
 mod watchdog;
@@ -70,6 +71,9 @@ pub fn main() -> ExitCode {
     }
     if arguments.first().is_some_and(|first| first == "util") {
         return util::main("evenkeel util", std::env::args_os().skip(1));
+    }
+    if arguments.first().is_some_and(|first| first == "grpc-proxy" || first == "gateway") {
+        return proxies::main(std::env::args_os());
     }
     let environment: Vec<_> = std::env::vars_os().map(|(name, value)| (lossy(name), lossy(value))).collect();
     match flags::parse(&arguments, &environment, read_file) {
@@ -131,9 +135,7 @@ fn run(settings: &Settings) -> Result<End, String> {
         machine::lock_memory();
     }
     files::of_this_process().allow_clients(settings.config.capacity.client_connections);
-    // The standard library takes the cgroup's CPU quota into account, in both versions.
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let threads = cores.clamp(THREADS_MIN, THREADS_MAX);
+    let (cores, threads) = cores_and_threads();
     let (memory_limit, max_bytes_in_flight) = (settings.memory_limit, settings.config.capacity.bytes_in_flight);
     tracing::info!(
         cores,
@@ -142,15 +144,26 @@ fn run(settings: &Settings) -> Result<End, String> {
         max_bytes_in_flight,
         "sized for the available resources"
     );
-    let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    runtime.on_thread_start(evenkeel_allocator::recycle).on_thread_park(allocator::collect_if_due);
-    let runtime = runtime.worker_threads(threads).thread_keep_alive(SPARE_THREAD_IDLE).enable_all().build();
-    let runtime = runtime.map_err(|error| format!("cannot start the runtime: {error}"))?;
-    runtime.spawn(allocator::keep_collecting(threads));
+    let runtime = runtime()?;
     let end = runtime.block_on(serve(settings)).or_else(unless_removed);
     // Do not wait for threads, because one may be stuck in a system call on a failing disk.
     runtime.shutdown_background();
     end
+}
+
+/// Returns the number of CPUs, and of worker threads. The standard library takes the cgroup's CPU quota into account.
+fn cores_and_threads() -> (usize, usize) {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    (cores, cores.clamp(THREADS_MIN, THREADS_MAX))
+}
+
+fn runtime() -> Result<tokio::runtime::Runtime, String> {
+    let (mut runtime, (_, threads)) = (tokio::runtime::Builder::new_multi_thread(), cores_and_threads());
+    runtime.on_thread_start(evenkeel_allocator::recycle).on_thread_park(allocator::collect_if_due);
+    let runtime = runtime.worker_threads(threads).thread_keep_alive(SPARE_THREAD_IDLE).enable_all().build();
+    let runtime = runtime.map_err(|error| format!("cannot start the runtime: {error}"))?;
+    runtime.spawn(allocator::keep_collecting(threads));
+    Ok(runtime)
 }
 
 /// Treats removal from the cluster as a clean exit, both at run time and at startup: there is no point in restarting a

@@ -20,6 +20,7 @@ use super::middleware::relay::{Relay, forward_to_leader};
 use super::middleware::rpc;
 use super::middleware::rpc::{Gate, Method, ResponseStream};
 use super::range_stream::RangeStream;
+use super::sorted_stream::SortedStream;
 use crate::cluster::space_alarm::SpaceAlarm;
 use crate::consensus::waiters::Reply;
 use crate::consensus::{Consensus, Prepared};
@@ -35,7 +36,7 @@ use crate::transport::CallInfo;
 use crate::transport::call::Encoded;
 use demand::Demand;
 use look::Read;
-use response::{Found, Responded, Values};
+use response::{Body, Found, Responded, Values};
 
 mod demand;
 mod look;
@@ -160,6 +161,18 @@ impl KvService {
     ) -> Result<ResponseStream<Encoded>, Status> {
         let method = Method::server_stream(SERVICE, "RangeStream")
             .since(Release::V3_7, "unknown method RangeStream for service etcdserverpb.KV");
+        if request.sort_target != i32::from(pb::range_request::SortTarget::Key) {
+            let mut whole = call_info.clone();
+            whole.takes_parts = false;
+            let opened = rpc::streaming_for(&self.gate, method, call_info, request, |request, client, _| async move {
+                RangeStream::check(&from_wire::range_query(&request).map_err(RequestError::from)?)?;
+                match Box::pin(self.answer_range(request, client.caller, &whole)).await?.body {
+                    Body::Whole(response, memory) => Ok(SortedStream::new(response, memory)),
+                    Body::Dependencies(_) => unreachable!("the call does not accept parts"),
+                }
+            });
+            return opened.await;
+        }
         let opened = rpc::streaming_for(&self.gate, method, call_info, request, |request, client, _| async move {
             let query = from_wire::range_query(&request).map_err(RequestError::from)?;
             RangeStream::check(&query)?;

@@ -12,6 +12,7 @@
 mod auth;
 mod backup;
 mod cluster;
+mod concurrency;
 mod health;
 pub mod inspect;
 mod kv;
@@ -21,6 +22,7 @@ pub mod middleware;
 mod peers;
 mod range_stream;
 mod resources;
+mod sorted_stream;
 mod watch;
 
 #[cfg(all(test, not(madsim)))]
@@ -42,6 +44,7 @@ use crate::member::Context;
 use crate::peers::rpcs::PeerRpcs;
 use crate::state::shared::Shared;
 use crate::watch::hub::Hub;
+use concurrency::Concurrency;
 use middleware::relay::Relay;
 use middleware::rpc::Gate;
 
@@ -83,7 +86,7 @@ pub struct Dependencies<'a> {
     pub integrity: &'a Arc<Integrity>,
 }
 
-/// All services of one member. The Election and Lock services are not implemented.
+/// All services of one member.
 #[derive(Clone)]
 pub struct Services {
     /// The KV service.
@@ -104,6 +107,8 @@ pub struct Services {
     pub peers: Arc<PeerService>,
     /// Supplies the data for the plain HTTP endpoints.
     pub inspector: Arc<Inspector>,
+    /// The state of the Lock and Election services.
+    concurrency: Concurrency,
     gate: Arc<Gate>,
     relay: Arc<Relay>,
 }
@@ -123,6 +128,7 @@ impl Services {
             health: HealthService::new(&gate),
             peers: Arc::new(PeerService::new(parts, &gate.access.freshness)),
             inspector: Arc::new(Inspector::new(parts)),
+            concurrency: Concurrency::new(parts.context),
             gate,
             relay,
         }

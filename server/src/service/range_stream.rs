@@ -7,6 +7,7 @@
 //! The first chunk has ten keys. The number of keys doubles after a chunk that is much smaller than the maximum request
 //! size, and halves after one that is much larger. Only the last chunk has the header, `count` and `more`. Unlike in
 //! etcd, a chunk ends early if its rows turn out to be large. Each chunk is measured before memory is reserved for it.
+//! A range with a sort target is served by [`super::sorted_stream`] instead.
 
 use std::sync::Arc;
 
@@ -98,9 +99,6 @@ impl RangeStream {
         asked: (Caller, pb::RangeRequest),
     ) -> RangeStream {
         let wanted = Some(query.limit).filter(|limit| 0 < *limit);
-        // In a unary range, sort order `NONE` sorts the rows within the limit by the sort target. A stream always uses
-        // key order.
-        let query = RangeQuery { target: SortTarget::Key, ..query };
         RangeStream {
             context: context.clone(),
             shared: shared.clone(),

@@ -76,24 +76,34 @@ impl WatchService {
         requests: impl Requests,
     ) -> Result<ResponseStream<Response>, Status> {
         rpc::streaming_for(&self.gate, WATCH, call_info, StreamOfRequests, |_, client, ending| async move {
-            let Ok(permit) = self.permits.clone().try_acquire_owned() else {
-                self.context.metrics.limits.watch_streams.reached.inc();
-                return Err(RequestError::TooManyWatchStreams.into());
-            };
-            let memory = self.context.budget.try_charge_watch(WATCH_STREAM_BYTES);
-            let memory = memory.ok_or_else(|| Status::resource_exhausted(NO_MEMORY))?;
-            let requests = Some(rpc::counted(&self.gate, WATCH, requests));
-            Ok(WatchSource {
-                requests,
-                ending,
-                stream: self.stream(call_info),
-                gate: self.gate.clone(),
-                client,
-                _permit: permit,
-                _memory: memory,
-            })
+            self.source(call_info, client, ending, rpc::counted(&self.gate, WATCH, requests))
         })
         .await
+    }
+
+    /// Opens a stream for a client that has been admitted.
+    pub(super) fn source<R: Requests>(
+        &self,
+        call_info: &CallInfo,
+        client: Client,
+        ending: Ending,
+        requests: R,
+    ) -> Result<impl Source<Answer = Response> + use<R>, Status> {
+        let Ok(permit) = self.permits.clone().try_acquire_owned() else {
+            self.context.metrics.limits.watch_streams.reached.inc();
+            return Err(RequestError::TooManyWatchStreams.into());
+        };
+        let memory = self.context.budget.try_charge_watch(WATCH_STREAM_BYTES);
+        let memory = memory.ok_or_else(|| Status::resource_exhausted(NO_MEMORY))?;
+        Ok(WatchSource {
+            requests: Some(requests),
+            ending,
+            stream: self.stream(call_info),
+            gate: self.gate.clone(),
+            client,
+            _permit: permit,
+            _memory: memory,
+        })
     }
 }
 

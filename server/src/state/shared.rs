@@ -320,14 +320,16 @@ impl Writer {
         outcome
     }
 
-    /// Removes up to `versions` dead versions and frees their values.
-    pub fn sweep(&self, versions: usize) {
+    /// Removes up to `versions` dead versions and frees their values. Returns the number of those values.
+    pub fn sweep(&self, versions: usize) -> usize {
         let store = &mut self.0.write().store;
         // Update the live-byte counts under the state's lock, so that they match any pinned copy.
-        self.0.values.freed(&store.sweep(versions));
+        let freed = store.sweep(versions);
+        self.0.values.freed(&freed);
         if store.is_swept() {
             self.0.swept.send_replace(store.compacted());
         }
+        freed.len()
     }
 
     /// Replaces the state with that of a Raft snapshot. `follow` sees the new store before any reader does. Returns the

@@ -56,6 +56,8 @@ pub enum Piece {
     Failed(Status),
     /// The complete response to an HTTP request that is not a gRPC call.
     Page(Box<Response<String>>),
+    /// The head of the response to such a request. Its body follows in [parts](Piece::Part).
+    Head(Box<Response<()>>),
 }
 
 /// An encoded message, which consists of `own` followed by `shared`.

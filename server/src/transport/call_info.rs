@@ -41,8 +41,11 @@ pub struct CallInfo {
 }
 
 impl CallInfo {
+    /// The metadata key with which a gateway or a proxy says that its certificate does not identify the caller.
+    pub const IGNORE_CERTIFICATE: &str = "grpcgateway-accept";
     /// The metadata keys that the services use.
-    pub const METADATA: [&str; 5] = ["token", "authorization", "hasleader", "client-api-version", "grpcgateway-accept"];
+    pub const METADATA: [&str; 5] =
+        ["token", "authorization", "hasleader", "client-api-version", CallInfo::IGNORE_CERTIFICATE];
 
     /// Creates a caller without metadata. `known` holds the properties of its connection.
     pub fn new(known: &Extensions) -> CallInfo {
@@ -97,8 +100,7 @@ impl CallInfo {
         version.as_deref()
     }
 
-    /// The common name in the client certificate. It is ignored for the JSON gateway, which calls on behalf of other
-    /// clients.
+    /// The common name in the client certificate, unless the call is made on behalf of another client.
     pub(crate) fn certified(&self) -> Option<&Arc<str>> {
         let [.., gateway] = &*self.said;
         self.certified.as_ref().filter(|_| gateway.is_none())

@@ -31,22 +31,21 @@ struct Connector {
     tls: Option<Tls>,
 }
 
-impl Connector {
-    async fn connect(self) -> io::Result<TokioIo<Stream>> {
-        let url = Url::of(&self.url);
-        let stream: Stream = if url.is_unix {
-            Box::new(UnixStream::connect(url.address).await?)
-        } else {
-            let stream = TcpStream::connect(url.address).await?;
-            stream.set_nodelay(true)?;
-            Box::new(stream)
-        };
-        match (url.is_tls, &self.tls) {
-            (false, _) => Ok(TokioIo::new(stream)),
-            (true, Some(tls)) => tls.connect(stream, url.host()).await.map(TokioIo::new),
-            (true, None) => Err(io::Error::other(
-                "the peer URL requires TLS; set --peer-cert-file or --peer-auto-tls on this member",
-            )),
+/// Opens a byte stream to `url`.
+pub async fn connect(url: &str, tls: Option<&Tls>) -> io::Result<Stream> {
+    let url = Url::of(url);
+    let stream: Stream = if url.is_unix {
+        Box::new(UnixStream::connect(url.address).await?)
+    } else {
+        let stream = TcpStream::connect(url.address).await?;
+        stream.set_nodelay(true)?;
+        Box::new(stream)
+    };
+    match (url.is_tls, tls) {
+        (false, _) => Ok(stream),
+        (true, Some(tls)) => tls.connect(stream, url.host()).await,
+        (true, None) => {
+            Err(io::Error::other("the peer URL requires TLS; set --peer-cert-file or --peer-auto-tls on this member"))
         }
     }
 }
@@ -61,6 +60,7 @@ impl tonic::codegen::Service<Uri> for Connector {
     }
 
     fn call(&mut self, _: Uri) -> Self::Future {
-        Box::pin(self.clone().connect())
+        let Connector { url, tls } = self.clone();
+        Box::pin(async move { connect(&url, tls.as_ref()).await.map(TokioIo::new) })
     }
 }

@@ -126,7 +126,7 @@ impl Handshake {
                     tls.accept(stream, address).await.map(|(stream, name)| Some((stream, name, Transport::Tls)))
                 }
                 _ if self.rules.takes_plain => Ok(Some((stream, None, Transport::Clear))),
-                _ => Err(io::Error::other("first record does not look like a TLS handshake")),
+                _ => Err(io::Error::other("tls: first record does not look like a TLS handshake")),
             }
         });
         let shaken = shaken.await.unwrap_or_else(|_| Err(io::Error::other("the TLS handshake timed out")));

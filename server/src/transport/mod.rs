@@ -2,7 +2,8 @@
 //! [`connection::Router`], and the handler responds through the types in [`call`].
 //!
 //! An incoming connection passes through `socket`, `handshake` (with `tls`) and `listen`, and is then served by
-//! [`connection`] (HTTP/2) or `http1`. `dial` opens outgoing connections. Simulator builds use only [`connection`], over
+//! [`connection`] (HTTP/2) or `http1` (with `websocket`). `dial` opens outgoing connections, and `dns` looks up
+//! the records that the C library does not offer. Simulator builds use only [`connection`], over
 //! simulated byte streams.
 
 pub mod call;
@@ -10,6 +11,8 @@ mod call_info;
 pub mod connection;
 #[cfg(not(madsim))]
 pub mod dial;
+#[cfg(not(madsim))]
+pub mod dns;
 pub mod generated;
 #[cfg(not(madsim))]
 pub(crate) mod handshake;
@@ -22,6 +25,8 @@ mod response_allowance;
 pub mod socket;
 #[cfg(not(madsim))]
 pub mod tls;
+#[cfg(not(madsim))]
+pub mod websocket;
 
 pub use call_info::{CallInfo, Origin};
 pub use response_allowance::ResponseAllowance;

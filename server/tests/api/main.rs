@@ -4,10 +4,14 @@
 
 mod auth;
 mod client;
+mod concurrency;
 mod differential;
 mod etcd_client;
 mod etcdctl;
+mod gateway;
+mod proxy;
 #[path = "../support/mod.rs"]
 mod support;
 mod tls;
+mod tracing;
 mod transport;

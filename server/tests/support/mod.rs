@@ -24,6 +24,7 @@ use tempfile::TempDir;
 
 pub mod rpc;
 pub mod small_disk;
+pub mod web;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_evenkeel");
 

@@ -118,7 +118,7 @@ impl Connection {
         self.floods.note_traffic(0);
         if self.limits.streams as usize <= self.streams.len() {
             // A client that has not acknowledged our settings may not know the limit, so this is not a stream error.
-            self.count(if self.peer.knows_our_settings { Flood::StreamErrors } else { Flood::RapidResets })?;
+            self.count(if self.peer.greeted.1.is_some() { Flood::StreamErrors } else { Flood::RapidResets })?;
             self.write_reset(id, ErrorCode::RefusedStream);
             return Ok(None);
         }

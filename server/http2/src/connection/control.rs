@@ -34,7 +34,11 @@ impl Connection {
     pub(super) fn on_settings(&mut self, head: FrameHeader, payload: &[u8]) -> Received {
         self.count(Flood::Settings)?;
         if head.has(flag::ACK) {
-            self.peer.knows_our_settings = true;
+            self.peer.greeted.1.get_or_insert(self.timers.now);
+            self.peer.unacknowledged_settings = self.peer.unacknowledged_settings.saturating_sub(1);
+            if self.peer.unacknowledged_settings == 0 {
+                self.peer.assumed_window = 0;
+            }
             return Ok(None);
         }
         for pair in payload.chunks_exact(SETTING_BYTES) {

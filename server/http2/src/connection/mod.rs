@@ -71,7 +71,12 @@ enum PrefaceState {
 /// The settings and state that the peer has announced.
 struct Peer {
     greeting: PrefaceState,
-    knows_our_settings: bool,
+    /// The number of our SETTINGS frames that it has not acknowledged.
+    unacknowledged_settings: u32,
+    /// The largest initial window that it may still assume for its streams.
+    assumed_window: u32,
+    /// When our first SETTINGS frame was queued, and when the peer acknowledged it.
+    greeted: (Duration, Option<Duration>),
     streams: u32,
     stream_window: u32,
     header_list_bytes: u32,
@@ -127,7 +132,9 @@ impl Connection {
             limits,
             peer: Peer {
                 greeting: if is_server { PrefaceState::Preface } else { PrefaceState::Settings },
-                knows_our_settings: false,
+                unacknowledged_settings: 1,
+                assumed_window: FIRST_WINDOW,
+                greeted: (now, None),
                 streams: u32::MAX,
                 stream_window: FIRST_WINDOW,
                 header_list_bytes: u32::MAX,
@@ -152,6 +159,27 @@ impl Connection {
     /// Returns the fields of the last [`Event::Headers`]. They are valid until the next call of `receive` or `tick`.
     pub fn headers(&self) -> &Headers {
         &self.headers
+    }
+
+    /// Returns the time that the peer took to acknowledge our first SETTINGS frame, once it has done so.
+    pub fn first_round_trip(&self) -> Option<Duration> {
+        Some(self.peer.greeted.1?.saturating_sub(self.peer.greeted.0))
+    }
+
+    /// Returns the initial flow-control window of the peer's side of a stream.
+    pub fn stream_window(&self) -> usize {
+        self.limits.stream_window as usize
+    }
+
+    /// Changes that window. The windows of all open streams change by the same amount, and may become negative.
+    pub fn set_stream_window(&mut self, bytes: u32) {
+        let (before, bytes) = (self.limits.stream_window, bytes.min(WINDOW_MAX));
+        self.limits.stream_window = bytes;
+        self.streams.resize_windows(bytes as i32 - before as i32);
+        self.peer.assumed_window = self.peer.assumed_window.max(before);
+        self.peer.unacknowledged_settings += 1;
+        let setting = [&setting::INITIAL_WINDOW_SIZE.to_be_bytes()[..], &bytes.to_be_bytes()].concat();
+        self.output.frame(kind::SETTINGS, 0, CONNECTION, &setting);
     }
 
     /// Returns the number of open or half-closed streams.

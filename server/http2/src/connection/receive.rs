@@ -9,7 +9,7 @@ use bytes::{Buf, Bytes, BytesMut};
 
 use super::{Connection, Event, Phase, PrefaceState, Received};
 use crate::floods::Flood;
-use crate::frame::{CONNECTION, FIRST_WINDOW, FrameHeader, HEAD_BYTES, PREFACE, WINDOW_MAX, flag, kind};
+use crate::frame::{CONNECTION, FrameHeader, HEAD_BYTES, PREFACE, WINDOW_MAX, flag, kind};
 use crate::streams::Expect;
 use crate::{Error, ErrorCode, StreamId};
 
@@ -142,8 +142,7 @@ impl Connection {
                 false => self.stream_error(id, ErrorCode::StreamClosed),
             };
         };
-        let assumed =
-            if self.peer.knows_our_settings { 0 } else { FIRST_WINDOW.saturating_sub(self.limits.stream_window) };
+        let assumed = self.peer.assumed_window.saturating_sub(self.limits.stream_window);
         stream.window -= head.len as i32;
         let is_overrun = 0 < head.len && stream.window < -(assumed as i32);
         match stream.expect {

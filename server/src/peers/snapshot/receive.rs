@@ -191,7 +191,8 @@ struct Task {
 
 impl Task {
     async fn run(mut self, mut queue: mpsc::Receiver<pb::SnapshotChunk>) {
-        let mut counted = Some(self.context.metrics.snapshots_received.begin(self.from.0, self.context.now()));
+        let began = self.context.now();
+        let mut counted = Some(self.context.metrics.snapshots_received.begin(self.from.0, began));
         while let Some(first) = queue.recv().await {
             let (meta, mut term) = (first.meta.clone().unwrap_or_default(), first.term);
             self.arrived(first);
@@ -204,6 +205,7 @@ impl Task {
             self.context.damage.state_arrives(self.assembly.received());
             if let Some(counted) = counted.take_if(|_| self.done) {
                 counted.whole(self.context.now());
+                self.context.metrics.snapshot_store_duration.observe(self.context.since(began).as_secs_f64());
             }
             let failed = !error.is_empty();
             if failed && self.context.lifecycle.outcome().is_none() {

@@ -41,8 +41,22 @@ impl Applier {
     pub(super) fn sweep(&self) {
         let versions =
             self.context.config.limits.swept_versions.saturating_add(2 * self.written.swap(0, Ordering::Relaxed));
+        let (context, metrics) = (&self.context, &self.context.metrics);
         if !self.shared.is_swept() {
-            block_in_place(&*self.context.env.clock, MANY_VERSIONS < versions, || self.writer.sweep(versions));
+            let began = context.now();
+            let freed = block_in_place(&*context.env.clock, MANY_VERSIONS < versions, || self.writer.sweep(versions));
+            let millis = context.since(began).as_secs_f64() * 1e3;
+            [&metrics.compaction_pause, &metrics.index_compaction_pause].iter().for_each(|pause| pause.observe(millis));
+            metrics.compacted_keys.inc_by(freed as u64);
         }
+        if let Some(began) = self.compacting_since.lock().expect("not poisoned").take_if(|_| self.shared.is_swept()) {
+            metrics.compaction_duration.observe(context.since(began).as_secs_f64() * 1e3);
+        }
+    }
+
+    /// Records in the metrics that a compaction has begun.
+    pub(super) fn compaction_applied(&self) {
+        self.context.metrics.last_compaction.set(self.context.env.clock.wall().as_secs() as i64);
+        self.compacting_since.lock().expect("not poisoned").get_or_insert(self.context.now());
     }
 }

@@ -113,7 +113,11 @@ impl Receiver {
             let from = Self::check(own, &envelope).inspect_err(|status| self.log_refusal(status))?;
             let (_, counters) = match &mut counters {
                 Some(counters) if counters.0 == from => counters,
-                other => other.insert((from, self.metrics.inbound(from.0))),
+                other => {
+                    // Deployment scripts wait for this line to learn that the cluster still accepts the member.
+                    tracing::info!(remote_peer_id = %from, "established TCP streaming connection with remote peer");
+                    other.insert((from, self.metrics.inbound(from.0)))
+                }
             };
             counters.received_bytes.inc_by(envelope.len() as u64);
             match own.inbox.try_send(Inbound::Message { from, bytes: envelope }) {

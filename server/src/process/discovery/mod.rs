@@ -1,10 +1,9 @@
 //! Cluster discovery: determines the initial members when `--initial-cluster` is not set, either from DNS SRV records
-//! (`records`, using `dns`) or from a discovery service (`registry`).
+//! (`records`) or from a discovery service (`registry`).
 //!
 //! Only a member without data runs discovery, so a restart never depends on it. A member that does not get a complete
 //! result does not start.
 
-mod dns;
 mod records;
 mod registry;
 
@@ -28,7 +27,7 @@ pub async fn complete(config: &mut Config, initial_members: &InitialMembers, env
             config.initial_cluster.clear();
             return Ok(());
         }
-        InitialMembers::Unclear(why) => return Err((*why).to_owned()),
+        InitialMembers::Unclear(why) => return Err(why.clone()),
         InitialMembers::Records { domain, suffix } => records::members(config, env, domain, suffix).await,
         InitialMembers::Registered(registry) => {
             config.initial_cluster_token.clone_from(&registry.token);

@@ -9,9 +9,9 @@ use std::slice::from_ref;
 use evenkeel::config::Config;
 use evenkeel::env::Env;
 use evenkeel::member::address;
+use evenkeel::transport::dns::{Resolver, Target};
 
 use super::Members;
-use super::dns::Resolver;
 
 /// The members that `domain` lists. This member must be one of them.
 pub(super) async fn members(config: &Config, env: &Env, domain: &str, suffix: &str) -> Result<Members, String> {
@@ -24,7 +24,9 @@ pub(super) async fn members(config: &Config, env: &Env, domain: &str, suffix: &s
     let (resolver, mut urls) = (Resolver::of_system(), BTreeSet::new());
     for (scheme, service) in &services {
         let targets = resolver.targets(service).await;
-        for (host, port) in targets.map_err(|why| format!("error querying DNS SRV records for {service}: {why}"))? {
+        for Target { host, port, .. } in
+            targets.map_err(|why| format!("error querying DNS SRV records for {service}: {why}"))?
+        {
             if trusts_public && !format!(".{host}").ends_with(&within) {
                 return Err(format!(
                     "{service} names {host}, outside of {domain}; set --peer-trusted-ca-file to allow that"

@@ -29,8 +29,8 @@ pub enum InitialMembers {
     },
     /// The first members that register with the discovery service, which is another cluster.
     Registered(Box<DiscoveryService>),
-    /// The flags are incomplete or conflict, for the given reason. This is an error only for a member without data.
-    Unclear(&'static str),
+    /// The flags are malformed, incomplete or conflict, for the given reason. This is an error only for a member without data.
+    Unclear(String),
 }
 
 /// How to connect to the discovery service.
@@ -63,21 +63,24 @@ impl InitialMembers {
             for flag in ["discovery-srv", "discovery-endpoints"].into_iter().filter(|flag| has(flag)) {
                 values.refuse(flag, CONFLICT, warnings)?;
             }
-            return Ok(InitialMembers::Named);
+            let members = urls::cluster(values.text("initial-cluster"));
+            return Ok(members.map_or_else(|error| InitialMembers::Unclear(error.message), |_| InitialMembers::Named));
         }
         let has_endpoints = !values.list("discovery-endpoints").is_empty();
         Ok(match values.set("discovery-srv") {
-            Some(_) if has_endpoints => InitialMembers::Unclear(CONFLICT),
+            Some(_) if has_endpoints => InitialMembers::Unclear(CONFLICT.into()),
             _ if has_endpoints != has("discovery-token") => {
-                InitialMembers::Unclear("both --discovery-token and --discovery-endpoints must be set")
+                InitialMembers::Unclear("both --discovery-token and --discovery-endpoints must be set".into())
             }
             Some(domain) => InitialMembers::Records {
                 domain: domain.to_owned(),
                 suffix: values.set("discovery-srv-name").map(|name| format!("-{name}")).unwrap_or_default(),
             },
             None if has_endpoints => InitialMembers::Registered(Box::new(registry(values)?)),
-            None if has("discovery-srv-name") => InitialMembers::Unclear("--discovery-srv-name needs --discovery-srv"),
-            None if values.wants_v2_discovery => InitialMembers::Unclear(V2),
+            None if has("discovery-srv-name") => {
+                InitialMembers::Unclear("--discovery-srv-name needs --discovery-srv".into())
+            }
+            None if values.wants_v2_discovery => InitialMembers::Unclear(V2.into()),
             None => InitialMembers::Alone,
         })
     }

@@ -98,15 +98,17 @@ fn is_set(value: &Node) -> bool {
     }
 }
 
-/// Reads a `*-transport-security` map. An unknown key here is an error, because a TLS setting must not be silently
-/// ignored.
+/// Reads a `*-transport-security` map. etcd ignores unknown keys, and copied files contain some. Such a key is an error here
+/// only if it seems to ask for a restriction that would not be in force.
 fn transport(values: &mut Values, prefix: &str, value: &Node) -> Result<(), String> {
     let entries = match value {
         Node::Map(entries) => entries,
         Node::Text(text) if text.is_null() => return Ok(()),
         _ => return Err(format!("{prefix}transport-security: expected a map")),
     };
+    let mut unknown = Vec::new();
     for (key, value) in entries.iter().filter(|(_, value)| is_set(value)) {
+        let key = key.to_lowercase();
         let name = match key.as_str() {
             "allowed-cn" | "allowed-cns" if prefix.is_empty() => "client-cert-allowed-cn".to_owned(),
             "allowed-cn" | "allowed-cns" => "peer-cert-allowed-cn".to_owned(),
@@ -121,12 +123,20 @@ fn transport(values: &mut Values, prefix: &str, value: &Node) -> Result<(), Stri
         };
         match Flag::find(&name) {
             Some(flag) => put(values, flag, value)?,
-            None => {
-                return Err(format!(
-                    "unknown key {key} in a transport-security section; remove it or correct its name"
-                ));
-            }
+            None => unknown.push(key),
         }
+    }
+    let requires_certificates = values.set(&format!("{prefix}trusted-ca-file")).is_some()
+        || values.is_true(&format!("{prefix}client-cert-auth"));
+    for key in unknown {
+        let mentions = |words: &[&str]| key.split(['-', '_']).any(|word| words.iter().any(|it| word.starts_with(it)));
+        if mentions(&["allow", "crl", "cn"]) || mentions(&["auth", "ca", "trust"]) && !requires_certificates {
+            return Err(format!(
+                "unknown key {key} in a transport-security section, so this restriction would not apply; correct its name, \
+                 or remove it"
+            ));
+        }
+        values.warnings.push(format!("ignoring the unknown key {key} in a transport-security section"));
     }
     Ok(())
 }

@@ -37,7 +37,7 @@ pub(super) fn signed(text: &str) -> Option<i64> {
 
 /// As `time.ParseDuration`, except that a negative duration becomes zero: every user of a duration treats the two
 /// alike.
-pub(super) fn duration(text: &str) -> Option<Duration> {
+pub fn duration(text: &str) -> Option<Duration> {
     if let Some(size) = text.strip_prefix('-') {
         return duration(size).filter(|_| !size.starts_with(['+', '-'])).map(|_| Duration::ZERO);
     }
@@ -68,7 +68,7 @@ pub(super) fn duration(text: &str) -> Option<Duration> {
 }
 
 /// Go's error message for a text that [`duration`] rejects.
-pub(super) fn duration_fault(text: &str) -> String {
+pub fn duration_fault(text: &str) -> String {
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
     let (mut rest, quoted) = (unsigned, format!("{text:?}"));
     while !rest.is_empty() {

@@ -13,6 +13,12 @@ Usage:
   evenkeel util snapshot status|restore FILE
     Verify a snapshot file, or restore it to a new data directory. See `evenkeel util --help` for more commands.
 
+  evenkeel grpc-proxy start [flags]
+    Start a gRPC proxy, which coalesces watches. See `evenkeel grpc-proxy start --help`.
+
+  evenkeel gateway start [flags]
+    Start a TCP proxy. See `evenkeel gateway start --help`.
+
   evenkeel --version
     Show the version.
 

@@ -28,7 +28,7 @@ mod limits;
 pub mod log;
 mod settings;
 pub mod table;
-mod tls;
+pub mod tls;
 pub mod urls;
 mod values;
 mod yaml;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use evenkeel::config::{ClusterState, Config, DEFAULT_QUOTA_BYTES, LEASE_CHECKPOINT_INTERVAL};
+use evenkeel::config::{ClusterState, Config, DEFAULT_QUOTA_BYTES, LEASE_CHECKPOINT_INTERVAL, TracingConfig};
 use evenkeel::member::address;
 
 use super::discovery::InitialMembers;
@@ -96,6 +96,9 @@ fn without_effect(values: &Values) -> impl Iterator<Item = String> {
             (_, "metrics") if !matches!(values.text("metrics"), "basic" | "extensive") => {
                 "the value must be basic or extensive"
             }
+            (_, name) if name.starts_with("distributed-tracing-") && !values.is_true("enable-distributed-tracing") => {
+                "--enable-distributed-tracing is off"
+            }
             (_, "discovery-srv-name") if values.set("discovery-srv").is_none() => "--discovery-srv is not set",
             _ if is_of_registry && values.set("discovery-endpoints").is_none() => "--discovery-endpoints is not set",
             _ => return None,
@@ -133,7 +136,8 @@ fn config(values: &Values, warnings: &mut Vec<String>) -> Result<Config, ConfigE
     }
     let peer_urls = urls::list("initial-advertise-peer-urls", values.text("initial-advertise-peer-urls"))?;
     let initial_cluster = match values.set("initial-cluster") {
-        Some(text) => urls::cluster(text)?,
+        // `InitialMembers` reports an error here, because only a member without data reads the list.
+        Some(text) => urls::cluster(text).unwrap_or_default(),
         None => vec![(name.clone(), peer_urls.clone())],
     };
     let (gates, usual) = (Gates::read(values, warnings)?, Config::default());
@@ -148,6 +152,8 @@ fn config(values: &Values, warnings: &mut Vec<String>) -> Result<Config, ConfigE
         listen_peer_urls,
         listen_metrics_urls,
         listen_client_http_urls,
+        enable_grpc_gateway: values.is_true("enable-grpc-gateway"),
+        tracing: tracing(values)?,
         cors: only("cors"),
         host_whitelist: only("host-whitelist"),
         advertise_client_urls: urls::list("advertise-client-urls", values.text("advertise-client-urls"))?,
@@ -197,6 +203,24 @@ fn config(values: &Values, warnings: &mut Vec<String>) -> Result<Config, ConfigE
         feature_gates: gates.0,
         ..usual
     })
+}
+
+fn tracing(values: &Values) -> Result<Option<TracingConfig>, ConfigError> {
+    if !values.is_true("enable-distributed-tracing") {
+        return Ok(None);
+    }
+    let rate = values.signed("distributed-tracing-sampling-rate");
+    let samples_per_million = u32::try_from(rate).ok().filter(|rate| *rate <= 1_000_000).ok_or_else(|| {
+        ConfigError::config(format!(
+            "--distributed-tracing-sampling-rate must be between 0 and 1000000 (set to {rate})"
+        ))
+    })?;
+    Ok(Some(TracingConfig {
+        address: values.text("distributed-tracing-address").to_owned(),
+        service_name: values.text("distributed-tracing-service-name").to_owned(),
+        instance_id: values.set("distributed-tracing-instance-id").map(str::to_owned),
+        samples_per_million,
+    }))
 }
 
 fn timing(values: &Values) -> Result<(Duration, Duration), ConfigError> {

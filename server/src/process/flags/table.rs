@@ -105,7 +105,6 @@ pub(super) const fn flag(
 const FILES: &str = "old files are deleted as soon as they are no longer needed";
 const BBOLT: &str = "Evenkeel does not use bbolt; values stay in the WAL, and batch sizes adapt to the load";
 const V2: &str = "Evenkeel has no v2 store";
-const TRACES: &str = "Evenkeel does not export traces; request latencies are available at /metrics";
 
 /// All flags by section.
 pub const FLAGS: &[(&str, &[Flag])] = &[
@@ -168,7 +167,7 @@ const CLUSTERING: &[Flag] = &[
     flag("replace", Bool, "false", Own, "Join the cluster as a replacement for the member that has the same peer URLs. Requires --initial-cluster-state existing; used only when the data directory is empty."),
     flag("snapshot-catchup-entries", Uint, "5000", Used, "Number of Raft log entries to keep after a checkpoint, so that slow followers can catch up without a Raft snapshot."),
     flag("snapshot-transfer-rate", Uint, "67108864", Own, "Maximum total rate, in bytes per second, at which Raft snapshots are sent to other members. 0 means no limit."),
-    flag("enable-grpc-gateway", Bool, "true", Noop("Evenkeel has no JSON gateway; clients must use gRPC"), "Serve the API as JSON over HTTP."),
+    flag("enable-grpc-gateway", Bool, "true", Used, "Serve the API as JSON over HTTP, under /v3/."),
     flag("v2-deprecation", OneOf(&["write-only", "write-only-skip-check", "write-only-drop-data", "gone"]), "gone", Noop(V2), "Deprecation stage of etcd's v2 store."),
 ];
 
@@ -219,7 +218,7 @@ const SECURITY: &[Flag] = &[
     flag("cipher-suites", Text, "", Used, "Comma-separated TLS 1.2 cipher suites to allow, named as in Go's crypto/tls. Empty allows all supported suites."),
     flag("tls-min-version", Text, "TLS1.2", Used, "Minimum TLS version: TLS1.2 or TLS1.3."),
     flag("tls-max-version", Text, "", Used, "Maximum TLS version: TLS1.2 or TLS1.3. Empty means TLS1.3."),
-    flag("cors", Text, "*", Used, "Comma-separated origins allowed for cross-origin resource sharing (CORS). * allows all."),
+    flag("cors", Text, "*", Used, "Comma-separated origins allowed for cross-origin resource sharing (CORS). * allows all. With a list, the JSON gateway rejects requests from other origins."),
     flag("host-whitelist", Text, "*", Used, "Comma-separated host names accepted in the Host header of HTTP requests without TLS. * allows all."),
 ];
 
@@ -237,11 +236,11 @@ const MONITORING: &[Flag] = &[
     flag("listen-metrics-urls", Text, "", Used, "Comma-separated additional URLs to listen on that serve only the metrics and health endpoints."),
     flag("warning-apply-duration", Duration, "100ms", Used, "Log a warning when applying a request takes longer than this duration."),
     flag("warning-unary-request-duration", Duration, "300ms", Used, "Log a warning when a unary request takes longer than this duration."),
-    flag("enable-distributed-tracing", Bool, "false", Noop(TRACES), "Export OpenTelemetry traces."),
-    flag("distributed-tracing-address", Text, "localhost:4317", Noop(TRACES), "Address of the trace collector."),
-    flag("distributed-tracing-service-name", Text, "etcd", Noop(TRACES), "Service name reported in traces."),
-    flag("distributed-tracing-instance-id", Text, "", Noop(TRACES), "Instance ID reported in traces."),
-    flag("distributed-tracing-sampling-rate", Int, "0", Noop(TRACES), "Number of traces to sample per million requests."),
+    flag("enable-distributed-tracing", Bool, "false", Used, "Export an OpenTelemetry span for each sampled client request."),
+    flag("distributed-tracing-address", Text, "localhost:4317", Used, "Address of the trace collector, which must accept OTLP over gRPC without TLS."),
+    flag("distributed-tracing-service-name", Text, "etcd", Used, "Service name reported in traces."),
+    flag("distributed-tracing-instance-id", Text, "", Used, "Instance ID reported in traces."),
+    flag("distributed-tracing-sampling-rate", Int, "0", Used, "Number of requests per million to trace. A request whose caller has sampled its trace is always traced."),
 ];
 
 #[rustfmt::skip]

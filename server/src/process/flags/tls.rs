@@ -1,5 +1,5 @@
-//! Parses the TLS flags. A flag that requests a check which cannot be performed is an error, and each URL that is left
-//! unprotected produces a warning.
+//! Parses the TLS flags. A flag that requests a check which cannot be performed on a TLS port is an error, and each URL
+//! that is left unprotected produces a warning.
 
 use std::net::IpAddr;
 
@@ -25,8 +25,11 @@ struct Side<'a> {
 /// Fills in the TLS settings of `config`.
 pub(super) fn configure(config: &mut Config, values: &Values, warnings: &mut Vec<String>) -> Result<(), ConfigError> {
     let (client, peer) = (Side { values, name: "client", prefix: "" }, Side { values, name: "peer", prefix: "peer-" });
-    config.client_tls = client.read(&config.data_dir, warnings)?;
-    config.peer_tls = peer.read(&config.data_dir, warnings)?;
+    let client_urls = [&config.listen_client_urls, &config.listen_client_http_urls, &config.listen_metrics_urls];
+    let members_urls = config.initial_cluster.iter().map(|(_, urls)| urls);
+    let peer_urls = members_urls.chain([&config.listen_peer_urls, &config.initial_advertise_peer_urls]);
+    config.client_tls = client.read_for(client_urls.into_iter().flatten(), &config.data_dir, warnings)?;
+    config.peer_tls = peer.read_for(peer_urls.flatten(), &config.data_dir, warnings)?;
     for (side, tls, urls, has_data) in [
         (&client, &config.client_tls, &config.listen_client_urls, true),
         (&client, &config.client_tls, &config.listen_metrics_urls, false),
@@ -60,6 +63,25 @@ fn is_local(url: Url<'_>) -> bool {
 }
 
 impl Side<'_> {
+    /// Reads the settings. Like etcd, it tolerates leftover flags on a side none of whose `urls` uses TLS.
+    fn read_for<'u>(
+        &self,
+        mut urls: impl Iterator<Item = &'u String>,
+        data_dir: &str,
+        warnings: &mut Vec<String>,
+    ) -> Result<Option<TlsConfig>, ConfigError> {
+        match self.read(data_dir, warnings) {
+            Err(error) if !urls.any(|url| Url::of(url).is_tls) => {
+                warnings.push(format!(
+                    "ignoring the {0} TLS settings, because no {0} URL uses TLS: {1}",
+                    self.name, error.message
+                ));
+                Ok(None)
+            }
+            read => read,
+        }
+    }
+
     fn read(&self, data_dir: &str, warnings: &mut Vec<String>) -> Result<Option<TlsConfig>, ConfigError> {
         let Side { values, name, prefix } = *self;
         let is_peer = name == "peer";
@@ -146,25 +168,32 @@ impl Side<'_> {
     }
 
     fn versions(&self) -> Result<std::ops::RangeInclusive<TlsVersion>, ConfigError> {
-        let version = |flag, unless_said| match self.values.text(flag) {
-            "" => Ok(unless_said),
-            "TLS1.2" => Ok(TlsVersion::V1_2),
-            "TLS1.3" => Ok(TlsVersion::V1_3),
-            other => Err(ConfigError::config(format!(
-                "--{flag}: unexpected TLS version {other:?} (must be one of: TLS1.2, TLS1.3)"
-            ))),
-        };
-        let (min, max) = (version("tls-min-version", TlsVersion::V1_2)?, version("tls-max-version", TlsVersion::V1_3)?);
-        if max < min {
-            return Err(ConfigError::config("--tls-min-version is greater than --tls-max-version"));
-        }
-        if min == TlsVersion::V1_3 && !self.values.list("cipher-suites").is_empty() {
+        let versions = versions(self.values.text("tls-min-version"), self.values.text("tls-max-version"))?;
+        if *versions.start() == TlsVersion::V1_3 && !self.values.list("cipher-suites").is_empty() {
             return Err(ConfigError::config(
                 "cipher suites cannot be configured when only TLS1.3 is enabled; remove --cipher-suites",
             ));
         }
-        Ok(min..=max)
+        Ok(versions)
     }
+}
+
+/// Parses the values of `--tls-min-version` and `--tls-max-version`.
+pub fn versions(min: &str, max: &str) -> Result<std::ops::RangeInclusive<TlsVersion>, ConfigError> {
+    let version = |flag, text, default| match text {
+        "" => Ok(default),
+        "TLS1.2" => Ok(TlsVersion::V1_2),
+        "TLS1.3" => Ok(TlsVersion::V1_3),
+        other => Err(ConfigError::config(format!(
+            "--{flag}: unexpected TLS version {other:?} (must be one of: TLS1.2, TLS1.3)"
+        ))),
+    };
+    let (min, max) =
+        (version("tls-min-version", min, TlsVersion::V1_2)?, version("tls-max-version", max, TlsVersion::V1_3)?);
+    if max < min {
+        return Err(ConfigError::config("--tls-min-version is greater than --tls-max-version"));
+    }
+    Ok(min..=max)
 }
 
 #[cfg(test)]
@@ -192,5 +221,14 @@ mod tests {
             assert_eq!(unchanged(of_file("", key).unwrap()), (true, false), "{key}");
         }
         assert!(of_file("allowed-cn: ['a,b']", "").unwrap_err().message.contains("a name with a comma"));
+    }
+
+    #[test]
+    fn an_unknown_key_is_an_error_only_if_a_restriction_would_be_lost() {
+        let plain = of_file("", "").unwrap();
+        assert_eq!(of_file("comment: x, ca-file: t", "peer-client-cert-auth: true").unwrap(), plain);
+        for key in ["peer-cert-allowed-cn: a", "allow-cn: a", "client-crl: l"] {
+            assert!(of_file("", key).unwrap_err().message.contains("would not apply"), "{key}");
+        }
     }
 }

@@ -115,7 +115,7 @@ pub(super) fn from_arguments(arguments: &[String]) -> Result<Parsed, ConfigError
 fn stray_argument(argument: &str) -> ConfigError {
     ConfigError::config(match argument {
         "gateway" | "grpc-proxy" | "util" => {
-            format!("'{argument}' is not supported yet; start a server with flags only")
+            format!("the subcommand '{argument}' must come before all flags")
         }
         _ => format!(
             "'{argument}' is not a valid flag; flags begin with --, and a boolean value must be written as \

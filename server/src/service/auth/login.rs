@@ -28,6 +28,7 @@ const LOGGED_NAME_BYTES: usize = 128;
 impl AuthService {
     /// Replaces the password in a request, if there is one, with its hash.
     pub(super) async fn hide_password(&self, request: &mut pb::InternalRaftRequest) -> Result<(), RequestError> {
+        let is_new_user = request.auth_user_add.is_some();
         let (user, password, hashed, wanted) =
             match (&mut request.auth_user_add, &mut request.auth_user_change_password) {
                 (Some(add), _) => (
@@ -49,6 +50,10 @@ impl AuthService {
                 tracing::warn!(user, "a new password has fewer than {PASSWORD_CHARS_MIN} characters");
             }
             *hashed = BASE64_STANDARD.encode(self.context.env.secrets.hash(password).await);
+        } else if hashed.is_empty() && is_new_user {
+            // The user is meant for a certificate. Unlike one with `no_password`, it can be given a password later.
+            let secrets = &self.context.env.secrets;
+            *hashed = BASE64_STANDARD.encode(secrets.hash(Password::new(format!("{:032x}", secrets.random()))).await);
         } else if hashed.is_empty() {
             return Err(RequestError::PasswordEmpty);
         }

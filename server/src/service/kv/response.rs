@@ -85,7 +85,7 @@ impl Built {
 
 impl KvService {
     /// The message for a generated service.
-    pub(super) fn decoded<A: Message + Default>(&self, responded: Responded<A>) -> A {
+    pub(in crate::service) fn decoded<A: Message + Default>(&self, responded: Responded<A>) -> A {
         match responded {
             Responded::Message(message) => message,
             Responded::Built(built) => {

@@ -19,7 +19,7 @@ use super::rpc::{Call, Method, ResponseStream};
 use super::stats::{Counted, Described};
 use crate::member::budget::Reservation;
 use crate::service::kv::response::{Body, Built, Responded};
-use crate::service::{Services, kv, lease};
+use crate::service::{Services, concurrency, kv, lease};
 use crate::state::auth::needs::Needs;
 use crate::transport::CallInfo;
 use crate::transport::call::{Encoded, Piece, Requests, Route, Weigh, Work, malformed_request, spawn_call};
@@ -35,7 +35,10 @@ const ANSWER_BYTES_MAX: usize = i32::MAX as usize;
 /// Returns the fast-path route for `path`, or `None` if the call must go to a generated service.
 pub fn route(services: &Arc<Services>, path: &[u8], call_info: CallInfo) -> Option<Route> {
     let services = services.clone();
-    let begin = match path.strip_prefix(b"/etcdserverpb.")? {
+    let Some(method) = path.strip_prefix(b"/etcdserverpb.") else {
+        return concurrency::route(services, path, call_info);
+    };
+    let begin = match method {
         b"KV/Range" => unary::<pb::RangeRequest>,
         b"KV/Put" => unary::<pb::PutRequest>,
         b"KV/Txn" => unary::<pb::TxnRequest>,
@@ -279,12 +282,14 @@ fn unary<Q: Short>(services: Arc<Services>, call_info: CallInfo, bytes: Bytes) -
     if is_long { spawn_call(work) } else { work }
 }
 
-fn decoded<Q: Message + Default>(requests: Requests) -> impl Stream<Item = Result<Q, Status>> + Unpin {
+pub(in crate::service) fn decoded<Q: Message + Default>(
+    requests: Requests,
+) -> impl Stream<Item = Result<Q, Status>> + Unpin {
     let malformed = |error| Status::internal(format!("grpc: failed to unmarshal the received message: {error}"));
     requests.map(move |bytes| Q::decode(bytes?).map_err(malformed))
 }
 
-fn streamed<A: 'static>(
+pub(in crate::service) fn streamed<A: 'static>(
     opened: impl Future<Output = Result<ResponseStream<A>, Status>> + Send + 'static,
     is_bulk: bool,
     encode: fn(A) -> Encoded,

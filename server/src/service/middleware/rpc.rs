@@ -62,19 +62,27 @@ pub(in crate::service) struct Method {
     learners: bool,
     judged: AuthConsistency,
     since: Option<(Release, &'static str)>,
+    may_wait: bool,
 }
 
 impl Method {
     pub(in crate::service) const fn unary(service: &'static str, name: &'static str) -> Method {
-        Method { service, name, kind: "unary", learners: false, judged: AuthConsistency::Usually, since: None }
+        let judged = AuthConsistency::Usually;
+        Method { service, name, kind: "unary", learners: false, judged, since: None, may_wait: false }
     }
 
     pub(in crate::service) const fn server_stream(service: &'static str, name: &'static str) -> Method {
-        Method { service, name, kind: "server_stream", learners: false, judged: AuthConsistency::Usually, since: None }
+        Method { kind: "server_stream", ..Method::unary(service, name) }
     }
 
     pub(in crate::service) const fn bidi_stream(service: &'static str, name: &'static str) -> Method {
-        Method { service, name, kind: "bidi_stream", learners: false, judged: AuthConsistency::Usually, since: None }
+        Method { kind: "bidi_stream", ..Method::unary(service, name) }
+    }
+
+    /// Exempts a unary call that waits for other clients from the log of slow requests.
+    pub(in crate::service) const fn may_wait(mut self) -> Method {
+        self.may_wait = true;
+        self
     }
 
     /// Admits the call on learners too. The handler may still reject it.
@@ -216,10 +224,11 @@ impl Drop for Call {
         }
         match name {
             "Hash" => self.context.metrics.hash_duration.observe(took.as_secs_f64()),
+            "Defragment" => self.context.metrics.defrag_duration.observe(took.as_secs_f64()),
             "HashKV" => self.context.metrics.hash_kv_duration.observe(took.as_secs_f64()),
             _ => {}
         }
-        if kind == "unary" {
+        if kind == "unary" && !self.method.may_wait {
             self.stats.tell(&self.context, service, name, took);
         }
     }

@@ -5,7 +5,7 @@
 
 use evenkeel_auth::{Keys, Operation};
 use evenkeel_proto::store::membership_change::Change;
-use evenkeel_proto::{etcdserverpb as pb, health};
+use evenkeel_proto::{etcdserverpb as pb, health, v3electionpb, v3lockpb};
 use pb::request_op::Request as Op;
 
 /// A client request that can be authorized.
@@ -120,6 +120,12 @@ impl Needs for pb::AuthRoleGetRequest {
         Operation::ShowRole(&self.role)
     }
 }
+
+// The Lock and Election services act as the caller, so each of their reads and writes is authorized separately.
+always!(Open:
+    v3lockpb::LockRequest, v3lockpb::UnlockRequest, v3electionpb::CampaignRequest, v3electionpb::ProclaimRequest,
+    v3electionpb::LeaderRequest, v3electionpb::ResignRequest,
+);
 
 // Opening a stream needs no permission. Each watch and each keep-alive on it is authorized separately.
 always!(Open: StreamOfRequests);

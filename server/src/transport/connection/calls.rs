@@ -22,7 +22,6 @@ use super::stalls::{Progress, Review};
 use super::{ClientInfo, ListenerConfig};
 use crate::error::RequestError;
 use crate::member::budget::{Reservation, SMALL_BYTES};
-use crate::transport::ResponseAllowance;
 use crate::transport::call::{Piece, Work};
 
 /// The maximum number of calls per turn in each phase: resuming calls, starting calls, and pulling streams.
@@ -98,7 +97,7 @@ pub(super) struct Calls {
 impl Calls {
     pub(super) fn new(listener: &Arc<ListenerConfig>, mut client_info: ClientInfo) -> Calls {
         client_info.call_info.takes_parts = true;
-        client_info.call_info.allowance = Arc::new(ResponseAllowance::new(&listener.budget, &listener.capacity));
+        client_info.call_info.allowance = listener.allowance();
         Calls {
             http2: Connection::server(listener.limits.clone(), listener.clock.monotonic()),
             listener: listener.clone(),
@@ -202,6 +201,7 @@ impl Calls {
             }
         }
         self.let_large_in();
+        self.shrink_window_if_short();
     }
 
     /// Passes a complete request to its handler, unless the decoded request would need too much memory.
@@ -304,7 +304,8 @@ impl Calls {
         let Some(work) = work.as_mut().filter(|_| http2.total_queued() == 0 || http2.queued(stream) == 0) else {
             return;
         };
-        let (mut given, mut is_stream) = (0, asking.is_stream());
+        // Trailers could not tell the client of a plain HTTP request that the response was cut short.
+        let (mut given, is_stream) = (0, asking.is_stream() || answering.is_plain());
         let lengths = &mut self.lengths;
         let mut keep = |memory: Reservation| self.given.extend((0 < memory.bytes()).then_some(memory));
         let is_over = loop {
@@ -336,9 +337,12 @@ impl Calls {
                 Some(Piece::Then(next)) => *work = next,
                 Some(Piece::Page(page)) => {
                     answering.page(http2, *page);
-                    // Trailers could not tell its client that it was cut short.
-                    is_stream = true;
                     break true;
+                }
+                Some(Piece::Head(head)) => {
+                    *is_pulled = !head.headers().contains_key("content-length");
+                    answering.head(http2, &head, false);
+                    asking.opened(false, &mut self.in_flight);
                 }
                 Some(Piece::Failed(status)) => {
                     answering.end(http2, gathered, Some(&status));

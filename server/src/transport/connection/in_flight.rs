@@ -111,7 +111,7 @@ impl InFlight {
         [self.running, self.running_bytes, self.held_bytes, self.large_bytes] == [0; 4]
     }
 
-    fn bytes_max(&self) -> usize {
+    pub(super) fn bytes_max(&self) -> usize {
         self.share.min(self.listener.capacity.bytes_per_connection)
     }
 

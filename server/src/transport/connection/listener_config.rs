@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use evenkeel_http2::{Error, Headers, Limits};
 use futures_core::future::BoxFuture;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -16,8 +17,8 @@ use crate::config::{Config, REQUEST_OVERHEAD_BYTES};
 use crate::env::Clock;
 use crate::member::Context;
 use crate::member::budget::Budget;
-use crate::transport::CallInfo;
-use crate::transport::call::{Route, Weigh};
+use crate::transport::call::{Requests, Route, Weigh, Work};
+use crate::transport::{CallInfo, ResponseAllowance};
 
 /// The maximum number of concurrent streams on a client connection, unless `--max-concurrent-streams` sets one.
 const CLIENT_STREAMS_MAX: u32 = 1 << 21;
@@ -49,6 +50,49 @@ pub trait Router: Send + Sync {
 pub trait HttpHandler: Send + Sync {
     /// Returns the response to a request.
     fn page(&self, request: Request<()>) -> BoxFuture<'static, Response<String>>;
+
+    /// Decides how a request is served. By default, its body is ignored and [`HttpHandler::page`] responds.
+    fn reply(&self, request: Request<()>) -> HttpReply {
+        HttpReply::Page(self.page(request))
+    }
+}
+
+/// How a request that is not a gRPC call is served. Any [`Work`] here yields a [`Piece::Head`](crate::transport::call::Piece)
+/// and then the parts of the body.
+pub enum HttpReply {
+    /// The request body is ignored.
+    Page(BoxFuture<'static, Response<String>>),
+    /// The call starts when the whole request body has arrived.
+    Whole {
+        /// The length of the body, which the handler has accepted.
+        len: usize,
+        /// Starts the call.
+        begin: Box<dyn FnOnce(Bytes) -> Work + Send>,
+    },
+    /// The call starts immediately, reads the body as it arrives, and is canceled if the client disconnects.
+    Chunks(Box<dyn FnOnce(Requests) -> Work + Send>),
+    /// The connection becomes a WebSocket, whose messages are the chunks of both bodies. Only HTTP/1.1 supports this.
+    WebSocket {
+        /// The subprotocol to confirm.
+        protocol: Option<HeaderValue>,
+        /// The maximum size of a client's message.
+        message_bytes_max: usize,
+        /// Starts the call.
+        begin: Box<dyn FnOnce(Requests) -> Work + Send>,
+    },
+}
+
+impl HttpReply {
+    /// Replies with a response that is already known.
+    pub fn now(response: Response<String>) -> HttpReply {
+        HttpReply::Page(Box::pin(std::future::ready(response)))
+    }
+
+    /// Replies with a plain text.
+    pub fn text(status: u16, text: impl Into<String>) -> HttpReply {
+        let response = Response::builder().status(status).header("content-type", "text/plain; charset=utf-8");
+        HttpReply::now(response.body(text.into()).expect("a valid status and header"))
+    }
 }
 
 /// The services and limits of a listener.
@@ -111,15 +155,18 @@ impl ListenerConfig {
         }
     }
 
-    /// Returns the response to a request that is not a gRPC call. `request` is `None` if it was malformed.
-    pub fn page(&self, request: Option<Request<()>>) -> BoxFuture<'static, Response<String>> {
-        let (status, why) = match (&self.pages, request) {
-            (Some(pages), Some(request)) => return pages.page(request),
-            (Some(_), None) => (400, "the method or the path is malformed\n"),
-            (None, _) => (415, "only gRPC is served here: ask at --listen-client-http-urls\n"),
-        };
-        let response = Response::builder().status(status).header("content-type", "text/plain; charset=utf-8");
-        Box::pin(std::future::ready(response.body(why.to_owned()).expect("a valid header")))
+    /// Decides how a request that is not a gRPC call is served. `request` is `None` if it was malformed.
+    pub fn reply(&self, request: Option<Request<()>>) -> HttpReply {
+        match (&self.pages, request) {
+            (Some(pages), Some(request)) => pages.reply(request),
+            (Some(_), None) => HttpReply::text(400, "the method or the path is malformed\n"),
+            (None, _) => HttpReply::text(415, "only gRPC is served here: ask at --listen-client-http-urls\n"),
+        }
+    }
+
+    /// Creates the memory allowances of a new connection.
+    pub(in crate::transport) fn allowance(&self) -> Arc<ResponseAllowance> {
+        Arc::new(ResponseAllowance::new(&self.budget, &self.capacity))
     }
 
     /// The member's mutants. A listener that does not serve clients has none.
@@ -160,7 +207,7 @@ impl ListenerConfig {
 
 /// Zero has the same meaning as in etcd. A stream limit of zero means no practical limit. If either the keepalive
 /// interval or the keepalive timeout is zero, both take their defaults.
-fn client_limits(config: &Config) -> Limits {
+pub fn client_limits(config: &Config) -> Limits {
     let (interval, timeout) = (config.grpc_keepalive_interval, config.grpc_keepalive_timeout);
     let usual = interval.is_zero() || timeout.is_zero();
     Limits {

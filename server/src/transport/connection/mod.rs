@@ -6,7 +6,7 @@
 //!
 //! [`ListenerConfig`] configures a listener. `calls` manages the lifecycle of a call, `requests` and
 //! `responses` handle its two directions, `events` sends watch events from the fast path, `in_flight` enforces the
-//! limits, and `stalls` handles clients that hold memory without making progress. [`evenkeel_http2`] implements the
+//! limits, `window` sizes the flow-control windows, and `stalls` handles clients that hold memory without making progress. [`evenkeel_http2`] implements the
 //! protocol.
 
 mod calls;
@@ -20,6 +20,7 @@ mod stalls;
 #[cfg(all(test, not(madsim)))]
 mod tests;
 mod unsent;
+mod window;
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -37,7 +38,7 @@ use super::Origin;
 use crate::util::poll_on_wake::PollOnWake;
 use calls::Calls;
 
-pub use listener_config::{ClientInfo, HttpHandler, ListenerConfig, Router, request_of};
+pub use listener_config::{ClientInfo, HttpHandler, HttpReply, ListenerConfig, Router, client_limits, request_of};
 
 /// The time after a shutdown's GOAWAY at which a connection is closed forcibly.
 pub const GRACE: Duration = Duration::from_secs(5);

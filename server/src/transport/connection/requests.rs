@@ -17,7 +17,7 @@ use tonic::Status;
 use super::calls::{Call, Calls};
 use super::in_flight::{InFlight, too_many_bytes};
 use super::responses::ResponseState;
-use super::{ListenerConfig, request_of};
+use super::{HttpReply, ListenerConfig, request_of};
 use crate::member::budget::{Pool, Reservation, SMALL_BYTES};
 use crate::transport::CallInfo;
 use crate::transport::call::{Piece, Requests, Route, Weigh, Work};
@@ -40,8 +40,8 @@ const QUOTED_BYTES_MAX: usize = 256;
 /// The client's half of a call.
 pub(super) struct RequestState {
     body: Body,
-    /// What the client may still send.
-    window: usize,
+    /// What the client may still send. It is negative if the initial window has shrunk below what the client had sent.
+    window: isize,
     head_bytes: usize,
     body_bytes: usize,
     large_bytes: usize,
@@ -70,6 +70,37 @@ struct Inbox {
     is_starved: bool,
     /// The bytes that the handler has consumed in this turn.
     taken_bytes: usize,
+}
+
+impl Inbox {
+    fn new(frames: Deframer) -> Arc<Mutex<Inbox>> {
+        Arc::new(Mutex::new(Inbox { frames, has_ended: false, is_starved: false, taken_bytes: 0 }))
+    }
+}
+
+/// Returns the gRPC prefix for `len` bytes of a plain HTTP body. With it, the body is received, limited and counted like
+/// a gRPC message.
+fn prefix(len: usize) -> Bytes {
+    Bytes::copy_from_slice(&grpc::prefix(len, false))
+}
+
+/// Returns how the body of a plain HTTP request is received, and its call if that starts immediately.
+fn plain_body(reply: HttpReply) -> (Body, Option<Work>) {
+    let mut frames = Deframer::new(u32::MAX as usize, false);
+    match reply {
+        HttpReply::Page(page) => {
+            (Body::Ignored(Box::pin(page.map(|page| Piece::Page(Box::new(page))).into_stream())), None)
+        }
+        HttpReply::Whole { len, begin } => {
+            frames.push(prefix(len));
+            (Body::Unary { frames, message: None, begin, weigh: |_| 0 }, None)
+        }
+        HttpReply::Chunks(begin) => {
+            let inbox = Inbox::new(frames);
+            (Body::Stream(inbox.clone()), Some(begin(requests(inbox))))
+        }
+        HttpReply::WebSocket { .. } => plain_body(HttpReply::text(400, "a WebSocket needs HTTP/1.1\n")),
+    }
 }
 
 impl RequestState {
@@ -130,10 +161,21 @@ impl RequestState {
         let missing = if inbox.is_starved { inbox.frames.missing() } else { 0 };
         drop(inbox);
         self.holds(buffered, in_flight);
-        let room = usual.max(AHEAD_BYTES).saturating_sub(buffered).max(missing);
-        if self.window < usual / 2 && self.window < room {
-            http2.grant(stream, room - std::mem::replace(&mut self.window, room));
+        let room = usual.max(AHEAD_BYTES).saturating_sub(buffered).max(missing) as isize;
+        if self.window < usual as isize / 2 && self.window < room {
+            http2.grant(stream, (room - std::mem::replace(&mut self.window, room)) as usize);
         }
+    }
+
+    /// Applies a change of the initial window. Returns whether the request must now be admitted as a large one.
+    pub(super) fn resize_window(&mut self, http2: &mut Connection, stream: StreamId, change: isize) -> bool {
+        let is_unadmitted = matches!(self.body, Body::Unary { message: None, .. }) && self.large_bytes == 0;
+        if change < 0 && !is_unadmitted {
+            http2.grant(stream, change.unsigned_abs());
+            return false;
+        }
+        self.window += change;
+        is_unadmitted && self.window.max(0) < self.missing() as isize
     }
 }
 
@@ -174,11 +216,11 @@ impl Calls {
         let (headers, listener) = (self.http2.headers(), &self.listener);
         let subtype = headers.get("content-type").and_then(|kind| kind.strip_prefix(b"application/grpc"));
         let is_grpc = matches!(subtype, Some([] | [b'+' | b';', ..]));
-        let (terms, body, work) = match listener.router.as_ref().filter(|_| is_grpc) {
+        let router = listener.router.as_ref().filter(|_| is_grpc);
+        let (terms, body, work) = match router {
             None => {
-                let page =
-                    listener.page(request_of(headers, &self.client_info)).map(|page| Piece::Page(Box::new(page)));
-                (Terms::default(), Body::Ignored(Box::pin(page.into_stream())), None)
+                let (body, work) = plain_body(listener.reply(request_of(headers, &self.client_info)));
+                (Terms::default(), body, work)
             }
             Some(router) => {
                 let terms = match Terms::of(headers, now) {
@@ -201,8 +243,7 @@ impl Calls {
                         (terms, Body::Unary { frames, message: None, begin, weigh: router.weigher(path) }, None)
                     }
                     Route::Stream(begin) => {
-                        let inbox =
-                            Arc::new(Mutex::new(Inbox { frames, has_ended: false, is_starved: false, taken_bytes: 0 }));
+                        let inbox = Inbox::new(frames);
                         (terms, Body::Stream(inbox.clone()), Some(begin(requests(inbox))))
                     }
                     Route::Refused(status) => {
@@ -218,13 +259,13 @@ impl Calls {
         let call = Call {
             asking: RequestState {
                 body,
-                window: listener.limits.stream_window as usize,
+                window: self.http2.stream_window() as isize,
                 head_bytes,
                 body_bytes: 0,
                 large_bytes: 0,
                 memory: Reservation::default(),
             },
-            answering: ResponseState::new(stream, terms.is_gzip),
+            answering: router.map_or(ResponseState::plain(stream), |_| ResponseState::new(stream, terms.is_gzip)),
             work,
             waker: self.ready.waker(stream),
             deadline,
@@ -246,15 +287,21 @@ impl Calls {
             in_flight.bytes_reached();
             return Err(too_many_bytes());
         }
-        asking.window = asking.window.saturating_sub(data.len());
+        asking.window -= data.len() as isize;
         let must_wait = !in_flight.takes_call(self.waiting.len());
         let mut is_whole = end;
         match &mut asking.body {
             Body::Taken => return Ok(()),
-            Body::Ignored(_) => self.http2.grant(stream, data.len()),
+            Body::Ignored(_) => {
+                asking.window += data.len() as isize;
+                self.http2.grant(stream, data.len());
+            }
             Body::Stream(inbox) => {
                 let mut inbox = inbox.lock().expect("not poisoned");
                 let held = asking.body_bytes + data.len();
+                if call.answering.is_plain() && !data.is_empty() {
+                    inbox.frames.push(prefix(data.len()));
+                }
                 inbox.frames.push(data);
                 (inbox.has_ended, inbox.is_starved) = (end, false);
                 drop(inbox);
@@ -277,7 +324,10 @@ impl Calls {
                 if end && message.is_none() {
                     return Err(Status::unknown(if missing == 0 { "EOF" } else { "unexpected EOF" }));
                 }
-                if asking.window < missing && self.large.insert(stream) && !in_flight.takes_large(missing) {
+                if asking.window.max(0) < missing as isize
+                    && self.large.insert(stream)
+                    && !in_flight.takes_large(missing)
+                {
                     in_flight.bytes_reached();
                 }
                 is_whole = message.is_some();
@@ -328,8 +378,9 @@ impl Calls {
             self.uploads.insert(stream, Default::default());
             self.in_flight.large_bytes += bytes;
             (asking.large_bytes, asking.window, asking.memory) =
-                (asking.large_bytes + bytes, asking.window + bytes, memory);
+                (asking.large_bytes + bytes, asking.window + bytes as isize, memory);
             self.http2.grant(stream, bytes);
+            self.grow_window(bytes);
         }
     }
 }

@@ -5,7 +5,7 @@
 //! uncompressed, which gRPC allows per message.
 
 use bytes::Bytes;
-use evenkeel_http2::{Connection, StreamId, grpc};
+use evenkeel_http2::{Connection, ErrorCode, StreamId, grpc};
 use tonic::Status;
 use tonic::codegen::http::Response;
 
@@ -36,13 +36,23 @@ pub(super) fn cut(http2: &mut Connection, stream: StreamId, status: &Status) {
 pub(super) struct ResponseState {
     stream: StreamId,
     is_gzip: bool,
+    /// Whether the request is plain HTTP instead of gRPC.
+    is_plain: bool,
     has_begun: bool,
     is_in_parts: bool,
 }
 
 impl ResponseState {
     pub(super) fn new(stream: StreamId, is_gzip: bool) -> ResponseState {
-        ResponseState { stream, is_gzip, has_begun: false, is_in_parts: false }
+        ResponseState { stream, is_gzip, is_plain: false, has_begun: false, is_in_parts: false }
+    }
+
+    pub(super) fn plain(stream: StreamId) -> ResponseState {
+        ResponseState { is_plain: true, ..ResponseState::new(stream, false) }
+    }
+
+    pub(super) fn is_plain(&self) -> bool {
+        self.is_plain
     }
 
     /// Returns whether the response headers have been sent.
@@ -121,11 +131,20 @@ impl ResponseState {
     /// Ends the call with the status in `failed`, or with OK if there is none.
     pub(super) fn end(&mut self, http2: &mut Connection, gathered: &mut Vec<u8>, failed: Option<&Status>) {
         self.flush(http2, gathered);
-        if let Some(status) = failed {
-            return self.reject(http2, "200", status);
+        match failed {
+            None if self.is_plain => http2.send_data(self.stream, Bytes::new(), true),
+            Some(_) if self.is_plain && self.has_begun => http2.reset(self.stream, ErrorCode::InternalError),
+            // The connection rejects a plain request only for lack of memory.
+            Some(status) if self.is_plain => {
+                let page = Response::builder().status(429).body(format!("{}\n", status.message()));
+                self.page(http2, page.expect("a valid status"));
+            }
+            Some(status) => self.reject(http2, "200", status),
+            None => {
+                self.begin(http2);
+                http2.send_headers(self.stream, &[(b"grpc-status", b"0")], true);
+            }
         }
-        self.begin(http2);
-        http2.send_headers(self.stream, &[(b"grpc-status", b"0")], true);
     }
 
     pub(super) fn reject(&self, http2: &mut Connection, http_status: &str, status: &Status) {
@@ -139,11 +158,17 @@ impl ResponseState {
         http2.send_headers(self.stream, &fields[if self.has_begun { 2 } else { 0 }..], true);
     }
 
-    pub(super) fn page(&self, http2: &mut Connection, page: Response<String>) {
-        let (head, body) = page.into_parts();
-        let mut fields = vec![(OK.0, head.status.as_str().as_bytes())];
-        fields.extend(head.headers.iter().map(|(name, value)| (name.as_str().as_bytes(), value.as_bytes())));
-        http2.send_headers(self.stream, &fields, body.is_empty());
+    pub(super) fn head<B>(&mut self, http2: &mut Connection, head: &Response<B>, is_end: bool) {
+        self.has_begun = true;
+        let status = head.status();
+        let mut fields = vec![(OK.0, status.as_str().as_bytes())];
+        fields.extend(head.headers().iter().map(|(name, value)| (name.as_str().as_bytes(), value.as_bytes())));
+        http2.send_headers(self.stream, &fields, is_end);
+    }
+
+    pub(super) fn page(&mut self, http2: &mut Connection, page: Response<String>) {
+        self.head(http2, &page, page.body().is_empty());
+        let body = page.into_body();
         if !body.is_empty() {
             http2.send_data(self.stream, body.into(), true);
         }

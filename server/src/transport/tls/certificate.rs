@@ -2,16 +2,17 @@
 
 use std::net::IpAddr;
 
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, UnixTime};
-use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
+use x509_parser::asn1_rs::Tag;
+use x509_parser::prelude::{AttributeTypeAndValue, FromDer, GeneralName, X509Certificate, X509Name};
 
-use super::reload;
+use super::{pem, reload};
 
 /// Reads the certificates of a PEM file. Fails unless there is at least one and all of them can be parsed.
 pub fn read_all(path: &str) -> Result<Vec<CertificateDer<'static>>, String> {
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&reload::read(path)?).collect();
-    let all = all.map_err(|_| format!("{path} is cut short or corrupt: it is not valid PEM"))?;
+    let blocks = pem::blocks(&reload::read(path)?).into_iter().filter(|(label, _)| label == "CERTIFICATE");
+    let all: Option<Vec<_>> = blocks.map(|(_, der)| der.map(CertificateDer::from)).collect();
+    let all = all.ok_or_else(|| format!("{path} is cut short or corrupt: it is not valid PEM"))?;
     all.iter().try_for_each(|der| parse(der).map(drop)).map_err(|error| format!("{path}: {error}"))?;
     if all.is_empty() { Err(format!("{path} holds no certificate (-----BEGIN CERTIFICATE-----)")) } else { Ok(all) }
 }
@@ -31,8 +32,46 @@ pub fn is_current(certificate: &X509Certificate<'_>, now: UnixTime) -> bool {
 }
 
 /// Returns the subject's common name. If there are several, the last one is used, as in Go.
-pub fn common_name<'a>(certificate: &'a X509Certificate<'_>) -> Option<&'a str> {
-    certificate.subject().iter_common_name().last()?.as_str().ok()
+pub fn common_name(certificate: &X509Certificate<'_>) -> Option<String> {
+    text_of(certificate.subject().iter_common_name().last()?)
+}
+
+/// Decodes the value of an attribute, whichever string type it has. As in Go, a `TeletexString` is Latin-1.
+fn text_of(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
+    let value = attribute.attr_value();
+    match value.tag() {
+        Tag::T61String => Some(value.data.iter().map(|byte| char::from(*byte)).collect()),
+        Tag::BmpString => {
+            let (units, []) = value.data.as_chunks() else { return None };
+            String::from_utf16(&Vec::from_iter(units.iter().map(|unit| u16::from_be_bytes(*unit)))).ok()
+        }
+        Tag::Utf8String | Tag::PrintableString | Tag::Ia5String | Tag::NumericString => {
+            str::from_utf8(value.data).ok().map(str::to_owned)
+        }
+        _ => None,
+    }
+}
+
+/// The type and the value of each attribute of a distinguished name.
+pub type Name = Vec<(Vec<u8>, Vec<u8>)>;
+
+/// Tools encode one name in different ways. This form ignores string types, case, spacing and the order of the attributes.
+pub fn normalized(name: &X509Name<'_>) -> Name {
+    let attributes = name.iter_attributes().map(|attribute| {
+        let value = match text_of(attribute) {
+            Some(text) => Vec::from_iter(text.split_whitespace()).join(" ").to_lowercase().into_bytes(),
+            None => attribute.as_slice().to_vec(),
+        };
+        (attribute.attr_type().as_bytes().to_vec(), value)
+    });
+    let mut name: Name = attributes.collect();
+    name.sort_unstable();
+    name
+}
+
+/// Returns whether two distinguished names are equal, apart from their encoding.
+pub fn same_name(one: &X509Name<'_>, other: &X509Name<'_>) -> bool {
+    one.as_raw() == other.as_raw() || normalized(one) == normalized(other)
 }
 
 /// The hosts that a certificate is issued for: its subject alternative names (SANs).

@@ -1,27 +1,26 @@
-//! Verifies that a certificate chains to a trusted CA, following Go's rules.
+//! Verifies that a certificate chains to a trusted CA.
 //!
-//! webpki builds and verifies the chains. Like Go, this module also accepts some certificates that webpki rejects:
-//! - a certificate that is itself in the CA file, as when a single self-signed certificate is used for everything;
-//! - an X.509 version 1 certificate, which `openssl x509 -req` creates unless it is given extensions. It must be signed
-//!   directly by a CA in the file;
-//! - a certificate with the extended key usage "any".
-//!
-//! webpki trusts a CA in the file unconditionally. Like Go, this module also enforces that CA's own constraints: its
-//! permission to sign certificates, extended key usage, path length and validity period.
+//! AWS-LC validates the path ([`evenkeel_x509`]). It is as tolerant as Go about encodings, certificate versions and
+//! extensions, and it enforces the CA's own constraints and validity period. This module adds what depends on the
+//! configuration or on Go's rules: a certificate that is itself in the CA file is trusted, every certificate of the chain
+//! must permit the extended key usage and must not be revoked, and weak signatures are rejected.
 
-use std::cell::Cell;
-
-use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, UnixTime};
-use webpki::{
-    EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeIdIter, RawPublicKeyEntity, VerifiedPath,
-    anchor_from_trusted_cert,
-};
+use evenkeel_x509::Error;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use x509_parser::oid_registry as oid;
 use x509_parser::prelude::{X509Certificate, X509Version};
+use x509_parser::public_key::PublicKey;
+use x509_parser::signature_algorithm::SignatureAlgorithm;
 
-use super::certificate::{self, is_current};
+use super::certificate::{self, is_current, same_name};
 use super::revoked::Revoked;
 
-const UNKNOWN: &str = "it is signed by an unknown authority";
+const UNKNOWN: &str = "certificate signed by unknown authority";
+const MAY_NOT_SIGN: &str = "certificate is not authorized to sign other certificates";
+/// The minimum size of a CA's RSA key.
+const RSA_BITS_MIN: usize = 2048;
+/// The maximum number of certificates that a peer may send in addition to its own.
+const INTERMEDIATES_MAX: usize = 32;
 
 /// The role in which a certificate is presented.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -36,8 +35,6 @@ pub struct Rules<'a> {
     pub trusted: &'a [CertificateDer<'a>],
     /// The revocation lists.
     pub revoked: &'a Revoked,
-    /// The accepted signature algorithms.
-    pub algorithms: &'a [&'a dyn SignatureVerificationAlgorithm],
     /// The role in which the certificate is presented.
     pub role: Role,
     /// The time of the verification.
@@ -46,119 +43,108 @@ pub struct Rules<'a> {
 
 impl Rules<'_> {
     /// Verifies `der`, which was presented with the intermediate certificates `others`. The error is a message for
-    /// operators.
+    /// operators, in Go's words where Go has the same error.
     pub fn verify(&self, der: &CertificateDer<'_>, others: &[CertificateDer<'_>]) -> Result<(), String> {
-        let shown = certificate::parse(der)?;
-        self.check_certificate(&shown).map_err(|why| format!("it {why}"))?;
+        let leaf = certificate::parse(der)?;
+        self.check_certificate(&leaf)?;
         if self.trusted.contains(der) {
             return Ok(());
         }
-        let cas: Vec<_> = self.trusted.iter().filter_map(|der| Some((der, certificate::parse(der).ok()?))).collect();
-        // The file may contain several certificates of a renewed CA. It is enough that one of them may sign.
-        let any_may_sign = |is_issuer: &dyn Fn(&CertificateDer<'_>, &X509Certificate<'_>) -> bool, below| {
-            cas.iter().filter(|(der, ca)| is_issuer(der, ca)).map(|(_, ca)| self.may_sign(ca, below)).reduce(Result::or)
-        };
-        if shown.version() == X509Version::V1 && shown.extensions().is_empty() {
-            let (message, signature) = (shown.tbs_certificate.as_ref(), &shown.signature_value.data);
-            return any_may_sign(
-                &|_, ca| {
-                    ca.subject().as_raw() == shown.issuer().as_raw()
-                        && has_signed(ca, self.algorithms, message, signature)
+        if INTERMEDIATES_MAX < others.len() {
+            return Err(format!("the chain has more than {INTERMEDIATES_MAX} intermediate certificates"));
+        }
+        let intermediates = others.iter().map(|der| certificate::parse(der)).collect::<Result<Vec<_>, _>>()?;
+        let others = Vec::from_iter(others.iter().map(|der| &der[..]));
+        // The file may contain several certificates of a renewed CA. One that is valid for the chain is enough.
+        let mut objections = Vec::new();
+        for (anchor_der, anchor) in self.trusted.iter().filter_map(|der| Some((der, certificate::parse(der).ok()?))) {
+            if !intermediates.iter().chain([&leaf]).any(|issued| same_name(issued.issuer(), anchor.subject())) {
+                continue;
+            }
+            let invalid = |why| format!("the chain to {} is not valid: {why}", anchor.subject());
+            // The lowest rank belongs to the CA that is most likely the issuer.
+            objections.push(match evenkeel_x509::verify(der, &others, anchor_der, self.now.as_secs() as i64) {
+                Ok(path) => match self.check_chain(&leaf, path.iter().map(|at| &intermediates[*at]).chain([&anchor])) {
+                    Ok(()) => return Ok(()),
+                    Err(why) => (0, why),
                 },
-                0,
-            )
-            .unwrap_or_else(|| {
-                Err(format!("{UNKNOWN}: the issuer of an X.509 v1 certificate must be in the CA file"))
+                Err(Error::NotACa) => (1, invalid(MAY_NOT_SIGN)),
+                Err(Error::Invalid(why)) => (1, invalid(why)),
+                Err(Error::BadSignature) => (2, format!("{UNKNOWN} ({})", invalid("signature failure"))),
+                // AWS-LC does not consider such a CA as an issuer.
+                Err(Error::UnknownIssuer) if intermediates.iter().chain([&anchor]).any(lacks_certificate_signing) => {
+                    (1, invalid(MAY_NOT_SIGN))
+                }
+                Err(Error::UnknownIssuer) => continue,
             });
         }
-        let anchors: Vec<_> = cas.iter().filter_map(|(der, _)| anchor_from_trusted_cert(der).ok()).collect();
-        let may_all_sign = |path: &VerifiedPath<'_>| {
-            let mut below = 0;
-            for ca in path.intermediate_certificates() {
-                self.may_sign(&certificate::parse(&ca.der())?, below)?;
-                below += 1;
-            }
-            any_may_sign(&|der, _| anchor_from_trusted_cert(der).as_ref() == Ok(path.anchor()), below)
-                .unwrap_or_else(|| Err(UNKNOWN.to_owned()))
-        };
-        let objection = Cell::new(None);
-        let judge = |path: &VerifiedPath<'_>| {
-            may_all_sign(path).map_err(|why| {
-                objection.set(Some(why));
-                webpki::Error::UnknownIssuer
-            })
-        };
-        let verified = EndEntityCert::try_from(der).and_then(|shown| {
-            shown
-                .verify_for_usage(self.algorithms, &anchors, others, self.now, AnyPurpose, None, Some(&judge))
-                .map(drop)
-        });
-        verified.map_err(|error| {
-            objection.take().unwrap_or_else(|| match error {
-                webpki::Error::UnknownIssuer => UNKNOWN.to_owned(),
-                webpki::Error::CaUsedAsEndEntity => {
-                    "it is a CA certificate (CA:TRUE) and is not in the CA file".to_owned()
-                }
-                error => format!("its chain is not valid: {error}"),
-            })
-        })
+        Err(objections.into_iter().min().map_or_else(|| UNKNOWN.to_owned(), |(_, why)| why))
+    }
+
+    /// Checks the CAs of a valid path, from the issuer of `leaf` to the trust anchor.
+    fn check_chain<'c, 'd: 'c>(
+        &self,
+        mut issued: &'c X509Certificate<'d>,
+        cas: impl Iterator<Item = &'c X509Certificate<'d>>,
+    ) -> Result<(), String> {
+        for (below, ca) in (0..).zip(cas) {
+            // AWS-LC does not apply the path length of a self-signed CA.
+            let may_sign = match ca.basic_constraints() {
+                Ok(Some(it)) => it.value.ca && it.value.path_len_constraint.is_none_or(|max| below <= max),
+                _ => ca.version() == X509Version::V1,
+            };
+            let checked = if may_sign { self.check_certificate(ca) } else { Err(MAY_NOT_SIGN.into()) };
+            checked.and_then(|()| check_strength(issued, ca)).map_err(|why| format!("{why} (CA {})", ca.subject()))?;
+            issued = ca;
+        }
+        Ok(())
     }
 
     /// Checks what every certificate in a chain must satisfy: validity period, revocation and extended key usage.
     fn check_certificate(&self, certificate: &X509Certificate<'_>) -> Result<(), String> {
         if !is_current(certificate, self.now) {
-            let validity = certificate.validity();
-            return Err(format!("has expired or is not yet valid ({} to {})", validity.not_before, validity.not_after));
+            let (from, until) = (certificate.validity().not_before, certificate.validity().not_after);
+            return Err(format!("certificate has expired or is not yet valid: it is valid from {from} to {until}"));
         }
         if self.revoked.contains(certificate) {
-            return Err(format!("is revoked (serial {:x})", certificate.serial));
+            return Err(format!("certificate serial {:x} is revoked", certificate.serial));
         }
-        match (certificate.extended_key_usage().map_err(|_| "is malformed")?.map(|it| it.value), self.role) {
-            (Some(may), Role::Client) if !may.any && !may.client_auth => {
-                Err("lacks the extended key usage clientAuth".into())
-            }
-            (Some(may), Role::Server) if !may.any && !may.server_auth => {
-                Err("lacks the extended key usage serverAuth".into())
-            }
-            _ => Ok(()),
-        }
-    }
-
-    /// Checks that `ca` may sign certificates when there are `below` intermediate CAs under it in the chain.
-    fn may_sign(&self, ca: &X509Certificate<'_>, below: u32) -> Result<(), String> {
-        let is_ca = match ca.basic_constraints() {
-            Ok(Some(it)) => it.value.ca && it.value.path_len_constraint.is_none_or(|most| below <= most),
-            Ok(None) => ca.version() == X509Version::V1,
-            Err(_) => false,
+        let missing = match (certificate.extended_key_usage().map_err(|_| "malformed certificate")?, self.role) {
+            (Some(may), Role::Client) if !may.value.any && !may.value.client_auth => "clientAuth",
+            (Some(may), Role::Server) if !may.value.any && !may.value.server_auth => "serverAuth",
+            _ => return Ok(()),
         };
-        let signs = ca.key_usage().is_ok_and(|usage| usage.is_none_or(|it| it.value.key_cert_sign()));
-        let judged = if is_ca && signs {
-            self.check_certificate(ca)
-        } else {
-            Err("may not sign it, according to its basic constraints or key usage".into())
-        };
-        judged.map_err(|why| format!("{} {why}", ca.subject()))
+        Err(format!("certificate specifies an incompatible key usage: it lacks the extended key usage {missing}"))
     }
 }
 
-/// Accepts any extended key usage, which [`Rules::check_certificate`] checks instead.
-struct AnyPurpose;
-
-impl ExtendedKeyUsageValidator for AnyPurpose {
-    fn validate(&self, mut purposes: KeyPurposeIdIter<'_, '_>) -> Result<(), webpki::Error> {
-        purposes.try_for_each(|purpose| purpose.map(drop))
-    }
+fn lacks_certificate_signing(ca: &X509Certificate<'_>) -> bool {
+    ca.key_usage().is_ok_and(|usage| usage.is_some_and(|usage| !usage.value.key_cert_sign()))
 }
 
-/// Returns whether the key of `signer` produced this signature with one of these algorithms.
-pub fn has_signed(
-    signer: &X509Certificate<'_>,
-    algorithms: &[&dyn SignatureVerificationAlgorithm],
-    message: &[u8],
-    signature: &[u8],
-) -> bool {
-    let key = SubjectPublicKeyInfoDer::from(signer.public_key().raw);
-    RawPublicKeyEntity::try_from(&key).is_ok_and(|key| {
-        algorithms.iter().any(|algorithm| key.verify_signature(*algorithm, message, signature).is_ok())
-    })
+/// Rejects a signature of `ca` on `issued` that could be forged.
+fn check_strength(issued: &X509Certificate<'_>, ca: &X509Certificate<'_>) -> Result<(), String> {
+    let strong = [
+        oid::OID_PKCS1_SHA256WITHRSA,
+        oid::OID_PKCS1_SHA384WITHRSA,
+        oid::OID_PKCS1_SHA512WITHRSA,
+        oid::OID_SIG_ECDSA_WITH_SHA256,
+        oid::OID_SIG_ECDSA_WITH_SHA384,
+        oid::OID_SIG_ECDSA_WITH_SHA512,
+        oid::OID_SIG_ED25519,
+    ];
+    let strong_hashes = [oid::OID_NIST_HASH_SHA256, oid::OID_NIST_HASH_SHA384, oid::OID_NIST_HASH_SHA512];
+    let is_strong = match SignatureAlgorithm::try_from(&issued.signature_algorithm) {
+        Ok(SignatureAlgorithm::RSASSA_PSS(parameters)) => strong_hashes.contains(parameters.hash_algorithm_oid()),
+        _ => strong.contains(&issued.signature_algorithm.algorithm),
+    };
+    if !is_strong {
+        return Err("insecure algorithm: a signature must use SHA-256, SHA-384, SHA-512 or Ed25519".into());
+    }
+    match ca.public_key().parsed() {
+        Ok(PublicKey::RSA(key)) if key.key_size() < RSA_BITS_MIN => {
+            Err(format!("insecure algorithm: an RSA key must have at least {RSA_BITS_MIN} bits"))
+        }
+        _ => Ok(()),
+    }
 }

@@ -5,13 +5,12 @@ use std::sync::Arc;
 use rustls::SignatureScheme;
 use rustls::client::ResolvesClientCert;
 use rustls::crypto::aws_lc_rs::sign::any_supported_type;
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{PrivateKeyDer, UnixTime};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
-use super::certificate;
 use super::reload::{self, Reloading};
+use super::{certificate, pem};
 use crate::config::tls::KeyFiles;
 
 /// Loads the certificate and key, and reloads them whenever the files change.
@@ -35,11 +34,19 @@ pub fn follow(files: &KeyFiles) -> Result<Arc<Reloading<CertifiedKey>>, String> 
 /// Loads a certificate chain and its private key, and checks that they match.
 pub fn load(KeyFiles { cert, key }: &KeyFiles) -> Result<CertifiedKey, String> {
     let chain = certificate::read_all(cert)?;
-    // Do not include the parser's error, which may quote the key.
-    let secret = PrivateKeyDer::from_pem_slice(&reload::read(key)?)
-        .map_err(|_| format!("{key} holds no private key in PEM format, or the key is encrypted"))?;
-    let signer = any_supported_type(&secret).map_err(|_| {
-        format!("{key}: the key must be RSA of 2048 to 8192 bits, ECDSA P-256, P-384 or P-521, or Ed25519")
+    let secret = pem::blocks(&reload::read(key)?).into_iter().find(|(label, _)| label.ends_with("PRIVATE KEY"));
+    let secret = secret.filter(|(label, _)| !label.starts_with("ENCRYPTED")).and_then(|(_, secret)| secret);
+    let secret = secret.ok_or_else(|| format!("{key} holds no private key in PEM format, or the key is encrypted"))?;
+    // As in Go, the label does not decide the format, because some tools write the wrong one.
+    let formats = [
+        PrivateKeyDer::Pkcs8(secret[..].into()),
+        PrivateKeyDer::Pkcs1(secret[..].into()),
+        PrivateKeyDer::Sec1(secret[..].into()),
+    ];
+    let signer = formats.iter().find_map(|secret| any_supported_type(secret).ok()).ok_or_else(|| {
+        format!(
+            "{key}: the key must be unencrypted, and RSA of 2048 to 8192 bits, ECDSA P-256, P-384 or P-521, or Ed25519"
+        )
     })?;
     if signer.public_key().as_deref() != Some(certificate::parse(&chain[0])?.public_key().raw) {
         return Err(format!(

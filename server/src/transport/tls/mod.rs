@@ -9,10 +9,13 @@ mod chain;
 mod ciphers;
 mod expiry;
 mod identity;
+mod pem;
 mod reload;
 mod remote;
+mod replay;
 mod revoked;
 mod self_signed;
+mod server_name;
 mod trust;
 
 use std::io;
@@ -20,9 +23,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use rustls::client::Resumption;
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::ServerName;
 use rustls::server::NoServerSessionStorage;
-use rustls::{ClientConfig, ServerConfig};
+use rustls::sign::CertifiedKey;
+use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::socket::Stream;
@@ -34,10 +39,31 @@ use expiry::Loaded;
 #[derive(Clone)]
 pub struct Tls {
     /// `None` if this configuration is only for outgoing connections.
-    acceptor: Option<TlsAcceptor>,
-    connector: TlsConnector,
+    acceptor: Option<Arc<Acceptor>>,
+    client: Arc<ClientConfig>,
     checks_address: bool,
     files: Arc<[expiry::File]>,
+}
+
+/// The parts from which the configuration of each incoming handshake is built.
+struct Acceptor {
+    provider: Arc<CryptoProvider>,
+    versions: Vec<&'static SupportedProtocolVersion>,
+    trust: Arc<trust::Trust>,
+    own: Arc<reload::Reloading<CertifiedKey>>,
+}
+
+impl Acceptor {
+    fn for_handshake(&self, hides_server_name: bool) -> Result<TlsAcceptor, rustls::Error> {
+        let provider =
+            if hides_server_name { Arc::new(server_name::restoring(&self.provider)) } else { self.provider.clone() };
+        let server = ServerConfig::builder_with_provider(provider).with_protocol_versions(&self.versions)?;
+        let server = server.with_client_cert_verifier(Arc::new(self.trust.for_handshake(hides_server_name)));
+        let mut server = server.with_cert_resolver(self.own.clone());
+        server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec(), b"http/1.0".to_vec()];
+        (server.session_storage, server.send_tls13_tickets) = (Arc::new(NoServerSessionStorage {}), 0);
+        Ok(Arc::new(server).into())
+    }
 }
 
 impl Tls {
@@ -63,19 +89,16 @@ impl Tls {
         let files =
             files.into_iter().filter_map(|(usage, path, loaded)| Some(expiry::File { usage, path: path?, loaded }));
 
-        let server = ServerConfig::builder_with_provider(provider.clone()).with_protocol_versions(&versions);
-        let mut server =
-            server.map_err(|e| e.to_string())?.with_client_cert_verifier(trust.clone()).with_cert_resolver(own);
-        server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec(), b"http/1.0".to_vec()];
-        (server.session_storage, server.send_tls13_tickets) = (Arc::new(NoServerSessionStorage {}), 0);
+        let acceptor = Acceptor { provider: provider.clone(), versions: versions.clone(), trust: trust.clone(), own };
+        acceptor.for_handshake(false).map_err(|e| e.to_string())?;
 
         let client = ClientConfig::builder_with_provider(provider).with_protocol_versions(&versions);
         let client = client.map_err(|e| e.to_string())?.dangerous().with_custom_certificate_verifier(trust);
         let mut client = client.with_client_cert_resolver(as_client);
         (client.alpn_protocols, client.resumption) = (vec![b"h2".to_vec()], Resumption::disabled());
         Ok(Tls {
-            acceptor: Some(Arc::new(server).into()),
-            connector: Arc::new(client).into(),
+            acceptor: Some(Arc::new(acceptor)),
+            client: Arc::new(client),
             checks_address: config.checks_address,
             files: files.collect(),
         })
@@ -99,7 +122,14 @@ impl Tls {
             None => client.with_no_client_auth(),
         };
         client.alpn_protocols = vec![b"h2".to_vec()];
-        Ok(Tls { acceptor: None, connector: Arc::new(client).into(), checks_address: false, files: Arc::default() })
+        Ok(Tls { acceptor: None, client: Arc::new(client), checks_address: false, files: Arc::default() })
+    }
+
+    /// Returns the same configuration for outgoing connections that speak HTTP/1.1.
+    #[must_use]
+    pub fn for_http1(mut self) -> Tls {
+        Arc::make_mut(&mut self.client).alpn_protocols = vec![b"http/1.1".to_vec()];
+        self
     }
 
     /// Exports the expiry times of the certificates in `metrics`. `port` is `client` or `peer`.
@@ -111,6 +141,8 @@ impl Tls {
     /// returns the common name of the client's certificate, if any.
     pub async fn accept(&self, stream: Stream, from: Option<IpAddr>) -> io::Result<(Stream, Option<Arc<str>>)> {
         let acceptor = self.acceptor.as_ref().ok_or(io::ErrorKind::Unsupported)?;
+        let (stream, hides_server_name) = server_name::read_hello(stream).await?;
+        let acceptor = acceptor.for_handshake(hides_server_name).map_err(io::Error::other)?;
         let stream = acceptor.accept(stream).await.map_err(trust::readable)?;
         let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
         if let (true, Some(from), Some(shown)) = (self.checks_address, from, shown) {
@@ -124,6 +156,6 @@ impl Tls {
     /// Performs the client side of the handshake with a server that is expected to be `host`.
     pub async fn connect(&self, stream: Stream, host: &str) -> io::Result<Stream> {
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        Ok(Box::new(self.connector.connect(name, stream).await.map_err(trust::readable)?))
+        Ok(Box::new(TlsConnector::from(self.client.clone()).connect(name, stream).await.map_err(trust::readable)?))
     }
 }

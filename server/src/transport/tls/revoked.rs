@@ -8,21 +8,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use rustls::pki_types::CertificateRevocationListDer;
 use rustls::pki_types::pem::PemObject;
 use x509_parser::asn1_rs::{Any, Oid, oid};
-use x509_parser::prelude::{
-    CertificateRevocationList, FromDer, GeneralName, RevokedCertificate, X509Certificate, X509Name,
-};
+use x509_parser::prelude::{CertificateRevocationList, FromDer, GeneralName, RevokedCertificate, X509Certificate};
 
+use super::certificate::{Name, normalized};
 use super::reload;
 
 /// The extension by which an entry of an indirect CRL names its issuer.
 const CERTIFICATE_ISSUER: Oid<'static> = oid!(2.5.29.29);
 
-/// The type and the value of each attribute of a distinguished name.
-type Issuer = Vec<(Vec<u8>, Vec<u8>)>;
-
 /// The serial numbers of revoked certificates, by issuer.
 #[derive(Debug, Default)]
-pub struct Revoked(BTreeMap<Issuer, BTreeSet<Vec<u8>>>);
+pub struct Revoked(BTreeMap<Name, BTreeSet<Vec<u8>>>);
 
 impl Revoked {
     /// Reads a file with one or more lists, in DER or PEM.
@@ -57,7 +53,7 @@ impl Revoked {
     }
 }
 
-fn named_issuer(entry: &RevokedCertificate<'_>) -> Option<Issuer> {
+fn named_issuer(entry: &RevokedCertificate<'_>) -> Option<Name> {
     let extension = entry.extensions().iter().find(|extension| extension.oid == CERTIFICATE_ISSUER)?;
     let mut names = Any::from_der(extension.value).ok()?.1.data;
     loop {
@@ -66,19 +62,4 @@ fn named_issuer(entry: &RevokedCertificate<'_>) -> Option<Issuer> {
             (rest, _) => names = rest,
         }
     }
-}
-
-/// Tools encode one name in different ways, and a revocation must not be missed because of that. String types, case, spacing and
-/// the order of the attributes are ignored.
-fn normalized(name: &X509Name<'_>) -> Issuer {
-    let attributes = name.iter_attributes().map(|attribute| {
-        let value = match attribute.as_str() {
-            Ok(text) => Vec::from_iter(text.split_whitespace()).join(" ").to_lowercase().into_bytes(),
-            Err(_) => attribute.as_slice().to_vec(),
-        };
-        (attribute.attr_type().as_bytes().to_vec(), value)
-    });
-    let mut issuer: Issuer = attributes.collect();
-    issuer.sort_unstable();
-    issuer
 }

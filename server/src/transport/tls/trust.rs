@@ -6,19 +6,26 @@ use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme};
+use rustls::{
+    AlertDescription, CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme,
+};
+use webpki::RawPublicKeyEntity;
 use x509_parser::prelude::X509Certificate;
 
 use super::certificate::{self, Hosts, common_name};
-use super::chain::{Role, Rules, has_signed};
+use super::chain::{Role, Rules};
 use super::reload::Reloading;
 use super::revoked::Revoked;
+use super::server_name;
 use crate::config::tls::{Allowed, TlsConfig};
 
+/// If the names of the CAs take more than this, they are not sent, because clients limit the size of a handshake message.
+const HINT_BYTES_MAX: usize = 16 << 10;
+
 /// Verifies both client and server certificates against the same files.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Trust {
     pub(super) trusted: Arc<Reloading<Vec<CertificateDer<'static>>>>,
     revoked: Arc<Reloading<Revoked>>,
@@ -26,6 +33,11 @@ pub struct Trust {
     asks_clients: bool,
     pub(super) takes_any_server: bool,
     algorithms: WebPkiSupportedAlgorithms,
+    has_ca_file: bool,
+    /// The CA names to send in one handshake.
+    hints: Vec<DistinguishedName>,
+    /// Whether that handshake has a [hidden server name](server_name).
+    hides_server_name: bool,
 }
 
 impl Trust {
@@ -44,7 +56,26 @@ impl Trust {
             asks_clients: config.client_cert_auth,
             takes_any_server: config.self_signed_years.is_some(),
             algorithms,
+            has_ca_file: config.trusted_ca_file.is_some(),
+            hints: Vec::new(),
+            hides_server_name: false,
         })
+    }
+
+    /// Returns the verifier for one incoming handshake. It names the CAs that are trusted now, so that a client with
+    /// several certificates can choose the right one.
+    pub fn for_handshake(&self, hides_server_name: bool) -> Trust {
+        let (trusted, mut hints) = (self.trusted.get(), Vec::new());
+        for known in trusted.iter().filter(|_| self.has_ca_file).flat_map(|der| certificate::parse(der)) {
+            hints.push(known.subject().as_raw().to_vec());
+            // A client's own certificate can be in the file, and the client selects it by its issuer.
+            hints.extend((!known.is_ca()).then(|| known.issuer().as_raw().to_vec()));
+        }
+        hints.dedup();
+        if HINT_BYTES_MAX < hints.iter().map(Vec::len).sum() {
+            hints.clear();
+        }
+        Trust { hints: hints.into_iter().map(Into::into).collect(), hides_server_name, ..self.clone() }
     }
 
     fn verify(
@@ -56,14 +87,18 @@ impl Trust {
     ) -> Result<(), Error> {
         let shown = parse(der)?;
         let (trusted, revoked) = (self.trusted.get(), self.revoked.get());
-        let rules = Rules { trusted: &trusted, revoked: &revoked, algorithms: self.algorithms.all, role, now };
+        let rules = Rules { trusted: &trusted, revoked: &revoked, role, now };
         rules.verify(der, others).map_err(|why| refusal(&shown, &why))?;
         let is_allowed = match &self.allowed {
             Allowed::Any => true,
-            Allowed::CommonNames(names) => names.iter().any(|name| Some(name.as_str()) == common_name(&shown)),
+            Allowed::CommonNames(names) => common_name(&shown).is_some_and(|name| names.contains(&name)),
             Allowed::Hosts(hosts) => hosts.iter().any(|host| Hosts::of(&shown).contain(host)),
         };
-        if is_allowed { Ok(()) } else { Err(refusal(&shown, "it has none of the allowed names")) }
+        if is_allowed {
+            Ok(())
+        } else {
+            Err(refusal(&shown, "client certificate authentication failed: it has none of the allowed names"))
+        }
     }
 
     /// Verifies a TLS 1.2 handshake signature. The function in rustls supports only X.509 version 3 certificates.
@@ -74,7 +109,12 @@ impl Trust {
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         let algorithms = self.algorithms.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
-        match has_signed(&parse(shown)?, algorithms.map_or(&[], |(_, all)| all), message, signed.signature()) {
+        let (shown, algorithms) = (parse(shown)?, algorithms.map_or(&[][..], |(_, all)| all));
+        let key = SubjectPublicKeyInfoDer::from(shown.public_key().raw);
+        let key = RawPublicKeyEntity::try_from(&key).map_err(|_| CertificateError::BadEncoding)?;
+        let message = if self.hides_server_name { server_name::restored(message) } else { message.into() };
+        match algorithms.iter().any(|algorithm| key.verify_signature(*algorithm, &message, signed.signature()).is_ok())
+        {
             true => Ok(HandshakeSignatureValid::assertion()),
             false => Err(CertificateError::BadSignature.into()),
         }
@@ -86,17 +126,37 @@ fn parse(der: &[u8]) -> Result<X509Certificate<'_>, Error> {
 }
 
 fn refusal(shown: &X509Certificate<'_>, why: &str) -> Error {
-    let reason =
-        io::Error::other(format!("the certificate of {}, issued by {}: {why}", shown.subject(), shown.issuer()));
+    let (subject, issuer) = (shown.subject(), shown.issuer());
+    let reason = io::Error::other(format!(
+        "tls: failed to verify certificate: x509: {why}; this is the certificate of {subject}, issued by {issuer}"
+    ));
     CertificateError::Other(OtherError(Arc::new(reason))).into()
 }
 
-/// Unwraps our own verification message from a handshake error. rustls would print it as nested Rust types.
+/// Words a handshake error for operators. It starts with Go's text for the same failure, which is what they search for.
 pub fn readable(error: io::Error) -> io::Error {
-    match error.get_ref().and_then(|inner| inner.downcast_ref()) {
-        Some(Error::InvalidCertificate(CertificateError::Other(reason))) => io::Error::other(reason.0.to_string()),
-        _ => error,
-    }
+    use AlertDescription::*;
+    let in_go = match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        // rustls would print our own message as nested Rust types.
+        Some(Error::InvalidCertificate(CertificateError::Other(reason))) => {
+            return io::Error::other(reason.0.to_string());
+        }
+        Some(Error::NoCertificatesPresented) => "tls: client didn't provide a certificate",
+        Some(Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType)) => {
+            "tls: first record does not look like a TLS handshake"
+        }
+        Some(Error::AlertReceived(BadCertificate | CertificateUnknown | UnknownCA)) => {
+            "remote error: tls: bad certificate"
+        }
+        Some(Error::AlertReceived(CertificateRequired)) => "remote error: tls: certificate required",
+        Some(Error::AlertReceived(ProtocolVersion)) => "remote error: tls: protocol version not supported",
+        Some(Error::AlertReceived(HandshakeFailure)) => "remote error: tls: handshake failure",
+        Some(Error::PeerIncompatible(_)) => {
+            "tls: no protocol version or cipher suite supported by both client and server"
+        }
+        _ => return error,
+    };
+    io::Error::new(error.kind(), format!("{in_go} ({error})"))
 }
 
 impl ClientCertVerifier for Trust {
@@ -104,9 +164,8 @@ impl ClientCertVerifier for Trust {
         self.asks_clients
     }
 
-    /// Sends no CA hints, because the CAs can be reloaded. Clients then present whichever certificate they have.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &[]
+        &self.hints
     }
 
     fn verify_client_cert(
@@ -156,7 +215,7 @@ impl ServerCertVerifier for Trust {
             if !hosts.contain(&name) {
                 return Err(refusal(
                     &parse(shown)?,
-                    &format!("it is valid for {:?} and {:?}, not {name}", hosts.addresses, hosts.names),
+                    &format!("certificate is valid for {:?} and {:?}, not {name}", hosts.addresses, hosts.names),
                 ));
             }
         }

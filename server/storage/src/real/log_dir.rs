@@ -2,9 +2,10 @@
 //! checkpoint writes do not delay WAL syncs.
 //!
 //! The data directory records the location: its `wal` entry is a symbolic link, created before the first WAL write. The
-//! flag must agree with the link. This module never moves a WAL or changes the link of a member that has data, because
-//! a stale copy of a WAL cannot be told from the current one. The owner of a WAL is verified later, when its segments
-//! are opened.
+//! flag must agree with the link. This module never moves a WAL, because a stale copy of a WAL cannot be told from the
+//! current one. Restore procedures do move both directories, so the link is relative if the WAL is inside the data
+//! directory, and it follows the flag if it leads to no WAL and the named one does not belong to another data directory.
+//! The member that wrote a WAL is verified later, when its segments are opened.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -63,9 +64,10 @@ impl RealDisk {
         let inside = std::path::absolute(root.join(WAL_DIR)).map_err(unusable(root))?;
         let wanted = wanted.map(|dir| std::path::absolute(dir).map_err(unusable(dir))).transpose()?;
         let is_new = !has_files(&root.join(CHECKPOINT_DIR))? && !has_files(&inside)?;
-        if !is_new {
+        let has_moved = !is_new && wanted.as_deref().map_or(Ok(false), |wanted| has_moved(root, &inside, wanted))?;
+        if !is_new && !has_moved {
             agree(&inside, wanted.as_deref())?;
-        } else if inside.is_symlink() && inside.join(LOCK).exists() {
+        } else if is_new && inside.is_symlink() && inside.join(LOCK).exists() {
             // The link is left over from a start that did not complete the bootstrap.
             fs::remove_file(&inside).map_err(unusable(&inside))?;
         }
@@ -85,10 +87,10 @@ impl RealDisk {
                 dir.display()
             )),
         })?;
-        if is_new && !is_same(&inside, &wanted) {
+        if (is_new || has_moved) && !is_same(&inside, &wanted) {
             // If the directory exists, it is empty. If the removal fails, creating the link reports the error.
             let _ = fs::remove_file(&inside).or_else(|_| fs::remove_dir(&inside));
-            let linked = std::os::unix::fs::symlink(&wanted, &inside);
+            let linked = std::os::unix::fs::symlink(link_target(root, &wanted), &inside);
             linked.and_then(|()| fs::File::open(root)?.sync_all()).map_err(unusable(&inside))?;
         }
         match fs::write(wanted.join(WAL_GUARD), owner_mark(root)?) {
@@ -129,9 +131,25 @@ fn owner_mark(root: &Path) -> Result<String, LogDirError> {
     Ok(format!("{}\n", root.metadata().map_err(unusable(root))?.ino()))
 }
 
+/// Returns whether the member's WAL is no longer where the data directory records it, but in `wanted`.
+fn has_moved(root: &Path, inside: &Path, wanted: &Path) -> Result<bool, LogDirError> {
+    // A WAL that was inside its data directory has no owner mark.
+    let owner = fs::read_to_string(wanted.join(WAL_GUARD)).unwrap_or_default();
+    let is_ours = if inside.is_symlink() { owner == owner_mark(root)? } else { owner.is_empty() };
+    Ok(is_ours && !has_files(inside)? && has_files(wanted)?)
+}
+
+/// Returns the target of the link to `wanted`. It is relative if `wanted` is inside the parent of `root`, which is the
+/// directory that operators move and copy.
+fn link_target(root: &Path, wanted: &Path) -> PathBuf {
+    let below = || Some(wanted.canonicalize().ok()?.strip_prefix(root.canonicalize().ok()?.parent()?).ok()?.to_owned());
+    below().filter(|_| root.ends_with("member")).map_or_else(|| wanted.to_owned(), |below| Path::new("..").join(below))
+}
+
 /// Checks that `--wal-dir` agrees with the location recorded in the data directory.
 fn agree(inside: &Path, wanted: Option<&Path>) -> Result<(), LogDirError> {
-    let (link, has_log) = (fs::read_link(inside).ok(), has_files(inside)?);
+    let link = fs::read_link(inside).ok().map(|link| inside.with_file_name("").join(link));
+    let has_log = has_files(inside)?;
     let (place, shown) = (link.as_deref().unwrap_or(inside).display(), inside.display());
     let if_moved = format!("if you have moved the WAL, update the link: ln -sfT NEW-PLACE {shown}");
     // If an operator created the link instead of using the flag, its target has no lock file.

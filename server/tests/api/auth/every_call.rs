@@ -69,17 +69,15 @@ Auth/RoleList              root
 Auth/RoleGrantPermission   root     name: 'new' perm { key: 'a' }
 Auth/RoleRevokePermission  root     role: 'new' key: 'a'
 Auth/RoleDelete            root     role: 'new'
-Lock/Lock                  absent
-Lock/Unlock                absent
-Election/Campaign          absent
-Election/Proclaim          absent
-Election/Leader            absent
-Election/Observe           absent
-Election/Resign            absent
+Lock/Lock                  root     name: 'a'
+Lock/Unlock                root     key: 'a/1'
+Election/Campaign          root     name: 'b'
+Election/Proclaim          root     leader { name: 'b' key: 'b/1' rev: 1 }
+Election/Leader            reader   name: 'b'
+Election/Observe           reader   name: 'b'
+Election/Resign            root     leader { name: 'b' key: 'b/1' rev: 1 }
 Auth/AuthEnable            root
 Auth/AuthDisable           root";
-
-const ABSENT: &str = "Unimplemented: unknown service";
 
 fn calls() -> impl Iterator<Item = (&'static str, &'static str, String)> {
     CALLS.trim().lines().map(|line| {
@@ -89,7 +87,7 @@ fn calls() -> impl Iterator<Item = (&'static str, &'static str, String)> {
 }
 
 /// Where a server does not do as the table says.
-async fn deviations(mut cluster: Cluster, with_absent: bool) -> Vec<String> {
+async fn deviations(mut cluster: Cluster) -> Vec<String> {
     let nobody = with_users(&mut cluster).await;
     let mut callers =
         vec![("nobody", nobody.clone(), NO_NAME), ("a wrong token", nobody.with("token", "wrong.1"), BAD_TOKEN)];
@@ -100,14 +98,18 @@ async fn deviations(mut cluster: Cluster, with_absent: bool) -> Vec<String> {
     let leases = [1, 2, 3].map(|id| format!("Lease/LeaseGrant ID: {id} TTL: 600\n")).concat();
     logged_in(&nobody, "root").await.script(&(leases + "KV/Put key: 'a' lease: 1\nKV/Put key: 'z' lease: 3")).await;
     let mut found = Vec::new();
-    for (name, who, request) in calls().filter(|(_, who, _)| with_absent || *who != "absent") {
+    for (name, who, request) in calls() {
         for (caller, client, refusal) in &callers {
             let may = who == "anybody" || who == "users" && USERS.contains(caller) || ["root", who].contains(caller);
-            let expected = if who == "absent" { Some(ABSENT) } else { (!may).then_some(*refusal) };
+            let expected = (!may).then_some(*refusal);
             // A watch is refused in an answer.
             let said =
                 client.call(name, &request).await.map_or_else(|error| error, |answer| answer.replace(" desc =", ":"));
-            if [NO_NAME, BAD_TOKEN, DENIED, ABSENT].into_iter().find(|refusal| said.contains(refusal)) != expected {
+            // The Lock and Election services give every error the code `Unknown`.
+            let has_code = !name.starts_with("Lock/") && !name.starts_with("Election/");
+            let is_said =
+                |refusal: &&str| said.contains(if has_code { refusal } else { refusal.split_once(':').unwrap().1 });
+            if [NO_NAME, BAD_TOKEN, DENIED].into_iter().find(is_said) != expected {
                 found.push(format!("{name} {request}, by {caller}: {said:.100}"));
             }
         }
@@ -119,13 +121,17 @@ async fn deviations(mut cluster: Cluster, with_absent: bool) -> Vec<String> {
 async fn every_call_is_for_those_whom_the_table_names() {
     let listed: BTreeSet<&str> = calls().map(|(name, ..)| name).collect();
     assert_eq!(listed, METHODS.iter().map(|(name, _)| name.as_str()).collect(), "each call has a row");
-    assert_eq!(deviations(cluster(1, &[]), true).await, [""; 0]);
+    assert_eq!(deviations(cluster(1, &[])).await, [""; 0]);
 }
 
 #[tokio::test]
-async fn etcd_agrees_with_the_table_but_for_one_row() {
+async fn etcd_agrees_with_the_table_except_for_the_documented_rows() {
     let Some(etcd) = reference("etcd") else { return };
     let mut cluster = cluster(1, &[]);
     cluster.nodes[0].program = etcd;
-    assert_eq!(deviations(cluster, false).await, [format!("Auth/AuthStatus , by a wrong token: {BAD_TOKEN}")]);
+    let mut found = deviations(cluster).await;
+    // etcd ends an unauthorized observation without an error, and does not read a key before it unlocks it.
+    found.retain(|it| !(it.starts_with("Election/Observe") && it.ends_with("the stream has ended")));
+    found.retain(|it| !it.starts_with("Lock/Unlock key: 'a/1', by writer: header"));
+    assert_eq!(found, [format!("Auth/AuthStatus , by a wrong token: {BAD_TOKEN}")]);
 }

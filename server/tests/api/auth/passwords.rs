@@ -130,12 +130,19 @@ async fn a_client_that_retries_an_old_password_does_not_block_the_correct_one() 
 async fn a_new_password_is_neither_empty_nor_cut_and_a_short_one_is_warned_of() {
     let mut cluster = cluster(1, &[]);
     let root = logged_in(&with_users(&mut cluster).await, "root").await;
-    for (length, fault) in [(0, "password is empty"), (73, "exceeds 72 bytes")] {
-        for (call, name) in [("Auth/UserAdd", "new"), ("Auth/UserChangePassword", "root")] {
-            let said = root.call(call, &format!("name: '{name}' password: '{}'", "x".repeat(length))).await;
-            assert!(said.unwrap_err().contains(fault));
-        }
+    for (call, name, length, fault) in [
+        ("Auth/UserChangePassword", "root", 0, "password is empty"),
+        ("Auth/UserChangePassword", "root", 73, "exceeds 72 bytes"),
+        ("Auth/UserAdd", "new", 73, "exceeds 72 bytes"),
+    ] {
+        let said = root.call(call, &format!("name: '{name}' password: '{}'", "x".repeat(length))).await;
+        assert!(said.unwrap_err().contains(fault));
     }
+    // A new user with an empty password cannot log in until it gets one.
+    root.ok("Auth/UserAdd", "name: 'certified'").await;
+    log_in(&root, "certified", "").await.unwrap_err();
+    root.ok("Auth/UserChangePassword", "name: 'certified' password: 'a password'").await;
+    log_in(&root, "certified", "a password").await.unwrap();
     root.ok("Auth/UserAdd", &format!("name: 'long' password: '{:x>72}'", "a")).await;
     log_in(&root, "long", &format!("{:x>72}", "a")).await.unwrap();
     log_in(&root, "long", &format!("{:x>72}", "b")).await.unwrap_err();

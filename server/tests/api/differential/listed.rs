@@ -201,9 +201,15 @@ fn streamed(answer: &Value) -> impl Iterator<Item = &Value> {
     list(&answer["pieces"]).iter().flat_map(|piece| list(&piece["range_response"]["kvs"]))
 }
 
-/// Ours has each key once, in key order.
+/// Ours is sorted as a whole.
 fn stream_sorted(call: &Call<'_>, ours: &mut Value, etcds: &mut Value) {
-    let ascends = streamed(ours).is_sorted_by(|a, b| text(&a["key"]) < text(&b["key"]));
+    let ascends = match number(&call.request["sort_target"]) {
+        target @ 1..=3 => {
+            let field = ["version", "create_revision", "mod_revision"][target as usize - 1];
+            streamed(ours).is_sorted_by_key(|row| number(&row[field]))
+        }
+        _ => streamed(ours).is_sorted_by_key(|row| text(&row["value"])),
+    };
     let both_have_rows = streamed(ours).zip(streamed(etcds)).next().is_some();
     all_if(number(&call.request["sort_target"]) != 0 && ascends && both_have_rows, ours, etcds);
 }

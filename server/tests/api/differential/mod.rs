@@ -1,8 +1,9 @@
 //! Differential tests: the same requests are sent to Evenkeel and to the reference etcd, and the responses are compared
-//! field by field. See `docs/answers.md`.
+//! field by field. A quarter of the requests go through the JSON gateways. See `docs/answers.md`.
 
 mod cases;
 mod fields;
+mod gateway;
 mod grammar;
 mod known;
 mod listed;
@@ -19,8 +20,6 @@ use crate::support::rpc::METHODS;
 const USUAL_CALLS: usize = 3_000;
 /// Calls to one pair of servers. Then a new pair gets the next seed.
 const SESSION_CALLS: usize = 4_000;
-/// Services that `docs/etcd.md` lists as missing.
-const NOT_SERVED: [&str; 2] = ["Lock/", "Election/"];
 
 fn setting(name: &str, usual: usize) -> usize {
     std::env::var(name).map_or(usual, |text| text.parse().unwrap_or_else(|_| panic!("{name} must be a number")))
@@ -39,7 +38,7 @@ async fn random_requests_are_answered_as_by_etcd_but_for_what_is_listed() {
     }
     println!("{tally}");
     assert!(tally.left.is_empty(), "mend these, or list them:\n{}", tally.left.join("\n"));
-    for (method, _) in METHODS.iter().filter(|(name, _)| !NOT_SERVED.iter().any(|service| name.starts_with(service))) {
+    for (method, _) in METHODS.iter() {
         assert!(calls < USUAL_CALLS || tally.outcomes.contains_key(method), "{method} was never called");
     }
 }

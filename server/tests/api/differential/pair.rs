@@ -12,6 +12,7 @@ use crate::support::{Cluster, TIMEOUT, reference};
 
 pub struct Pair {
     pub clients: [Rpc; 2],
+    pub endpoints: [String; 2],
     /// What both advertise, so that their ids are equal.
     pub url: String,
     _servers: [Cluster; 2],
@@ -40,7 +41,8 @@ impl Pair {
         servers[0].nodes[0].terminate();
         servers[0].start();
         let clients = servers.each_ref().map(|server| Rpc::to(&server.nodes[0].endpoint));
-        Some(Pair { clients, url, _servers: servers, ports })
+        let endpoints = servers.each_ref().map(|server| server.nodes[0].endpoint.clone());
+        Some(Pair { clients, endpoints, url, _servers: servers, ports })
     }
 
     /// For a member that never starts: whoever dials it reaches this process.
@@ -72,7 +74,7 @@ pub async fn ask(client: &Rpc, name: &str, request: &str) -> Value {
     let answer = async {
         let (mut answers, mut pieces) = (client.open(name, request).await?, Vec::new());
         while let Some(piece) = next(&mut answers).await? {
-            if method(name).is_client_streaming() || name == "Health/Watch" {
+            if method(name).is_client_streaming() || ["Health/Watch", "Election/Observe"].contains(&name) {
                 return Ok(piece);
             }
             pieces.push(piece);

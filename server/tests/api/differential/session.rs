@@ -9,6 +9,7 @@ use rand_xoshiro::SplitMix64;
 use serde_json::{Value, json};
 
 use super::fields::{has_empty_range, number, text, tree};
+use super::gateway;
 use super::grammar::expand;
 use super::known::Known;
 use super::listed::{Call, changed_twice, depth, fails};
@@ -101,6 +102,9 @@ impl<'a> Session<'a> {
             return Box::pin(self.watch(caller)).await;
         }
         let fields = tree(&parsed(method, request));
+        if ["Lock/Lock", "Election/Campaign"].contains(&method) {
+            return Box::pin(self.queue(caller, method, request, &fields)).await;
+        }
         match self.parts_them(caller, method, &fields) {
             Some(name) => *self.tally.not_sent.entry(name).or_default() += 1,
             None => _ = self.call_parsed(caller, method, request, &fields).await,
@@ -133,11 +137,13 @@ impl<'a> Session<'a> {
         self.known.has_auth && caller != ROOT
     }
 
+    fn token(&self, caller: &str, side: usize) -> Option<&str> {
+        (!caller.is_empty()).then(|| self.known.tokens.get(caller).map_or("nonsense", |tokens| text(&tokens[side])))
+    }
+
     fn clients(&self, caller: &str) -> [Rpc; 2] {
-        [0, 1].map(|side| match (&self.pair.clients[side], self.known.tokens.get(caller)) {
-            (client, _) if caller.is_empty() => client.clone(),
-            (client, tokens) => client.with("token", tokens.map_or("nonsense", |tokens| text(&tokens[side]))),
-        })
+        let with_token = |side, client: &Rpc| self.token(caller, side).map(|token| client.with("token", token));
+        [0, 1].map(|side| with_token(side, &self.pair.clients[side]).unwrap_or(self.pair.clients[side].clone()))
     }
 
     fn compare(&mut self, caller: &str, method: &str, request: &str, fields: &Value, answers: &[Value; 2]) {
@@ -161,8 +167,14 @@ impl<'a> Session<'a> {
     async fn call_parsed(&mut self, caller: &str, method: &str, request: &str, fields: &Value) -> Value {
         let chosen = self.known.ids.iter().find(|[_, etcds]| *etcds == fields["ID"] || *etcds == fields["targetID"]);
         let own = chosen.map_or(request.into(), |[ours, etcds]| request.replace(&etcds.to_string(), &ours.to_string()));
-        let [ours, etcd] = self.clients(caller);
-        let answers: [Value; 2] = tokio::join!(ask(&ours, method, &own), ask(&etcd, method, request)).into();
+        let (clients, style) = (self.clients(caller), self.random.random::<u8>());
+        let is_json = style < 64 && gateway::route(method).is_some();
+        let send = async |side: usize, request| match is_json {
+            true => gateway::ask(&self.pair.endpoints[side], self.token(caller, side), method, request, style).await,
+            false => ask(&clients[side], method, request).await,
+        };
+        let answers: [Value; 2] = tokio::join!(send(0, &own), send(1, request)).into();
+        self.tally.through_gateway += usize::from(is_json);
         let is_done = answers.iter().all(|answer| answer["error"].is_null());
         if is_done {
             self.known.learn(method, fields, &answers);
@@ -198,6 +210,32 @@ impl<'a> Session<'a> {
             }
             _ => {}
         }
+    }
+
+    /// Joins an empty queue, uses the key and leaves the queue empty again, so that no call ever waits. See
+    /// `lock-rewrites-key`.
+    async fn queue(&mut self, caller: &str, method: &str, request: &str, fields: &Value) {
+        let (name, lease) = (text(&fields["name"]), number(&fields["lease"]));
+        let won = self.call_parsed(caller, method, request, fields).await;
+        // etcd's service renews the lease in the background, if it is quick enough.
+        self.call(ROOT, "Lease/LeaseKeepAlive", &format!("ID: {lease}")).await;
+        if !won["error"].is_null() {
+            return;
+        }
+        let (key, rev) = (text(won.get("key").unwrap_or(&won["leader"]["key"])), number(&won["header"]["revision"]));
+        self.call(caller, "Election/Observe", &format!("name: '{name}'")).await;
+        for _ in 0..self.random.random_range(1..6) {
+            let rev = rev + i64::from(self.random.random_ratio(1, 4));
+            let leader = format!("leader {{ name: '{name}' key: '{key}' rev: {rev} lease: {lease} }}");
+            let (method, request) = match self.random.random_range(0..6) {
+                0 => ("Lock/Unlock", format!("key: '{key}'")),
+                1 => ("Election/Resign", leader),
+                2 | 3 => ("Election/Proclaim", format!("{leader} {}", self.filled("value: $VALUE"))),
+                _ => ("Election/Leader", format!("name: '{name}'")),
+            };
+            self.call(caller, method, &request).await;
+        }
+        self.call(ROOT, "KV/DeleteRange", &format!("key: '{key}'")).await;
     }
 
     /// One stream: watchers come and go, others begin in the past or future, keys change, and all that was said is compared.

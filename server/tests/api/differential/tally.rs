@@ -14,6 +14,7 @@ const FIELDS_SHOWN_MAX: usize = 5;
 #[derive(Default)]
 pub struct Tally {
     pub calls: usize,
+    pub through_gateway: usize,
     pub events: usize,
     /// By method, as etcd answered.
     pub outcomes: BTreeMap<String, BTreeMap<String, usize>>,
@@ -59,6 +60,7 @@ impl fmt::Display for Tally {
         writeln!(f, "Listed in docs/answers.md:")?;
         self.listed.iter().try_for_each(|(name, count)| writeln!(f, "{count:7} {name}"))?;
         self.not_sent.iter().try_for_each(|(name, count)| writeln!(f, "{count:7} {name}: drawn, not sent"))?;
+        writeln!(f, "{} calls went through the JSON gateway", self.through_gateway)?;
         write!(f, "{} calls, {} watch events, {} not listed", self.calls, self.events, self.left.len())
     }
 }

@@ -44,13 +44,13 @@ fn every_port_takes_a_good_certificate_and_no_other() {
     let without_key = |identity: &Identity| Identity { key: indirect.key.clone(), ..identity.clone() };
     let bad = [
         (Ca::new("other").issue(|_| {}), "unknown authority"),
-        (namesake.issue(|_| {}), "Signature"),
-        (namesake.issue_version_1(), "unknown authority"),
-        (ended.issue(|_| {}), "CN=ended has expired"),
-        (no_ca.issue(|_| {}), "may not sign"),
-        (no_ca.issue_version_1(), "may not sign"),
+        (namesake.issue(|_| {}), "signature failure"),
+        (namesake.issue_version_1(), "signature failure"),
+        (ended.issue(|_| {}), "CN=ended is not valid: certificate has expired"),
+        (no_ca.issue(|_| {}), "not authorized to sign"),
+        (no_ca.issue_version_1(), "not authorized to sign"),
         (indirect.clone(), "unknown authority"),
-        (ca.issue(|it| it.not_after = date_time_ymd(2001, 1, 1)), "it has expired"),
+        (ca.issue(|it| it.not_after = date_time_ymd(2001, 1, 1)), "x509: certificate has expired"),
         (ca.issue(|it| it.not_before = date_time_ymd(3000, 1, 1)), "is not yet valid"),
         (ca.issue(|it| it.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth]), "clientAuth"),
         (without_key(&good), "BadSignature"),
@@ -81,7 +81,7 @@ fn a_ca_vouches_only_as_far_as_it_may_whether_it_is_in_the_file_or_comes_along()
     type Limit = fn(&mut CertificateParams);
     let limits: [(Limit, &str); 3] = [
         (|ca| ca.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth], "clientAuth"),
-        (|ca| ca.key_usages = vec![KeyUsagePurpose::DigitalSignature], "may not sign"),
+        (|ca| ca.key_usages = vec![KeyUsagePurpose::DigitalSignature], "not authorized to sign"),
         (|ca| ca.serial_number = Some(7.into()), "is revoked"),
     ];
     let (ca, flat) = (Ca::new("ca"), Ca::odd("flat", |ca| ca.is_ca = IsCa::Ca(BasicConstraints::Constrained(0))));
@@ -89,7 +89,8 @@ fn a_ca_vouches_only_as_far_as_it_may_whether_it_is_in_the_file_or_comes_along()
         let leaf = ca.issue(|_| {});
         Identity { certificates: leaf.certificates + &ca.pem(), key: leaf.key }
     };
-    let (mut trusted, mut bad) = (ca.pem() + &flat.pem(), vec![(through(flat.intermediate(|_| {})), "may not sign")]);
+    let (mut trusted, mut bad) =
+        (ca.pem() + &flat.pem(), vec![(through(flat.intermediate(|_| {})), "not authorized to sign")]);
     let lists = [&ca, &Ca::new("listed")].map(|issuer| issuer.revoke(7).pem().unwrap()).concat();
     for (limit, reason) in limits {
         let listed = Ca::odd("listed", limit);
@@ -153,7 +154,7 @@ fn a_revocation_matches_issuer_and_serial() {
     node.add(&format!("--client-crl-file={}", file(node, "crl").display()));
     cluster.start();
     for (ca, revoked, valid) in [(&issuing, 9, 5), (&other, 5, 9)] {
-        refused(&mut cluster.nodes[0], &url, &client(ca, revoked), "it is revoked");
+        refused(&mut cluster.nodes[0], &url, &client(ca, revoked), &format!("serial {revoked} is revoked"));
         served(&url, &client(ca, valid)).unwrap();
     }
 }
@@ -173,8 +174,8 @@ fn names_must_be_allowed_and_members_must_come_from_where_they_say() {
     let stranger = ca.issue(|it| it.distinguished_name.push(DnType::CommonName, "stranger"));
     refused(node, &peers, &ca.client(Some(&stranger), &TLS13), "none of the allowed names");
     served(&peers, &of("localhost")).unwrap();
-    refused(node, &peers, &of("127.0.0.9"), "not 127.0.0.1");
-    refused(node, &peers, &of("*.example.invalid"), "not 127.0.0.1");
+    refused(node, &peers, &of("127.0.0.9"), "does not match any of DNSNames");
+    refused(node, &peers, &of("*.example.invalid"), "does not match any of DNSNames");
     node.kill();
     node.add("--peer-skip-client-san-verification");
     cluster.start();

@@ -4,6 +4,7 @@ mod clients;
 mod expiry;
 mod members;
 pub mod pki;
+mod variants;
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -21,7 +22,7 @@ fn file(node: &Node, ending: &str) -> PathBuf {
 }
 
 /// Members with mutual TLS on all ports, by the flags that kubeadm sets; not started.
-fn secured(size: usize, ca: &Ca) -> Cluster {
+pub fn secured(size: usize, ca: &Ca) -> Cluster {
     let mut cluster = Cluster::new(size);
     for node in &mut cluster.nodes {
         node.rewrite_urls("http:", "https:");

@@ -411,3 +411,29 @@ fn memory_returns_after_a_burst_on_a_large_machine_also_when_it_is_locked() {
     drop((sockets, headers));
     until("it has returned", || status_figure(&cluster, "RssAnon:") < before + KEPT_KIB_MAX);
 }
+
+#[test]
+fn the_window_of_a_distant_client_grows_only_if_the_budget_can_afford_it() {
+    const INITIAL_WINDOW_SIZE: [u8; 2] = [0, 4];
+    for (flags, expected) in [("", Some(128 << 10)), ("--max-bytes-in-flight=16777216", None)] {
+        let cluster = ours(flags);
+        let mut socket = Socket(tcp(&cluster.nodes[0].endpoint));
+        socket.send(&frames::preface(frames::WIDE));
+        socket.until(frames::SETTINGS);
+        // The member takes the time until this acknowledgment as the round trip.
+        std::thread::sleep(Duration::from_millis(50));
+        socket.send(&frame(frames::SETTINGS, frames::ACK, 0, &[]));
+        let (request, mut announced) = (put(100_000), None);
+        let (first, rest) = request.split_at(frames::FRAME_BYTES);
+        socket.begin(1, "KV/Put");
+        socket.send(&frame(DATA, 0, 1, first));
+        until("the request is admitted", || request.len() <= metric(&cluster, "evenkeel_limit_used"));
+        rest.chunks(frames::FRAME_BYTES).for_each(|chunk| socket.send(&frame(DATA, 0, 1, chunk)));
+        socket.send(&frame(DATA, END_STREAM, 1, &[]));
+        for next in socket.take_while(|next| next.kind != DATA).filter(|next| next.kind == frames::SETTINGS) {
+            let value = next.payload.chunks(6).find_map(|setting| setting.strip_prefix(&INITIAL_WINDOW_SIZE));
+            announced = value.map(|value| u32::from_be_bytes(value.try_into().unwrap())).or(announced);
+        }
+        assert_eq!(announced, expected, "{flags}");
+    }
+}

@@ -1,5 +1,6 @@
 //! End-to-end tests of the effects of flags. Flag parsing is tested next to the flag table.
 
+mod deployments;
 mod http;
 mod listed;
 mod logs;

@@ -108,3 +108,24 @@ async fn a_restore_fills_an_empty_one_or_leaves_it_as_it_was() {
         still_has_it(point(node, &log)).await;
     }
 }
+
+#[tokio::test]
+async fn a_restored_member_starts_after_its_directories_were_renamed() {
+    // The WAL is inside the data directory, or beside it.
+    for wal_of in [|data: &Path| data.join("wal"), |data: &Path| data.with_extension("wal")] {
+        let (mut cluster, _) = with_key(false).await;
+        let (file, restored) = (backup(&cluster).await, cluster.directory().join("restored"));
+        let node = &mut cluster.nodes[0];
+        node.kill();
+        node.wipe();
+        let mut restore = evenkeel(["util", "snapshot", "restore", "--data-dir"]);
+        said(restore.args([&restored, &file]).arg("--wal-dir").arg(wal_of(&restored)));
+        fs::rename(&restored, node.data()).unwrap();
+        let wal = wal_of(node.data());
+        if !wal.exists() {
+            fs::rename(wal_of(&restored), &wal).unwrap();
+        }
+        still_has_it(point(node, &wal)).await;
+        still_has_it(node).await;
+    }
+}

@@ -1,29 +1,29 @@
-//! HTTP/1.0 and HTTP/1.1 for probes, metric scrapes and load balancers, and their detection on a port that also serves
-//! HTTP/2.
+//! HTTP/1.0 and HTTP/1.1 for the JSON gateway, probes and metric scrapes, and their detection on a port that also serves
+//! HTTP/2. hyper implements the protocol, `exchange` handles one request, and `socket` enforces the memory budget.
 
-use std::convert::Infallible;
-use std::io;
-use std::pin::{Pin, pin};
+mod exchange;
+mod socket;
+
+use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::task::{Context, Poll, ready};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::BytesMut;
 use evenkeel_http2::PREFACE;
 use futures_util::FutureExt;
-use hyper::Request;
-use hyper::body::Incoming;
 use hyper::http::Extensions;
 use hyper::server::conn::http1::Builder;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
+use tokio::io::AsyncReadExt;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use super::CallInfo;
 use super::connection::{GRACE, ListenerConfig};
 use super::socket::Stream;
-use crate::member::budget::{Account, Reservation};
+use exchange::Exchanges;
+use socket::Socket;
 
 /// The timeout for a client's first line, and again for the rest of the first request's headers.
 pub(super) const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,8 +31,6 @@ pub(super) const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 /// A first line of this length or more is not an HTTP/2 preface.
 const FIRST_LINE_BYTES_MAX: usize = 1 << 10;
-/// The minimum that is charged to the memory budget for a connection's buffer.
-const BUFFER_BYTES_MIN: usize = 16 << 10;
 
 /// Reads the first line, and possibly more. Returns `None` on timeout or if the connection closes.
 pub(super) async fn first_line(io: &mut Stream) -> Option<BytesMut> {
@@ -55,30 +53,6 @@ pub(super) fn is_http1(input: &[u8]) -> bool {
     names_version || line.is_empty() || FIRST_LINE_BYTES_MAX <= line.len()
 }
 
-/// A reader that charges the memory budget for the buffer in which hyper collects request headers. Reads fail when the
-/// budget is exhausted.
-struct Charged<R> {
-    reader: R,
-    /// The number of bytes read since the last request was dispatched.
-    head_bytes: Arc<AtomicUsize>,
-    account: Arc<Account>,
-    buffer: Reservation,
-}
-
-impl<R: AsyncRead + Unpin> AsyncRead for Charged<R> {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let before = buffer.filled().len();
-        ready!(Pin::new(&mut self.reader).poll_read(cx, buffer))?;
-        let read = buffer.filled().len() - before;
-        let capacity = (self.head_bytes.fetch_add(read, Ordering::Relaxed) + read).next_power_of_two();
-        if self.buffer.bytes() < capacity {
-            self.buffer = Reservation::default();
-            self.buffer = self.account.try_charge(capacity).ok_or(io::ErrorKind::OutOfMemory)?;
-        }
-        Poll::Ready(Ok(()))
-    }
-}
-
 /// Serves a connection from which `input` has already been read.
 pub(super) async fn serve(
     io: Stream,
@@ -87,28 +61,37 @@ pub(super) async fn serve(
     listener: Arc<ListenerConfig>,
     mut stop: watch::Receiver<bool>,
 ) {
-    let (has_asked, head_bytes) = (AtomicBool::new(false), Arc::new(AtomicUsize::new(0)));
-    let service = hyper::service::service_fn(|mut request: Request<Incoming>| {
-        has_asked.store(true, Ordering::Relaxed);
-        head_bytes.store(0, Ordering::Relaxed);
-        request.extensions_mut().extend(known.clone());
-        listener.page(Some(request.map(drop))).map(Ok::<_, Infallible>)
+    let mut call_info = CallInfo::new(&known);
+    call_info.allowance = listener.allowance();
+    let socket = Socket::new(io, input, call_info.allowance.account.clone());
+    let exchanges = Exchanges { listener, socket: socket.clone(), known, call_info, upgraded: Default::default() };
+    let has_request = AtomicBool::new(false);
+    let service = hyper::service::service_fn(|request| {
+        has_request.store(true, Ordering::Relaxed);
+        exchanges.respond(request)
     });
-    let (reader, writer) = tokio::io::split(io);
-    let account = listener.budget.account();
-    let reader = Charged { reader, head_bytes: head_bytes.clone(), buffer: account.charge(BUFFER_BYTES_MIN), account };
-    let io = TokioIo::new(tokio::io::join(std::io::Cursor::new(input).chain(reader), writer));
     let mut builder = Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT).half_close(true);
-    let mut connection = pin!(builder.serve_connection(io, service));
+    // With `writev`, hyper keeps the parts of a response, and their reservations, instead of copying them.
+    builder.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT).half_close(true).writev(true);
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(socket), service).with_upgrades());
     // An error here means that the client disconnected or used another protocol, which needs no handling.
+    let is_stopping = tokio::select! {
+        biased;
+        _ = connection.as_mut() => false,
+        false = sleep(HEADER_TIMEOUT).map(|()| has_request.load(Ordering::Relaxed)) => return,
+        _ = stop.wait_for(|stop| *stop) => true,
+    };
+    if is_stopping {
+        connection.as_mut().graceful_shutdown();
+        _ = timeout(GRACE, connection).await;
+        return;
+    }
+    let Some(session) = exchanges.upgraded.lock().expect("not poisoned").take() else { return };
     tokio::select! {
         biased;
-        _ = connection.as_mut() => return,
-        false = sleep(HEADER_TIMEOUT).map(|()| has_asked.load(Ordering::Relaxed)) => return,
-        _ = stop.wait_for(|stop| *stop) => connection.as_mut().graceful_shutdown(),
+        () = session => {}
+        () = stop.wait_for(|stop| *stop).map(drop).then(|()| sleep(GRACE)) => {}
     }
-    let _ = timeout(GRACE, connection).await;
 }
 
 #[cfg(all(test, not(madsim)))]

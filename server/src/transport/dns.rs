@@ -1,5 +1,6 @@
-//! Queries the name servers in `/etc/resolv.conf` for SRV records. A truncated response is retried over TCP, and a
+//! Queries the name servers in `/etc/resolv.conf` for SRV and PTR records. A truncated response is retried over TCP, and a
 //! failure is never treated as "no records".
+#![allow(clippy::disallowed_methods, reason = "reads the system's resolver files, and needs unpredictable query IDs")]
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -14,15 +15,27 @@ const PORT: u16 = 53;
 /// The maximum number of attempts per server, regardless of `resolv.conf` (as in the C library).
 const ATTEMPTS_MAX: u32 = 5;
 
-/// Hosts and ports.
-type Targets = Vec<(String, u16)>;
+/// One SRV record.
+pub struct Target {
+    /// The host name, in lowercase and without a trailing dot.
+    pub host: String,
+    /// The port.
+    pub port: u16,
+    /// Lower values are preferred.
+    pub priority: u16,
+    /// The share of connections among targets of equal priority.
+    pub weight: u16,
+}
+
+type Targets = Vec<Target>;
 
 /// The resolver configuration: name servers, search list and timeouts.
-pub(super) struct Resolver(resolv_conf::Config);
+pub struct Resolver(resolv_conf::Config);
 
 impl Resolver {
-    pub(super) fn of_system() -> Resolver {
-        let text = crate::process::read_file("/etc/resolv.conf").unwrap_or_default();
+    /// Reads the system's configuration.
+    pub fn of_system() -> Resolver {
+        let text = std::fs::read("/etc/resolv.conf").unwrap_or_default();
         let (mut config, _) = resolv_conf::Config::parse_with_errors(&text);
         if config.nameservers.is_empty() {
             config.nameservers.push(Ipv4Addr::LOCALHOST.into());
@@ -31,13 +44,13 @@ impl Resolver {
     }
 
     /// The SRV targets of `name`, or of `name` under a domain of the search list. The first name that has records wins.
-    pub(super) async fn targets(&self, name: &str) -> Result<Targets, String> {
+    pub async fn targets(&self, name: &str) -> Result<Targets, String> {
         let search = self.0.get_last_search_or_domain().filter(|_| !name.ends_with('.'));
         let mut names: Vec<_> = search.map(|domain| format!("{name}.{domain}")).collect();
         let is_short = name.matches('.').count() < self.0.ndots as usize;
         names.insert(if is_short { names.len() } else { 0 }, name.to_owned());
         for name in names {
-            let targets = self.ask_all(name.trim_end_matches('.')).await?;
+            let targets = self.ask_all(name.trim_end_matches('.'), TYPE::SRV).await?;
             if !targets.is_empty() {
                 return Ok(targets);
             }
@@ -45,12 +58,35 @@ impl Resolver {
         Ok(Targets::new())
     }
 
-    async fn ask_all(&self, name: &str) -> Result<Targets, String> {
+    /// Returns all names of an address: those in `/etc/hosts`, or otherwise its PTR records. The C library would return only
+    /// the first.
+    pub async fn names_of(&self, address: IpAddr) -> Vec<String> {
+        let hosts = String::from_utf8_lossy(&std::fs::read("/etc/hosts").unwrap_or_default()).to_lowercase();
+        let names = hosts.lines().flat_map(|line| {
+            let mut words = line.split('#').next().unwrap_or_default().split_whitespace();
+            let is_its = words.next().and_then(|word| word.parse().ok()) == Some(address);
+            words.filter(move |_| is_its).map(|name| name.trim_end_matches('.').to_owned())
+        });
+        let names = Vec::from_iter(names);
+        if !names.is_empty() {
+            return names;
+        }
+        let labels: Vec<String> = match address {
+            IpAddr::V4(address) => address.octets().iter().rev().map(u8::to_string).chain(["in-addr".into()]).collect(),
+            IpAddr::V6(address) => {
+                format!("{:032x}", address.to_bits()).chars().rev().map(String::from).chain(["ip6".into()]).collect()
+            }
+        };
+        let records = self.ask_all(&format!("{}.arpa", labels.join(".")), TYPE::PTR).await;
+        records.unwrap_or_default().into_iter().map(|record| record.host).collect()
+    }
+
+    async fn ask_all(&self, name: &str, kind: TYPE) -> Result<Targets, String> {
         let timeout = Duration::from_secs(self.0.timeout.max(1).into());
         // A server that cannot recurse refuses every name outside its own zones, so a refusal counts as no records.
         let mut outcome = Ok(Targets::new());
         for server in (0..self.0.attempts.clamp(1, ATTEMPTS_MAX)).flat_map(|_| &self.0.nameservers) {
-            let answer = tokio::time::timeout(timeout, ask(SocketAddr::new(server.into(), PORT), name)).await;
+            let answer = tokio::time::timeout(timeout, ask(SocketAddr::new(server.into(), PORT), name, kind)).await;
             match answer.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
                 Ok(Some(targets)) => return Ok(targets),
                 Ok(None) => {}
@@ -62,27 +98,31 @@ impl Resolver {
 }
 
 /// Queries one server. Returns `None` if the server refuses the query.
-async fn ask(server: SocketAddr, name: &str) -> io::Result<Option<Targets>> {
+async fn ask(server: SocketAddr, name: &str, kind: TYPE) -> io::Result<Option<Targets>> {
     let id = getrandom::u32().map_err(|error| io::Error::other(error.to_string()))? as u16;
     let mut query = Packet::new_query(id);
     query.set_flags(PacketFlag::RECURSION_DESIRED);
     query.questions.push(Question::new(
         Name::new(name).map_err(io::Error::other)?,
-        TYPE::SRV.into(),
+        kind.into(),
         CLASS::IN.into(),
         false,
     ));
     let bytes = exchange(server, &query.build_bytes_vec().map_err(io::Error::other)?).await?;
     let answer = Packet::parse(&bytes).map_err(io::Error::other)?;
+    let host = |name: &Name<'_>| name.to_string().trim_end_matches('.').to_lowercase();
     let targets = answer.answers.iter().filter_map(|record| match &record.rdata {
-        RData::SRV(record) => Some((record.target.to_string().trim_end_matches('.').to_lowercase(), record.port)),
+        RData::SRV(it) => {
+            Some(Target { host: host(&it.target), port: it.port, priority: it.priority, weight: it.weight })
+        }
+        RData::PTR(it) if kind == TYPE::PTR => Some(Target { host: host(&it.0), port: 0, priority: 0, weight: 0 }),
         _ => None,
     });
     match answer.rcode() {
         _ if answer.id() != id || !answer.has_flags(PacketFlag::RESPONSE) => {
             Err(io::Error::other("the response does not match the query"))
         }
-        RCODE::NoError | RCODE::NameError => Ok(Some(targets.filter(|(host, _)| !host.is_empty()).collect())),
+        RCODE::NoError | RCODE::NameError => Ok(Some(targets.filter(|target| !target.host.is_empty()).collect())),
         RCODE::Refused => Ok(None),
         code => Err(io::Error::other(format!("it responded with {code:?}"))),
     }

@@ -1,0 +1,182 @@
+//! The subcommands `evenkeel grpc-proxy start` and `evenkeel gateway start`, which have etcd's flags. As in etcd, they
+//! read neither `ETCD_*` variables nor a configuration file.
+
+mod grpc;
+mod pages;
+mod tcp;
+
+use std::ffi::OsString;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{Args, Parser, Subcommand};
+use evenkeel::env::real::files;
+use evenkeel::transport::dial;
+use evenkeel::transport::dns::{Resolver, Target};
+use evenkeel::transport::tls::Tls;
+use evenkeel_proto::url::Url;
+
+use super::flags::{LogLevel, LogSettings, go};
+use super::{Signals, log_lines, name_of, notify};
+
+/// The timeout for connecting to a member.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+const DEFAULT_ADDRESS: &str = "127.0.0.1:23790";
+
+#[derive(Parser)]
+#[command(name = "evenkeel", bin_name = "evenkeel")]
+enum Command {
+    /// The gRPC proxy, which forwards calls to a cluster and coalesces watches
+    #[command(subcommand)]
+    GrpcProxy(Start<grpc::Flags>),
+    /// The TCP proxy, which forwards each connection to one member
+    #[command(subcommand)]
+    Gateway(Start<tcp::Flags>),
+}
+
+#[derive(Subcommand)]
+enum Start<F: Args> {
+    /// Start the proxy
+    #[command(args_override_self = true)]
+    Start(Box<F>),
+}
+
+/// The flags with which both proxies find the members.
+#[derive(Args)]
+struct Members {
+    /// Comma-separated client endpoints of the members
+    #[arg(long, default_value = "127.0.0.1:2379", value_delimiter = ',')]
+    endpoints: Vec<String>,
+    /// DNS domain whose SRV records list the endpoints. They take precedence over --endpoints
+    #[arg(long, default_value = "")]
+    discovery_srv: String,
+    /// Suffix of the service name in the SRV queries
+    #[arg(long, default_value = "")]
+    discovery_srv_name: String,
+    /// Accept SRV records whose hosts do not have a certificate for the domain
+    #[arg(long, default_value = "false", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = boolean)]
+    insecure_discovery: Switch,
+}
+
+/// A boolean flag that also accepts a value, as Go's do. The alias keeps clap from treating it as a plain `bool`.
+type Switch = bool;
+
+fn boolean(text: &str) -> Result<bool, &'static str> {
+    go::boolean(text).ok_or("it must be true or false")
+}
+
+fn duration(text: &str) -> Result<Duration, String> {
+    go::duration(text).ok_or_else(|| go::duration_fault(text))
+}
+
+/// Returns the text of a flag, unless it is empty.
+fn given(text: &str) -> Option<String> {
+    (!text.is_empty()).then(|| text.to_owned())
+}
+
+/// A member's client URL, with the priority and the weight of its SRV record.
+struct Endpoint {
+    url: String,
+    priority: u16,
+    weight: u16,
+}
+
+impl Members {
+    /// Returns at least one endpoint. One without a scheme gets `scheme`. `tls` verifies the hosts of SRV records.
+    async fn endpoints(&self, scheme: &str, tls: &Tls) -> Result<Vec<Endpoint>, String> {
+        let discovered = if self.discovery_srv.is_empty() { Vec::new() } else { self.discover(tls).await? };
+        if !discovered.is_empty() {
+            return Ok(discovered);
+        }
+        let endpoint = |text: &str| {
+            let url = if Url::of(text).has_scheme { text.to_owned() } else { format!("{scheme}://{text}") };
+            match Url::of(&url).is_complete() {
+                true => Ok(Endpoint { url, priority: 0, weight: 0 }),
+                false => Err(format!("--endpoints: {text:?} is neither [http[s]://]HOST:PORT nor unix[s]://PATH")),
+            }
+        };
+        self.endpoints.iter().map(|text| endpoint(text.trim())).collect()
+    }
+
+    async fn discover(&self, tls: &Tls) -> Result<Vec<Endpoint>, String> {
+        let suffix = given(&self.discovery_srv_name).map(|name| format!("-{name}")).unwrap_or_default();
+        let (domain, resolver) = (&self.discovery_srv, Resolver::of_system());
+        let (mut endpoints, mut has_records) = (Vec::new(), false);
+        for (scheme, service) in [("https", "etcd-client-ssl"), ("http", "etcd-client")] {
+            let service = format!("_{service}{suffix}._tcp.{domain}");
+            let targets = resolver.targets(&service).await;
+            for Target { host, port, priority, weight } in
+                targets.map_err(|why| format!("error querying DNS SRV records for {service}: {why}"))?
+            {
+                has_records = true;
+                let url = format!("{scheme}://{host}:{port}");
+                let verified = async {
+                    let stream = dial::connect(&format!("http://{host}:{port}"), None).await?;
+                    tls.connect(stream, domain.trim_end_matches('.')).await.map(drop)
+                };
+                let verified = match self.insecure_discovery {
+                    true => Ok(()),
+                    false if scheme == "http" => Err(std::io::Error::other("it does not use TLS")),
+                    false => {
+                        tokio::time::timeout(CONNECT_TIMEOUT, verified).await.unwrap_or_else(|late| Err(late.into()))
+                    }
+                };
+                match verified {
+                    Ok(()) => endpoints.push(Endpoint { url, priority, weight }),
+                    Err(error) => tracing::warn!(url, %error, "ignoring a discovered endpoint"),
+                }
+            }
+        }
+        if has_records && endpoints.is_empty() {
+            return Err(format!(
+                "no discovered endpoint has a certificate for {domain}; issue one, or set --insecure-discovery"
+            ));
+        }
+        Ok(endpoints)
+    }
+}
+
+/// Returns a listen address, such as `:2379`, as a URL that can be bound.
+async fn listen_url(scheme: &str, address: &str) -> Result<String, String> {
+    let address = if address.starts_with(':') { format!("0.0.0.0{address}") } else { address.to_owned() };
+    let found = tokio::net::lookup_host(&address).await.map(Vec::from_iter);
+    let found = found.map_err(|error| format!("--listen-addr {address}: {error}; write it as HOST:PORT"))?;
+    let first = found.iter().min_by_key(|found| found.is_ipv6());
+    first.map(|first| format!("{scheme}://{first}")).ok_or_else(|| format!("--listen-addr {address} does not resolve"))
+}
+
+/// Reports to systemd that the proxy is listening, and resolves when it is told to stop.
+async fn until_stopped(mut signals: Signals) {
+    if let Some(path) = std::env::var_os("NOTIFY_SOCKET")
+        && let Err(error) = notify::Manager::at(&path).and_then(|manager| manager.tell("READY=1"))
+    {
+        tracing::warn!(%error, "failed to notify systemd for readiness");
+    }
+    tracing::info!(signal = name_of(signals.next().await), "received signal; shutting down");
+}
+
+/// Runs one of the two subcommands. `arguments` includes the program name.
+pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
+    let command = Command::parse_from(arguments);
+    let mut log = LogSettings::default();
+    if matches!(&command, Command::GrpcProxy(Start::Start(flags)) if flags.debug) {
+        log.level = LogLevel::Debug;
+    }
+    let run = || {
+        log_lines::start(&log).map_err(|error| error.to_string())?;
+        files::raise_limit();
+        let runtime = super::runtime()?;
+        let end = runtime.block_on(async {
+            let signals = Signals::new().map_err(|error| format!("cannot listen for signals: {error}"))?;
+            match command {
+                Command::GrpcProxy(Start::Start(flags)) => grpc::serve(*flags, signals).await,
+                Command::Gateway(Start::Start(flags)) => tcp::serve(*flags, signals).await,
+            }
+        });
+        runtime.shutdown_background();
+        end
+    };
+    let end = run().inspect_err(|reason: &String| log_lines::fatal(&log, reason));
+    log_lines::finish();
+    if end.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}

@@ -1,0 +1,349 @@
+//! Feeds: the buffered events of a member's watch, and the watchers that read them.
+//!
+//! A feed contains every matching event of the revisions `from..next`. The buffer is limited, and old events are evicted
+//! once the fastest watcher has read them. The feed stops reading from its member until then, so that a single slow
+//! watcher still makes progress.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::Waker;
+use std::time::Duration;
+
+use bytes::Bytes;
+use evenkeel_proto::etcdserverpb as pb;
+use tokio::sync::Notify;
+use tonic::Status;
+
+use super::{Interest, upstream};
+use crate::member::budget::{Account, Reservation};
+use crate::proxy::Proxy;
+
+/// Each watcher adds this much to the buffer of its feed, up to the maximum.
+const BUFFER_BYTES_PER_WATCHER: usize = 64 << 10;
+const BUFFER_BYTES_MAX: usize = 16 << 20;
+/// The memory of a buffered revision, apart from its events.
+const REVISION_BYTES: usize = 128;
+/// A response combines revisions up to this size.
+const RESPONSE_BYTES: usize = 32 << 10;
+/// The number of feeds that a watcher considers when it looks for one to share.
+const CANDIDATES_MAX: usize = 16;
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("not poisoned")
+}
+
+/// All feeds of a proxy. Locks are taken in the order `groups`, a group's `feeds`, a feed's `state`, an [`Inbox`].
+pub struct Feeds {
+    groups: Mutex<BTreeMap<Arc<Interest>, Arc<Group>>>,
+    /// Numbers feeds and subscriptions in the order of their creation.
+    serial: AtomicU64,
+    account: Arc<Account>,
+}
+
+/// The feeds with the same interest, oldest first.
+#[derive(Default)]
+struct Group {
+    feeds: Mutex<BTreeMap<u64, Arc<Feed>>>,
+    oldest: AtomicU64,
+}
+
+pub(super) struct Feed {
+    id: u64,
+    pub interest: Arc<Interest>,
+    group: Arc<Group>,
+    state: Mutex<State>,
+    /// Wakes the feed's task.
+    pub changed: Notify,
+}
+
+/// Why a feed has ended.
+#[derive(Clone)]
+pub(super) enum End {
+    /// The member has rejected or canceled the watch with this response.
+    Canceled(Box<pb::WatchResponse>),
+    Failed(Status),
+    Unused,
+}
+
+#[derive(Default)]
+pub(super) struct State {
+    /// Each revision that has matching events, and their encoding.
+    revisions: VecDeque<(i64, Bytes)>,
+    bytes: usize,
+    memory: Reservation,
+    /// 0 until the member has reported where a watch without a start revision begins.
+    from: i64,
+    pub next: i64,
+    /// The first revision that no watcher has read.
+    read_to: i64,
+    /// The header with which the member created the watch, and that of its latest response.
+    pub created: Option<pb::ResponseHeader>,
+    pub header: pb::ResponseHeader,
+    /// Whether the member has shown that the start revision is not compacted.
+    is_confirmed: bool,
+    pub wants_progress: bool,
+    /// The number of responses to progress requests, and of periodic notifications.
+    pub progress_responses: u64,
+    pub notifications: u64,
+    is_full: bool,
+    pub end: Option<End>,
+    watchers: BTreeMap<u64, Arc<Signal>>,
+}
+
+/// The watchers of one stream that have something to do.
+#[derive(Default)]
+pub(super) struct Inbox(pub Mutex<(Vec<i64>, Option<Waker>)>);
+
+/// The means to wake one watcher.
+pub(super) struct Signal {
+    pub watch_id: i64,
+    pub inbox: Arc<Inbox>,
+    /// Whether the watcher has read everything and waits for more.
+    pub is_waiting: AtomicBool,
+    pub awaits_progress: AtomicBool,
+}
+
+impl Signal {
+    fn wake(&self) {
+        if self.is_waiting.swap(false, Relaxed) {
+            let (ready, waker) = &mut *locked(&self.inbox.0);
+            ready.push(self.watch_id);
+            waker.take().into_iter().for_each(Waker::wake);
+        }
+    }
+}
+
+impl State {
+    /// Whether the feed has caught up with the revision at which it was created.
+    pub fn is_live(&self) -> bool {
+        self.created.is_some_and(|created| created.revision < self.next)
+    }
+
+    /// Whether a watcher at `cursor` can continue here, without waiting for history that it does not need.
+    fn suits(&self, cursor: i64) -> bool {
+        self.end.is_none() && (1..=cursor).contains(&self.from) && (self.is_live() || cursor <= self.next)
+    }
+
+    pub fn create(&mut self, header: pb::ResponseHeader) {
+        (self.created, self.header) = (Some(header), header);
+        if self.from == 0 {
+            (self.from, self.next) = (header.revision + 1, header.revision + 1);
+        }
+        self.is_confirmed = self.is_live();
+        self.wake_all();
+    }
+
+    /// Appends the encoded events of a revision. Returns the number of watchers that share them.
+    pub fn push(&mut self, revision: i64, events: Bytes) -> usize {
+        if revision < self.next {
+            return 0;
+        }
+        self.bytes += REVISION_BYTES + events.len();
+        self.revisions.push_back((revision, events));
+        (self.next, self.is_confirmed) = (revision + 1, true);
+        self.watchers.len()
+    }
+
+    /// Records that the member has sent all events up to `revision`.
+    pub fn progress(&mut self, revision: i64, is_periodic: bool) {
+        let is_news = is_periodic || !self.is_confirmed;
+        (self.next, self.is_confirmed) = (self.next.max(revision + 1), true);
+        *if is_periodic { &mut self.notifications } else { &mut self.progress_responses } += 1;
+        self.watchers.values().filter(|it| is_news || it.awaits_progress.load(Relaxed)).for_each(|it| it.wake());
+    }
+
+    pub fn wake_all(&self) {
+        self.watchers.values().for_each(|watcher| watcher.wake());
+    }
+
+    /// Evicts what exceeds the buffer and has been read. Returns whether there is space for more events.
+    pub fn make_space(&mut self, feeds: &Feeds) -> bool {
+        let is_short = feeds.account.budget().is_crowded();
+        let most = if is_short { 0 } else { BUFFER_BYTES_MAX.min(BUFFER_BYTES_PER_WATCHER * self.watchers.len()) };
+        while most < self.bytes
+            && let Some((revision, events)) = self.revisions.pop_front_if(|(revision, _)| *revision < self.read_to)
+        {
+            (self.from, self.bytes) = (revision + 1, self.bytes - REVISION_BYTES - events.len());
+        }
+        if self.memory.bytes() != self.bytes {
+            self.memory = feeds.account.charge(self.bytes);
+        }
+        self.is_full = most < self.bytes;
+        !self.is_full
+    }
+
+    /// Returns the next events from `cursor` up to the revision `limit`, with the revision of the last one.
+    fn events(&self, cursor: i64, limit: i64) -> Option<(i64, Bytes)> {
+        let first = self.revisions.partition_point(|(revision, _)| *revision < cursor);
+        let mut due = self.revisions.range(first..).take_while(|(revision, _)| *revision <= limit).peekable();
+        let (mut last, events) = due.next()?.clone();
+        if due.peek().is_none() || RESPONSE_BYTES <= events.len() {
+            return Some((last, events));
+        }
+        let mut joined = events.to_vec();
+        while let Some((revision, events)) = due.next_if(|(_, events)| joined.len() + events.len() <= RESPONSE_BYTES) {
+            joined.extend_from_slice(events);
+            last = *revision;
+        }
+        Some((last, joined.into()))
+    }
+}
+
+impl Feed {
+    pub fn state(&self) -> MutexGuard<'_, State> {
+        locked(&self.state)
+    }
+
+    /// Ends the feed, and removes it from its group. Its watchers can still read what it contains.
+    pub fn close(&self, end: End, feeds: &Feeds) {
+        let (mut groups, mut others) = (locked(&feeds.groups), locked(&self.group.feeds));
+        others.remove(&self.id);
+        match others.first_key_value() {
+            Some((oldest, _)) => self.group.oldest.store(*oldest, Relaxed),
+            None => _ = groups.remove(&self.interest),
+        }
+        let mut state = self.state();
+        state.end.get_or_insert(end);
+        state.wake_all();
+    }
+}
+
+/// A watcher's membership in a feed.
+pub(super) struct Subscription {
+    pub feed: Arc<Feed>,
+    id: u64,
+}
+
+/// The result of reading a feed.
+pub(super) struct Read {
+    /// The encoded events, and the revision of the last one.
+    pub events: Option<(i64, Bytes)>,
+    pub position: Position,
+    pub header: pb::ResponseHeader,
+    pub progress_responses: u64,
+    pub notifications: u64,
+}
+
+/// Where a watcher is after a read.
+pub(super) enum Position {
+    /// The feed has more events.
+    Behind,
+    /// The watcher has read everything that it may, and will be woken.
+    Waiting { may_move: bool },
+    /// The events at the cursor have been evicted.
+    Evicted,
+    /// The watcher has read everything, and the feed has ended.
+    Ended { end: End, was_created: bool },
+}
+
+impl Subscription {
+    /// Reads the next events up to the revision `limit`, and advances `cursor` past them.
+    pub fn read(&self, cursor: &mut i64, limit: i64, signal: &Signal) -> Read {
+        let (feed, mut state) = (&self.feed, self.feed.state());
+        let is_evicted = *cursor < state.from;
+        let events = state.events(*cursor, limit).filter(|_| !is_evicted);
+        *cursor = events.as_ref().map_or(*cursor, |(last, _)| last + 1);
+        let unread = state.revisions.get(state.revisions.partition_point(|(revision, _)| revision < cursor));
+        let position = match (unread.map(|(revision, _)| *revision), &state.end) {
+            _ if is_evicted => Position::Evicted,
+            (Some(revision), _) if revision <= limit => Position::Behind,
+            (None, Some(end)) => {
+                *cursor = state.next.max(*cursor);
+                Position::Ended { end: end.clone(), was_created: state.created.is_some() }
+            }
+            (unread, _) => {
+                *cursor = unread.unwrap_or(state.next).max(*cursor);
+                signal.is_waiting.store(true, Relaxed);
+                Position::Waiting { may_move: state.is_confirmed && feed.group.oldest.load(Relaxed) != feed.id }
+            }
+        };
+        if state.read_to < state.next.min(*cursor) {
+            state.read_to = state.next.min(*cursor);
+            state.is_full.then(|| feed.changed.notify_one());
+        }
+        let State { header, progress_responses, notifications, .. } = *state;
+        Read { events, position, header, progress_responses, notifications }
+    }
+
+    /// Asks the member for a progress notification. Returns the number of responses so far.
+    pub fn request_progress(&self) -> u64 {
+        let mut state = self.feed.state();
+        state.wants_progress = true;
+        self.feed.changed.notify_one();
+        state.progress_responses
+    }
+
+    /// Joins an older feed that contains `cursor`, if there is one.
+    pub fn older(&self, cursor: i64, signal: &Arc<Signal>, feeds: &Feeds) -> Option<Subscription> {
+        let others = locked(&self.feed.group.feeds);
+        others.range(..self.feed.id).take(CANDIDATES_MAX).find_map(|(_, feed)| feeds.join(feed, cursor, signal))
+    }
+}
+
+impl Drop for Subscription {
+    fn drop(&mut self) {
+        let mut state = self.feed.state();
+        state.watchers.remove(&self.id);
+        if state.watchers.is_empty() {
+            state.end.get_or_insert(End::Unused);
+            self.feed.changed.notify_one();
+        }
+    }
+}
+
+/// Where and when a new feed starts.
+#[derive(Clone, Copy)]
+pub(super) struct Start {
+    /// The first revision that the feed must contain, or 0 for the member's next one.
+    pub from: i64,
+    /// The start revision that is sent to the member, which is at most `from`.
+    pub requested: i64,
+    pub delay: Duration,
+}
+
+impl Feeds {
+    pub(in crate::proxy) fn new(account: Arc<Account>) -> Feeds {
+        Feeds { groups: Mutex::default(), serial: AtomicU64::new(0), account }
+    }
+
+    fn subscribe(&self, feed: &Arc<Feed>, state: &mut State, signal: &Arc<Signal>) -> Subscription {
+        let id = self.serial.fetch_add(1, Relaxed);
+        state.watchers.insert(id, signal.clone());
+        Subscription { feed: feed.clone(), id }
+    }
+
+    fn join(&self, feed: &Arc<Feed>, cursor: i64, signal: &Arc<Signal>) -> Option<Subscription> {
+        let mut state = feed.state();
+        state.suits(cursor).then(|| self.subscribe(feed, &mut state, signal))
+    }
+
+    /// Joins any feed that contains `cursor`. The newest are tried first, because the watchers of a failed feed all need
+    /// the one that the first of them has opened.
+    pub(super) fn find(&self, interest: &Interest, cursor: i64, signal: &Arc<Signal>) -> Option<Subscription> {
+        let group = locked(&self.groups).get(interest)?.clone();
+        let feeds = locked(&group.feeds);
+        let mut candidates = feeds.values().rev().take(CANDIDATES_MAX).chain(feeds.values().take(CANDIDATES_MAX));
+        candidates.find_map(|feed| self.join(feed, cursor, signal))
+    }
+
+    /// Opens a new feed.
+    pub(super) fn open(
+        proxy: &Arc<Proxy>,
+        interest: Arc<Interest>,
+        start: Start,
+        signal: &Arc<Signal>,
+    ) -> Subscription {
+        let (this, state) = (&proxy.feeds, State { from: start.from, next: start.from, ..State::default() });
+        let mut groups = locked(&this.groups);
+        let (id, group) = (this.serial.fetch_add(1, Relaxed), groups.entry(interest.clone()).or_default().clone());
+        let feed = Arc::new(Feed { id, interest, group, state: Mutex::new(state), changed: Notify::new() });
+        let subscription = this.subscribe(&feed, &mut feed.state(), signal);
+        let mut feeds = locked(&feed.group.feeds);
+        feeds.insert(id, feed.clone());
+        feed.group.oldest.store(*feeds.keys().next().expect("one was just added"), Relaxed);
+        drop((feeds, groups));
+        tokio::spawn(upstream::run(proxy.clone(), feed, start));
+        subscription
+    }
+}

@@ -1,0 +1,48 @@
+//! Watch coalescing: many watchers of the proxy's clients share one watch on a member.
+//!
+//! A *feed* is a member's watch with a buffer of its recent events (`feed`), which one task fills (`upstream`). As on a
+//! member, a watcher is only a cursor (`stream`), so a slow client delays nobody and nothing is queued for it.
+//!
+//! Every watcher starts with a feed of its own. The member thereby authorizes it, and decides its first revision and whether
+//! that has been compacted. The watcher then moves to an older feed that has the same [`Interest`] and contains its cursor,
+//! and a feed without watchers is closed. A watcher that has fallen out of its feed's buffer, or whose feed has failed,
+//! continues from its cursor on another feed. No event is therefore lost or repeated.
+
+mod feed;
+mod stream;
+mod upstream;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+
+use super::Proxy;
+use crate::transport::CallInfo;
+use crate::transport::call::{Piece, Route};
+
+pub(super) use feed::Feeds;
+
+pub(super) const PATH: &str = "/etcdserverpb.Watch/Watch";
+
+/// What watchers must have in common to share a feed. The token is part of it, so a watcher receives only events that a
+/// member has sent for its own credentials.
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Interest {
+    token: Option<Bytes>,
+    wants_leader: bool,
+    key: Bytes,
+    range_end: Bytes,
+    prev_kv: bool,
+    filters: Vec<i32>,
+}
+
+pub(super) fn route(proxy: Arc<Proxy>, call_info: &CallInfo) -> Route {
+    let caller =
+        Interest { token: call_info.token().cloned(), wants_leader: call_info.wants_leader(), ..Default::default() };
+    Route::Stream(Box::new(|requests| {
+        let mut stream = stream::WatchStream::new(proxy, caller, requests);
+        let responses = futures_util::stream::poll_fn(move |cx| stream.poll_piece(cx).map(Some));
+        Box::pin(futures_util::stream::iter([Piece::Opened { is_bulk: true }]).chain(responses))
+    }))
+}

@@ -1,0 +1,49 @@
+//! Adapts the initial flow-control window of a connection's streams.
+//!
+//! A request that is larger than the window waits one round trip for its admission. That is cheap for a nearby client,
+//! and it lets the member reserve the memory first. For a distant client it doubles the latency, so the window grows to
+//! the size of that client's requests. It returns to its configured size as soon as memory could become short.
+
+use std::time::Duration;
+
+use super::calls::Calls;
+
+/// A client with a shorter round trip keeps the configured window.
+const FAR_ROUND_TRIP: Duration = Duration::from_millis(10);
+/// The window does not grow beyond this, which covers a request of etcd's default maximum size.
+const WINDOW_BYTES_MAX: usize = 2 << 20;
+/// The window stays large only while the connection could hold this many more requests of that size.
+const SPARE_WINDOWS: usize = 64;
+
+impl Calls {
+    /// Grows the window after a request of this size had to wait for its admission.
+    pub(super) fn grow_window(&mut self, request_bytes: usize) {
+        let wanted = request_bytes.next_power_of_two().min(WINDOW_BYTES_MAX);
+        let is_far = self.http2.first_round_trip().is_some_and(|time| FAR_ROUND_TRIP <= time);
+        // The margin keeps a steady load from changing the window back and forth.
+        if is_far && self.http2.stream_window() < wanted && self.can_afford(wanted + wanted / 2) {
+            self.set_window(wanted);
+        }
+    }
+
+    pub(super) fn shrink_window_if_short(&mut self) {
+        let (configured, window) = (self.listener.limits.stream_window as usize, self.http2.stream_window());
+        if configured < window && !self.can_afford(window) {
+            self.set_window(configured);
+        }
+    }
+
+    fn can_afford(&self, window: usize) -> bool {
+        self.in_flight.held_bytes + SPARE_WINDOWS * window <= self.in_flight.bytes_max()
+    }
+
+    fn set_window(&mut self, bytes: usize) {
+        let change = bytes as isize - self.http2.stream_window() as isize;
+        self.http2.set_stream_window(bytes as u32);
+        for (stream, call) in &mut self.open {
+            if call.asking.resize_window(&mut self.http2, *stream, change) {
+                self.large.insert(*stream);
+            }
+        }
+    }
+}
