@@ -72,6 +72,10 @@ const CASES: &[MutationCase] = &[
     case("corruption-is-detected", Mutant("repair-not-durable"), "converged").cell("what=value"),
     case("locks-with-paused-clients", Mutant("lock-skips-recheck"), "locks"),
     case("locks-with-paused-clients", Mutant("session-ignores-pause"), "locks"),
+    case("lock-services", Mutant("waiter-wins-without-key"), "locks"),
+    case("proxy-among-faults", Mutant("proxy-reads-locally"), "linearizable"),
+    case("proxy-among-faults", Mutant("proxy-resume-skips-revision"), "watch"),
+    case("proxy-among-faults", Mutant("proxy-progress-overtakes"), "watch"),
     case("backup-among-faults", Mutant("backup-ignores-compaction"), "panic"),
     case("backup-among-faults", Mutant("backup-without-deletions"), "backup"),
     case(

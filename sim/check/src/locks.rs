@@ -1,4 +1,4 @@
-//! Checks the sessions, locks and elections of the client library.
+//! Checks the sessions, locks and elections of the client library, and the Lock and Election services.
 //!
 //! A lock or an election is a queue of keys with a common prefix, and the key that was created first holds it. The
 //! library's own requests are not in the history. Instead, what it tells the application is compared with the reference

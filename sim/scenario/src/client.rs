@@ -167,6 +167,12 @@ section! {
         /// Whether each client passes all members in `on` to the client library, which then chooses among them, retries
         /// when that is safe, and resumes watches.
         balanced: bool = Some(false),
+        /// Whether the clients reach the members through a gRPC proxy that runs beside them. Requires `balanced`, and in a
+        /// scenario with a `users` step also `user`.
+        proxy: bool = Some(false),
+        /// Whether `lock` and `election` call the members' Lock and Election services, instead of running the algorithm in the
+        /// client library.
+        lock_services: bool = Some(false),
         /// Fraction of reads that are serializable instead of linearizable.
         serializable: Share = Some(Share(0.0)),
         /// Request timeout.
@@ -265,6 +271,11 @@ pub(crate) fn read(cx: &mut Cx<'_>, node: &Node) -> Option<ClientSpec> {
             "user",
             knobs.user.as_ref().is_some_and(|user| user.0 == "root"),
             "omitted for root, which is the default",
+        );
+        positive(
+            "proxy",
+            knobs.proxy.extremes().contains(&&true) && knobs.balanced.extremes().contains(&&false),
+            "combined with `balanced = true`, because the proxy chooses the member",
         );
         positive("permissions", knobs.user.is_none(), "omitted without `user`, because root has all permissions");
         if let Some(entry) = reader.entry("on")

@@ -429,6 +429,19 @@ fn check_users(cx: &mut Cx<'_>, clients: &[Node], steps: &[Node]) {
         for (user, span) in values_of(clients, "user").into_iter().filter(|(user, _)| user != "root") {
             cx.problem(span, format!("no step creates the user \"{user}\": add a step with `do = \"users\"`"));
         }
+    } else {
+        for client in clients {
+            if let Tree::Table(keys) = &client.tree
+                && let Some(proxy) =
+                    keys.iter().find(|it| it.key == "proxy" && !matches!(it.value.tree, Tree::Bool(false)))
+                && keys.iter().all(|it| it.key != "user")
+            {
+                cx.problem(
+                    proxy.key_span.clone(),
+                    "root's certificate does not pass a proxy: give this group a `user`",
+                );
+            }
+        }
     }
     let states =
         |node: &&Node| matches!(&node.tree, Tree::Table(keys) if keys.iter().any(|it| it.key == "permissions"));

@@ -7,6 +7,8 @@ use super::operations::moment;
 
 /// The fraction of runs with locks and elections.
 const SHARE: f64 = 0.12;
+/// The fraction of those runs that use the Lock and Election services.
+const SERVICES: f64 = 0.6;
 /// The fraction of runs in which the first client group is paused.
 const PAUSES: f64 = 0.08;
 /// The range of the length of a pause. A long one outlasts the sessions' leases.
@@ -20,6 +22,7 @@ pub(super) fn add(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
         let group = draft.group_like_first("l").with("mix", choices.pick("locks/mix", &mixes)).with("balanced", true);
         let mut group =
             group.with("rate", 10).with("count", choices.range("locks/count", 2, 5)).text("lease_ttl", "1s..2s");
+        group.set("lock_services", choices.chance("locks/services", SERVICES));
         // The sessions then depend on the library's logins. The user's password may change, too.
         if draft.clients.iter().any(|client| client.get("user").is_some()) {
             group = group.text("user", "locker").with("permissions", "[\"readwrite\"]");

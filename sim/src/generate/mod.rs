@@ -31,6 +31,7 @@ mod locks;
 mod misbehavior;
 mod operations;
 pub mod profile;
+mod proxy;
 mod quota;
 mod recovery;
 pub mod scenario;

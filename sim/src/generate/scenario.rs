@@ -8,7 +8,7 @@ use super::draft::{Draft, Table};
 use super::knobs::{Frame, cluster};
 use super::profile::{Family, PLAIN, Profile, SPECIAL};
 use super::single_fault;
-use super::{corruption, faults, load, locks, misbehavior, operations, quota, recovery, users};
+use super::{corruption, faults, load, locks, misbehavior, operations, proxy, quota, recovery, users};
 
 /// The ID, and failure signature, of the expectation that a run did a minimum amount of work.
 pub const IDLE: &str = "idle";
@@ -111,6 +111,7 @@ pub fn draft(profile: &Profile, seed: u64, planted: &MutantList) -> Draft {
     misbehavior::add(&mut draft, &frame, stalls, choices);
     faults::lose_entries(&mut draft, &frame, choices);
     quota::add(&mut draft, &frame, choices);
+    proxy::add(&mut draft, choices);
     reconcile(&mut draft);
     super::bandwidth::add(&mut draft, &frame, choices);
     if draft.run.get("settle").is_none() && !choices.chance("patient/busy", FULL_LOAD_FRACTION) {
@@ -150,6 +151,7 @@ pub(super) fn reconcile(draft: &mut Draft) {
     if draft.clients.iter().any(|group| group.get("balanced") == Some("true")) {
         Draft::lift_limits(&mut draft.cluster, &["watch_streams", "watchers"]);
     }
+    proxy::log_in_if_required(draft);
     super::bandwidth::keep_recoverable(draft);
     single_fault::remove_expectations(draft);
     let Draft { cluster, clients, steps, expects, .. } = draft;

@@ -10,9 +10,6 @@ use prost::Message;
 use prost::encoding::{DecodeContext, decode_key, decode_varint, skip_field};
 use prost_types::FileDescriptorSet;
 
-/// The packages of the services that a member's client port serves.
-const SERVED: [&str; 2] = ["etcdserverpb", "grpc.health.v1"];
-
 struct Field {
     name: String,
     /// The index of its message type, if it has one.
@@ -39,7 +36,7 @@ static SCHEMA: LazyLock<Schema> = LazyLock::new(|| {
         of.field.iter().map(field).collect()
     };
     let mut rpcs = BTreeMap::new();
-    for file in files.iter().filter(|file| SERVED.contains(&file.package())) {
+    for file in files.iter().filter(|file| evenkeel_proto::CLIENT_PACKAGES.contains(&file.package())) {
         for (service, method) in file.service.iter().flat_map(|it| it.method.iter().map(move |method| (it, method))) {
             rpcs.insert(
                 format!("/{}.{}/{}", file.package(), service.name(), method.name()),

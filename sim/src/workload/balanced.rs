@@ -41,12 +41,19 @@ impl Client {
         let balancer = balancer.get_or_insert_with(|| {
             let (options, password) = self.library_options();
             let options = if self.is_rare() { self.tuned(options) } else { options };
-            let channel = Channel::balanced(&urls(), options.with_seed(self.below("library", u64::MAX)));
+            let options = options.with_seed(self.below("library", u64::MAX));
+            let channel = match self.proxy(&urls()) {
+                Some(proxy) => {
+                    proxy.members.set_endpoints(&urls());
+                    proxy.channel(options)
+                }
+                None => Channel::balanced(&urls(), options),
+            };
             let created = (self.shared.run_log.now(), self.shared.rollbacks.load(Ordering::Relaxed));
             Balancer { channel, members: members.clone(), password, created, alive: Default::default() }
         });
         if balancer.members != members {
-            balancer.channel.set_endpoints(&urls());
+            self.proxy(&urls()).as_ref().map_or(&balancer.channel, |proxy| &proxy.members).set_endpoints(&urls());
             balancer.members = members;
         }
         balancer.channel.clone()

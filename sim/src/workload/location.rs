@@ -2,12 +2,15 @@
 //! member's machine. A group that is paused has processes of its own, and all other groups share theirs.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 
 use evenkeel_check::MemberId;
 use evenkeel_client::ConnectOptions;
+use evenkeel_raft::Mutants;
 use evenkeel_scenario::{Action, Resolved};
 
 use super::client::Client;
+use super::proxy::Sidecar;
 use crate::catalog::mutant_config;
 use crate::cluster::connection::{Connection, ROOT};
 use crate::cluster::{ActiveCluster, Cluster};
@@ -22,6 +25,9 @@ struct Process {
     connections: Vec<Connection>,
     /// The connection options of balanced clients: those of root, and those of users, who have no certificate.
     library: [ConnectOptions; 2],
+    /// The proxies of the groups that use one, by the index of the group.
+    proxies: Mutex<BTreeMap<usize, Arc<Sidecar>>>,
+    mutants: Mutants,
 }
 
 /// All client processes, by the index of the group if it is paused, and by the machine if it is a member's.
@@ -48,7 +54,8 @@ impl Processes {
                 }
             };
             let library = [Some(ROOT), None].map(|name| mutant_config::in_clients(&resolved.cluster, options(name)));
-            Process { connections: numbers().map(connection).collect(), library }
+            let (proxies, mutants) = (Mutex::default(), mutant_config::of(&resolved.cluster, 0));
+            Process { connections: numbers().map(connection).collect(), library, proxies, mutants }
         };
         let mut all = BTreeMap::from([((None, None), process(None, None))]);
         for (index, group) in resolved.clients.iter().enumerate() {
@@ -82,6 +89,13 @@ impl Client {
     /// Returns the options of this client's balanced channel, without a password.
     pub(super) fn library(&self) -> ConnectOptions {
         self.process().library[usize::from(self.group.knobs.user.is_some())].clone()
+    }
+
+    /// Returns the proxy of this client's group, if it uses one. The proxy starts with the endpoints `urls`.
+    pub(super) fn proxy(&self, urls: &[String]) -> Option<Arc<Sidecar>> {
+        let process = self.group.knobs.proxy.then(|| self.process())?;
+        let start = || Sidecar::start(urls, process.library[1].clone(), process.mutants, self.shared.run_log.time());
+        Some(process.proxies.lock().expect("one thread").entry(self.group_index).or_insert_with(start).clone())
     }
 
     fn process(&self) -> &Process {

@@ -11,13 +11,11 @@ use evenkeel::error::RequestError;
 use evenkeel_check::history::{Body, Outcome, Request};
 use evenkeel_check::locks::{LockEvent, NAME, PREFIX};
 use evenkeel_check::{LeaseId, MemberId, Observation, Revision};
-use evenkeel_client::{
-    Client as Library, Compare, Error, LeaderKey, LockOptions, ProclaimOptions, ResignOptions, ResponseHeader, Session,
-    Txn, TxnOp,
-};
+use evenkeel_client::{Client as Library, Compare, Error, LeaderKey, ResponseHeader, Session, Txn, TxnOp};
 use tonic::Code;
 
 use super::client::Client;
+use super::lock_calls::LockCalls;
 use crate::cluster::connection::typed::key_value;
 
 /// The maximum number of locks, and of elections, that a group competes for.
@@ -26,6 +24,8 @@ const NAMES_MAX: u64 = 2;
 const ROUNDS_MAX: u64 = 8;
 /// The probability that a waiter has a timeout, and the longest timeout.
 const IMPATIENT: (f64, Duration) = (0.3, Duration::from_millis(400));
+/// The probability that a waiter's key is deleted during its wait, and the latest time of that.
+const EVICTED: (f64, Duration) = (0.05, Duration::from_millis(200));
 /// The longest time for which a lock is held.
 const HOLD_MAX: Duration = Duration::from_millis(300);
 /// The interval at which a client asks whether its session is lost.
@@ -36,10 +36,9 @@ const ABANDONS: f64 = 0.05;
 /// A client with an open session.
 struct Contender<'a> {
     client: &'a Client,
-    library: Library,
+    calls: LockCalls<'a>,
     session: &'a Session,
     lease: LeaseId,
-    name: String,
 }
 
 fn revision(header: Option<&ResponseHeader>) -> Revision {
@@ -65,7 +64,9 @@ async fn compete(client: &Client, lease: LeaseId, ttl: i64, is_election: bool) -
     let session = library.session_of(lease.0).await?;
     let number = client.below("lock", client.group.knobs.keys.min(NAMES_MAX));
     let name = format!("{PREFIX}{}{number}", if is_election { "election" } else { "lock" });
-    let contender = Contender { client, library, session: &session, lease, name };
+    let (uses_services, run_log) = (client.group.knobs.lock_services, &client.shared.run_log);
+    let calls = LockCalls { library, uses_services, run_log, name, lease: lease.0 };
+    let contender = Contender { client, calls, session: &session, lease };
     let (mut finish, began) = (client.shared.finish.clone(), client.shared.run_log.now());
     let closes = tokio::select! {
         biased;
@@ -92,7 +93,7 @@ impl Contender<'_> {
         let is_about_user = RequestError::from_text(error.message())
             .is_some_and(|it| it.is_about_the_caller() || it == RequestError::AuthFailed);
         if error.code() == Code::InvalidArgument && !is_about_user {
-            self.client.shared.run_log.report(NAME, format!("a valid call on {} failed: {error}", self.name));
+            self.client.shared.run_log.report(NAME, format!("a valid call on {} failed: {error}", self.calls.name));
         }
     }
 
@@ -113,7 +114,7 @@ impl Contender<'_> {
     /// Reports each leader of the election, until that fails.
     async fn observe(&self) -> Error {
         let observing = async {
-            let mut leaders = self.library.observe(self.name.as_str()).await?;
+            let mut leaders = self.calls.observe().await?;
             while let Some(leader) = leaders.message().await? {
                 leader
                     .kv()
@@ -140,7 +141,7 @@ impl Contender<'_> {
     }
 
     fn key(&self) -> Bytes {
-        format!("{}/{:x}", self.name, self.lease.0).into()
+        format!("{}/{:x}", self.calls.name, self.lease.0).into()
     }
 
     /// Awaits an acquisition. Returns `None` if the client stops waiting, which cancels it.
@@ -156,9 +157,18 @@ impl Contender<'_> {
             }
             time.sleep(timeout.unwrap_or_default()).await;
         };
+        // A client stops waiting when its session is lost, so only a deletion makes a wait outlive its key.
+        let eviction = async {
+            if client.chance("lock-evicted", EVICTED.0) {
+                time.sleep(client.between("lock-evicted", Duration::ZERO, EVICTED.1)).await;
+                _ = self.calls.library.delete(self.key(), None).await;
+            }
+            std::future::pending().await
+        };
         let outcome = tokio::select! {
             biased;
             acquired = acquisition => acquired.map(Some),
+            never = eviction => never,
             () = waiting => Ok(None),
         };
         client.tell_locks(LockEvent::GaveUp(self.lease));
@@ -166,30 +176,29 @@ impl Contender<'_> {
     }
 
     /// Holds what was acquired for a while, and then tests `is_held`. Returns false if the client abandons its session.
-    async fn hold(&self, header: Option<&ResponseHeader>, is_held: Compare) -> Result<bool, Error> {
+    async fn hold(&self, header: Option<&ResponseHeader>, is_held: Vec<Compare>) -> Result<bool, Error> {
         let client = self.client;
         client.tell_locks(LockEvent::Acquired(self.lease, self.key(), revision(header)));
         client.shared.run_log.happened("lock_acquired", None);
         client.pause(client.between("lock-hold", Duration::ZERO, HOLD_MAX)).await;
-        let fenced = self.library.txn(Txn::new().when([is_held]).and_then([TxnOp::get(self.key(), None)])).await?;
+        let fenced = self.calls.library.txn(Txn::new().when(is_held).and_then([TxnOp::get(self.key(), None)])).await?;
         client.tell_locks(LockEvent::Fenced(self.lease, fenced.succeeded(), revision(fenced.header())));
         Ok(!client.chance("lock-abandon", ABANDONS))
     }
 
     async fn lock(&self) -> Result<bool, Error> {
-        let options = Some(LockOptions::new().with_lease(self.lease.0));
-        let Some(lock) = self.wait(self.library.lock(self.name.as_str(), options)).await? else { return Ok(true) };
-        if !self.hold(lock.header(), lock.is_held()).await? {
+        let Some(lock) = self.wait(self.calls.lock()).await? else { return Ok(true) };
+        if !self.hold(lock.header.as_ref(), lock.conditions).await? {
             return Ok(false);
         }
-        let released = self.library.unlock(lock.key()).await?;
+        let released = self.calls.unlock(lock.key).await?;
         self.client.tell_locks(LockEvent::Released(self.lease, revision(released.header())));
         Ok(true)
     }
 
     async fn lead(&self) -> Result<bool, Error> {
-        let (library, name, value) = (&self.library, self.name.as_str(), || self.client.value().to_vec());
-        let Some(mut won) = self.wait(library.campaign(name, value(), self.lease.0)).await? else { return Ok(true) };
+        let (calls, name) = (&self.calls, &self.calls.name);
+        let Some(mut won) = self.wait(calls.campaign(self.client.value())).await? else { return Ok(true) };
         let key = won.take_leader().expect("a campaign returns its key");
         // An application may store the key's fields, and build the key from them later.
         let key = LeaderKey::new()
@@ -197,15 +206,15 @@ impl Contender<'_> {
             .with_key(key.key_str()?)
             .with_rev(key.rev())
             .with_lease(key.lease());
-        if !self.hold(won.header(), key.is_held()).await? {
+        if !self.hold(won.header(), vec![key.is_held()]).await? {
             return Ok(false);
         }
-        let proclaimed = library.proclaim(value(), Some(ProclaimOptions::new().with_leader(key.clone()))).await?;
+        let proclaimed = calls.proclaim(&key, self.client.value()).await?;
         self.client.tell_locks(LockEvent::Fenced(self.lease, true, revision(proclaimed.header())));
-        let mut leader = library.leader(name).await?;
+        let mut leader = calls.leader().await?;
         let (prefix, kv) = (format!("{name}/").into(), key_value(leader.take_kv().expect("a leader has a key")));
         self.client.tell_locks(LockEvent::Leader(self.lease, prefix, kv, revision(leader.header())));
-        let resigned = library.resign(Some(ResignOptions::new().with_leader(key.clone()))).await?;
+        let resigned = calls.resign(&key).await?;
         self.client.tell_locks(LockEvent::Released(self.lease, revision(resigned.header())));
         Ok(true)
     }

@@ -2,10 +2,10 @@
 //!
 //! - [`client`] runs one client. `target` chooses the member that it calls, and `balanced` leaves that to the library.
 //! - [`watcher`], [`leases`], `transactions` and [`users`] add watches, leases, transactions and authentication.
-//! - `locks` uses the library's sessions, locks and elections.
+//! - `locks` uses the library's sessions, and locks and elections through `lock_calls`.
 //! - `inspect` sends the read-only RPCs of operators, and `invalid` sends requests that must be rejected.
 //! - [`scripted`] sends the operations that a scenario lists explicitly.
-//! - [`location`] provides each client's connections.
+//! - [`location`] provides each client's connections, and `proxy` a gRPC proxy for them.
 //! - `keys` generates keys and values.
 
 mod balanced;
@@ -16,8 +16,10 @@ mod invalid_admin;
 pub(crate) mod keys;
 pub mod leases;
 pub mod location;
+mod lock_calls;
 mod locks;
 mod privileged;
+mod proxy;
 pub mod scripted;
 mod target;
 mod transactions;

@@ -12,6 +12,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use evenkeel::error::RequestError;
 use evenkeel_check::access::Login;
 use evenkeel_check::history::*;
 use evenkeel_check::observation::Observation;
@@ -150,7 +151,10 @@ pub async fn follow(
     until: Duration,
     first: Option<MemberId>,
 ) {
-    if client.group.knobs.balanced && first.is_none_or(|first| first == MemberId::ANY) {
+    let is_balanced = client.group.knobs.balanced && first.is_none_or(|first| first == MemberId::ANY);
+    // The library opens one stream for each watch. Streams with several watches exercise more of a proxy.
+    let is_proxied = is_balanced && client.group.knobs.proxy && client.chance("watch-proxied", 0.7);
+    if is_balanced && !is_proxied {
         join_all(requests.into_iter().map(|request| client.watch_anywhere(request, until))).await;
         return;
     }
@@ -158,7 +162,8 @@ pub async fn follow(
     let mut wanted: Vec<(WatchRequest, Option<WatchKey>)> =
         requests.into_iter().map(|request| (request, None)).collect();
     for round in 0..RESUMES_MAX {
-        let member = first.filter(|_| round == 0).unwrap_or_else(|| client.one_of(&client.group.knobs.on));
+        let member = first.filter(|_| round == 0).or(is_proxied.then_some(MemberId::ANY));
+        let member = member.unwrap_or_else(|| client.one_of(&client.group.knobs.on));
         follow.open(member, &wanted);
         if round == 0 {
             client.watched(*follow.first.insert(follow.lines[0].key), true);
@@ -330,7 +335,7 @@ impl<'a> WatchStream<'a> {
     async fn run(&mut self, until: Duration) -> End {
         let shared = &self.client.shared;
         let time = shared.run_log.time();
-        let (connection, _) = self.credentials.clone().expect("the stream was opened");
+        let (connection, login) = self.credentials.clone().expect("the stream was opened");
         let can_time_out = !shared.quiet.load(Ordering::Relaxed);
         let opened = tokio::select! {
             biased;
@@ -339,6 +344,11 @@ impl<'a> WatchStream<'a> {
         };
         let (requests, mut incoming) = match opened {
             Ok(opened) => opened,
+            // On a balanced channel, the library logs in before it opens the stream.
+            Err(error) if self.member == MemberId::ANY && error.message() == RequestError::AuthFailed.text() => {
+                self.client.password_rejected(login);
+                return End::Broken;
+            }
             Err(error) => {
                 connection.refused(&"Watch", error.status());
                 return End::Broken;
@@ -367,7 +377,7 @@ impl<'a> WatchStream<'a> {
                 biased;
                 () = async { let _ = finish.wait_for(|finish| *finish).await.is_ok(); } => return End::Closed,
                 message = incoming.message() => match message {
-                    Ok(Some(_)) if shared.run_log.divergence().excuses_watch(self.member.0, self.opened) => return End::Broken,
+                    Ok(Some(_)) if self.may_be_diverged() => return End::Broken,
                     Ok(Some(message)) => {
                         heard = shared.run_log.now();
                         if let Some(end) = self.take(message) {
@@ -404,6 +414,13 @@ impl<'a> WatchStream<'a> {
                 }
             }
         }
+    }
+
+    /// Whether the stream may be served from the state of a member that has diverged.
+    fn may_be_diverged(&self) -> bool {
+        let divergence = self.client.shared.run_log.divergence();
+        divergence.excuses_watch(self.member.0, self.opened)
+            || self.member == MemberId::ANY && divergence.excuses(self.opened)
     }
 
     /// Returns the watch with the server-assigned ID `id`.

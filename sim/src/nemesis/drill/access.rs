@@ -71,7 +71,7 @@ pub async fn user_mistakes(side: &SideCluster<'_>) -> Result<(), String> {
     let mistakes = [
         ("adding a user twice", root.user_add(USER, PASSWORD, None).await.map(drop), UserAlreadyExist),
         ("a user without a name", root.user_add("", PASSWORD, None).await.map(drop), UserEmpty),
-        ("an empty password", root.user_add("carol", "", None).await.map(drop), PasswordEmpty),
+        ("an empty password", root.user_change_password(USER, "").await.map(drop), PasswordEmpty),
         ("a password of 73 bytes", root.user_change_password(USER, "x".repeat(73)).await.map(drop), PasswordTooLong),
         ("a password for an unknown user", root.user_change_password("carol", PASSWORD).await.map(drop), UserNotFound),
         ("reading an unknown user", root.user_get("carol").await.map(drop), UserNotFound),

@@ -9,6 +9,7 @@ pub(super) fn is_listed(exceptions: Exceptions, name: &str) -> bool {
 
 /// The resources that must be free as soon as the clients' calls have ended, although their connections are still open.
 pub(super) const HELD_BY_CALLS: &[&str] = &[
+    "lock_calls",
     "logins",
     "long_reads",
     "reserved_bytes",
@@ -89,6 +90,8 @@ const GAUGES: Exceptions = &[
             "etcd_debugging_auth_revision",
             "etcd_debugging_mvcc_compact_revision",
             "etcd_debugging_mvcc_current_revision",
+            "etcd_debugging_mvcc_db_compaction_last",
+            "etcd_debugging_mvcc_total_put_size_in_bytes",
             "etcd_disk_wal_write_bytes_total",
             "etcd_server_proposals_applied_total",
             "etcd_server_proposals_committed_total",
@@ -97,7 +100,7 @@ const GAUGES: Exceptions = &[
             "evenkeel_log_last_term",
             "evenkeel_raft_term",
         ],
-        "a position or a total",
+        "a position, a time or a total",
     ),
     (
         &[

@@ -1,0 +1,71 @@
+//! The gRPC proxy of a client group. It runs the server's proxy code in the clients' process, as a sidecar would, and
+//! reaches the members over the same network as those clients. The checkers see only what the clients see through it.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use evenkeel::env::Clock;
+use evenkeel::proxy::{Proxy, ProxyConfig};
+use evenkeel::transport::Origin;
+use evenkeel::transport::connection::{self, ListenerConfig};
+use evenkeel_client::raw::Channel;
+use evenkeel_client::{ConnectOptions, Connector, Duplex};
+use evenkeel_raft::Mutants;
+use futures_util::future::BoxFuture;
+use tokio::sync::watch;
+
+use crate::env::timer::Time;
+
+/// The bytes that a connection between a client and its proxy buffers in each direction.
+const CONNECTION_BYTES: usize = 16 << 10;
+/// The proxy's memory budget.
+const BUDGET_BYTES: usize = 256 << 20;
+
+/// A running proxy.
+pub(super) struct Sidecar {
+    /// The proxy's channel to the members.
+    pub members: Channel,
+    listener: Arc<ListenerConfig>,
+    /// Never set, because the proxy ends with its process.
+    stop: watch::Sender<bool>,
+}
+
+impl Sidecar {
+    pub(super) fn start(urls: &[String], options: ConnectOptions, mutants: Mutants, time: &Time) -> Arc<Sidecar> {
+        let members = Channel::balanced(urls, options);
+        let config = ProxyConfig { mutants, budget_bytes: BUDGET_BYTES, ..ProxyConfig::default() };
+        let listener = Proxy::new(config, members.clone(), Arc::new(RunClock(time.clone()))).listener();
+        Arc::new(Sidecar { members, listener: Arc::new(listener), stop: watch::Sender::new(false) })
+    }
+
+    /// Returns a channel from one client to this proxy.
+    pub(super) fn channel(self: &Arc<Self>, options: ConnectOptions) -> Channel {
+        Channel::balanced(&["http://proxy:23790".to_owned()], options.with_connector(self.clone()))
+    }
+}
+
+impl Connector for Sidecar {
+    fn connect(&self, _: &str) -> BoxFuture<'static, io::Result<Box<dyn Duplex>>> {
+        let (client, server) = tokio::io::duplex(CONNECTION_BYTES);
+        tokio::spawn(connection::serve(server, Origin::default(), self.listener.clone(), self.stop.subscribe()));
+        Box::pin(async move { Ok(Box::new(client) as Box<dyn Duplex>) })
+    }
+}
+
+/// The run's time as the proxy's clock.
+struct RunClock(Time);
+
+impl Clock for RunClock {
+    fn monotonic(&self) -> Duration {
+        self.0.now()
+    }
+
+    fn wall(&self) -> Duration {
+        self.0.now()
+    }
+
+    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
+        Box::pin(self.0.sleep(duration))
+    }
+}
