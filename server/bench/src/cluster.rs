@@ -32,6 +32,13 @@ struct Member {
 }
 
 impl Member {
+    fn spawn(mut command: Command, address: String, log: PathBuf) -> Result<Member, Error> {
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(std::fs::File::create(&log)?);
+        let program = command.get_program().display().to_string();
+        let process = command.spawn().map_err(|error| format!("cannot run {program}: {error}"))?;
+        Ok(Member { process, command, address, log })
+    }
+
     fn kill(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
@@ -74,11 +81,9 @@ impl Cluster {
         let scheme = if options.tls { "https" } else { "http" };
         let address = |index: usize, offset: u16| format!("127.0.0.1:{}", options.port + 2 * index as u16 + offset);
         let peers = Vec::from_iter((0..size).map(|index| format!("n{index}={scheme}://{}", address(index, 1))));
-        // A server that already listens on one of the ports would otherwise receive the load.
-        for address in (0..size).flat_map(|index| [address(index, 0), address(index, 1)]) {
-            std::net::TcpListener::bind(&address)
-                .map_err(|error| format!("cannot listen on {address}: {error}; choose another --port"))?;
-        }
+        (0..size)
+            .flat_map(|index| [address(index, 0), address(index, 1)])
+            .try_for_each(|address| ensure_free(&address))?;
         let mut cluster = Cluster { members: Vec::new(), certificate, has_auth: false, token: None };
         for index in 0..size {
             let log = directory.join(format!("n{index}.log"));
@@ -99,9 +104,7 @@ impl Cluster {
                 command.env("ETCD_MAX_WATCH_STREAMS", (options.memory * 32).to_string());
                 command.env("ETCD_MAX_WATCHERS", (options.memory * 128).to_string());
             }
-            command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(std::fs::File::create(&log)?);
-            let process = command.spawn().map_err(|error| format!("cannot run {}: {error}", program.display()))?;
-            cluster.members.push(Member { process, command, address: address(index, 0), log });
+            cluster.members.push(Member::spawn(command, address(index, 0), log)?);
         }
         for member in 0..size {
             cluster.wait_until_serving(member).await?;
@@ -113,6 +116,20 @@ impl Cluster {
             }
         }
         Ok(cluster)
+    }
+
+    /// Starts the gRPC proxy of `program` in front of member 0. Returns it as a cluster of one, which is measured like
+    /// any other.
+    pub async fn start_proxy(&self, program: &Path, options: &Options) -> Result<Cluster, Error> {
+        let address = format!("127.0.0.1:{}", options.port + 2 * self.size() as u16);
+        ensure_free(&address)?;
+        let (directory, mut command) = (options.cluster_directory(), Command::new(program));
+        command.args(["grpc-proxy", "start", "--endpoints", self.address(0), "--listen-addr", &address]);
+        command.arg("--data-dir").arg(directory.join("proxy"));
+        let members = vec![Member::spawn(command, address, directory.join("proxy.log"))?];
+        let mut proxy = Cluster { members, certificate: None, has_auth: false, token: None };
+        proxy.wait_until_serving(0).await?;
+        Ok(proxy)
     }
 
     /// Kills and restarts member 0, and returns the time until it serves a linearizable read.
@@ -216,6 +233,12 @@ impl Cluster {
         let ticks = self.members.iter().map(|member| process_ticks(&member.process.id().to_string()));
         Ok(ticks.sum::<Result<u64, _>>()? as f64 * TICK_MICROS)
     }
+}
+
+/// Fails if the address is in use, because the server that listens there would receive the load.
+fn ensure_free(address: &str) -> Result<(), Error> {
+    let listener = std::net::TcpListener::bind(address);
+    Ok(listener.map(drop).map_err(|error| format!("cannot listen on {address}: {error}; choose another --port"))?)
 }
 
 fn kibibytes(member: &Member, name: &str) -> Result<u64, Error> {

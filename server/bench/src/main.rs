@@ -12,6 +12,7 @@ mod connection;
 mod environment;
 mod floods;
 mod frames;
+mod gateway;
 mod load;
 mod measure;
 mod memory_pressure;

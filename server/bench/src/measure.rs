@@ -1,5 +1,6 @@
 //! Runs clients in a closed loop, and measures throughput, latency and the servers' CPU time.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -10,6 +11,7 @@ use tokio::task::JoinSet;
 use crate::Error;
 use crate::cluster::{Cluster, TICK_MICROS, process_ticks};
 use crate::connection::{Connection, PUT, TXN};
+use crate::gateway::{self, HttpConnection};
 use crate::workload::{Client, Operation, batch, put};
 
 /// The number of clients per connection, until [`CONNECTIONS_MAX`] is reached.
@@ -78,15 +80,24 @@ fn machine_ticks() -> Result<(u64, u64), Error> {
     Ok((all - idle, all))
 }
 
-/// Sends requests until `end`. Returns the arrival time and the latency in microseconds of each response.
-async fn client(mut client: Client, operation: Operation, end: Instant) -> Result<Vec<(Instant, u32)>, Error> {
+/// Returns the time at which a measurement begins after its warm-up, and the time at which it ends.
+fn period(duration: Duration) -> Range<Instant> {
+    let begin = Instant::now() + warm_up(duration);
+    begin..begin + duration
+}
+
+/// The arrival time and the latency in microseconds of each response that a client has received.
+type Responses = Result<Vec<(Instant, u32)>, Error>;
+
+/// Sends one request after the other until `end`.
+async fn closed_loop(end: Instant, mut send: impl AsyncFnMut() -> Result<(), Error>) -> Responses {
     let mut responses = Vec::new();
     loop {
         let sent = Instant::now();
         if end <= sent {
             return Ok(responses);
         }
-        client.send(operation).await?;
+        send().await?;
         let received = Instant::now();
         responses.push((received, received.duration_since(sent).as_micros() as u32));
     }
@@ -171,16 +182,38 @@ pub async fn measure(
     duration: Duration,
 ) -> Result<Sample, Error> {
     let connections = connect(cluster, clients).await?;
-    let begin = Instant::now() + warm_up(duration);
-    let end = begin + duration;
-    let mut tasks = JoinSet::new();
+    let (period, mut tasks) = (period(duration), JoinSet::new());
     for index in 0..clients {
-        let connection = connections[index % connections.len()].clone();
-        tasks.spawn(client(Client::new(connection, index, clients, keys), operation, end));
+        let mut client = Client::new(connections[index % connections.len()].clone(), index, clients, keys);
+        tasks.spawn(closed_loop(period.end, async move || client.send(operation).await));
     }
-    tokio::time::sleep_until(begin.into()).await;
+    sample(cluster, period, tasks).await
+}
+
+/// Measures `clients` concurrent clients of the JSON gateway of member 0 for `duration`, after a warm-up.
+pub async fn measure_gateway(
+    cluster: &Cluster,
+    operation: gateway::Operation,
+    clients: usize,
+    keys: u64,
+    duration: Duration,
+) -> Result<Sample, Error> {
+    let (period, mut tasks) = (period(duration), JoinSet::new());
+    for mut number in 0..clients as u64 {
+        let mut connection = HttpConnection::open(cluster.address(0)).await?;
+        tasks.spawn(closed_loop(period.end, async move || {
+            number += clients as u64;
+            gateway::send(&mut connection, operation, number, keys).await
+        }));
+    }
+    sample(cluster, period, tasks).await
+}
+
+/// Computes the sample from the responses that the clients in `tasks` receive during `period`.
+async fn sample(cluster: &Cluster, period: Range<Instant>, mut tasks: JoinSet<Responses>) -> Result<Sample, Error> {
+    tokio::time::sleep_until(period.start.into()).await;
     let before = CpuCounters::read(cluster)?;
-    tokio::time::sleep_until(end.into()).await;
+    tokio::time::sleep_until(period.end.into()).await;
     let after = CpuCounters::read(cluster)?;
 
     let mut latencies = Vec::new();

@@ -154,6 +154,10 @@ impl Options {
         if is_secured && (is_probed || self.backup.is_some()) {
             return Err("--backup, --scale, --floods and --memory-pressure support neither --tls nor --auth");
         }
+        let is_plain_only = |part: &suite::Part| matches!(part, suite::Part::Gateway | suite::Part::Proxy);
+        if is_secured && self.table.iter().flatten().any(is_plain_only) {
+            return Err("the parts gateway and proxy of --table support neither --tls nor --auth");
+        }
         if self.tls && self.sustained_puts.is_some() {
             return Err("--sustained-puts does not support --tls");
         }

@@ -10,15 +10,18 @@ use evenkeel_proto::etcdserverpb as pb;
 
 use crate::cluster::Cluster;
 use crate::connection::COMPACT;
-use crate::measure::{fill, max_put_latency, measure, put_in_batches, put_round_robin};
+use crate::measure::{fill, max_put_latency, measure, measure_gateway, put_in_batches, put_round_robin};
 use crate::options::Options;
 use crate::results::{Results, ValueTable, grouped};
 use crate::workload::{self, Load, Workload};
-use crate::{Error, backup, page, watchers};
+use crate::{Error, backup, gateway, page, watchers};
 
 /// The number of keys in the small store.
 const KEYS: u64 = 10_000;
 const CLIENT_COUNTS: [usize; 3] = [1, 64, 1_000];
+const GATEWAY_CLIENT_COUNTS: [usize; 3] = [1, 64, 256];
+/// The number of watchers, and of the streams that they share.
+const PROXY_WATCHERS: (usize, usize) = (10_000, 16);
 const RANGE_CLIENTS: usize = 8;
 const KUBERNETES_CLIENTS: usize = 256;
 /// The number of puts before memory is measured. It is fixed, so that a faster server does not store more revisions.
@@ -37,6 +40,10 @@ pub enum Part {
     Large,
     /// A full range, puts, ranges of scattered values and a compaction in a large store; takes several minutes
     Compaction,
+    /// Gets and puts through the JSON gateway of one member
+    Gateway,
+    /// Watch events through the gRPC proxy
+    Proxy,
 }
 
 pub const DEFAULT_PARTS: [Part; 3] = [Part::Small, Part::Three, Part::Large];
@@ -54,6 +61,8 @@ pub async fn run_parts(options: &Options, parts: &[Part], environment: &str) -> 
         Part::Three => run.memory_gets_and_puts(&[]).await,
         Part::Large => run.large_store().await,
         Part::Compaction => run.compaction().await,
+        Part::Gateway => run.gateway().await,
+        Part::Proxy => run.proxy().await,
     })
     .await?;
     let sections = results.sections(&format!("{environment}\n{}", describe_settings(options, &results)));
@@ -200,6 +209,46 @@ impl Run<'_> {
         let compaction = connection.call(COMPACT, pb::CompactionRequest { revision, physical: true });
         let latency = max_put_latency(&self.cluster, keys, compaction).await?;
         self.large_value(&label("highest put latency during a compaction (ms)"), latency.as_secs_f64() * 1e3);
+        Ok(())
+    }
+
+    async fn gateway(&mut self) -> Result<(), Error> {
+        fill(&self.cluster, KEYS).await?;
+        for operation in [gateway::Operation::Get, gateway::Operation::Put] {
+            for clients in GATEWAY_CLIENT_COUNTS {
+                let sample = measure_gateway(&self.cluster, operation, clients, KEYS, self.options.duration()).await?;
+                let label = format!("{}, 1 member, {}", operation.label(), counted(clients, "client"));
+                self.results.record_sample(self.server, &label, sample);
+            }
+        }
+        Ok(())
+    }
+
+    /// Measures the CPU time of the proxy alone, and counts the watchers that it has on the member meanwhile.
+    async fn proxy(&mut self) -> Result<(), Error> {
+        let options = self.options;
+        let proxy = self.cluster.start_proxy(options.servers()[self.server].program, options).await?;
+        let mut on_member: f64 = 0.0;
+        let count = async {
+            loop {
+                tokio::time::sleep(IDLE_TIME).await;
+                match gateway::metric(self.cluster.address(0), "etcd_debugging_mvcc_watcher_total").await {
+                    Ok(count) => on_member = on_member.max(count),
+                    Err(error) => return error,
+                }
+            }
+        };
+        let sample = tokio::select! {
+            biased;
+            error = count => return Err(error),
+            sample = watchers::measure(&proxy, PROXY_WATCHERS, options.max_watch_lag, options.duration()) => sample?,
+        };
+        let label = format!("{} through the gRPC proxy", counted(PROXY_WATCHERS.0, "watcher"));
+        self.results.record_sample(self.server, &label, sample);
+        let peak = proxy.max_mebibytes("VmHWM")?;
+        for (what, value) in [("peak memory of the proxy (MiB)", peak), ("watchers on the member", on_member)] {
+            self.results.record_value(self.server, ValueTable::Memory, &format!("{label}: {what}"), value);
+        }
         Ok(())
     }
 
