@@ -224,16 +224,16 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Measures the CPU time of the proxy alone, and counts the watchers that it has on the member meanwhile.
+    /// Measures the CPU time of the proxy alone, and counts its watchers on the member near the end of the measurement.
     async fn proxy(&mut self) -> Result<(), Error> {
         let options = self.options;
         let proxy = self.cluster.start_proxy(options.servers()[self.server].program, options).await?;
-        let mut on_member: f64 = 0.0;
+        let mut on_member = 0.0;
         let count = async {
             loop {
                 tokio::time::sleep(IDLE_TIME).await;
                 match gateway::metric(self.cluster.address(0), "etcd_debugging_mvcc_watcher_total").await {
-                    Ok(count) => on_member = on_member.max(count),
+                    Ok(count) => on_member = count,
                     Err(error) => return error,
                 }
             }

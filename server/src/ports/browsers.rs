@@ -8,6 +8,9 @@ use hyper::http::uri::Authority;
 use crate::config::Config;
 use crate::transport::handshake::Transport;
 
+/// The usual number of headers in a response, which starts with those for CORS.
+const RESPONSE_HEADERS: usize = 8;
+
 /// The allowed hosts and origins. `None` allows all.
 pub struct BrowserPolicy {
     hosts: Option<Vec<String>>,
@@ -67,6 +70,8 @@ impl BrowserPolicy {
             ]
         };
         let is_forbidden = self.origins.is_some() && !has_own_credentials;
-        Ok(Admitted { headers: origin.into_iter().flat_map(headers).collect(), is_forbidden, has_own_credentials })
+        let mut all = HeaderMap::with_capacity(RESPONSE_HEADERS);
+        origin.into_iter().flat_map(headers).for_each(|(name, value)| _ = all.insert(name, value));
+        Ok(Admitted { headers: all, is_forbidden, has_own_credentials })
     }
 }

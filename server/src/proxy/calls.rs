@@ -75,7 +75,9 @@ impl Router for ProxyRoutes {
             deadline: call_info.deadline,
         };
         match STREAMS.contains(&forwarded.method()) {
-            true => Route::Stream(Box::new(|requests| Box::pin(forwarded.stream(requests).flatten_stream()))),
+            true => Route::Stream(Box::new(|requests| {
+                forwarded.proxy.clone().until_stopping(forwarded.stream(requests).flatten_stream())
+            })),
             false => Route::Unary(Box::new(|request| once(forwarded.unary(request)))),
         }
     }

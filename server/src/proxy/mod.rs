@@ -15,19 +15,23 @@ mod registry;
 mod watch;
 
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
 use evenkeel_client::raw::{Call, Channel};
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::Mutants;
+use futures_util::{FutureExt, Stream, StreamExt, stream};
 
 use crate::config::capacity::Capacity;
 use crate::config::{Config, MAX_REQUEST_BYTES, REQUEST_OVERHEAD_BYTES};
 use crate::env::Clock;
 use crate::error::RequestError;
 use crate::member::budget::Budget;
+use crate::transport::call::{Piece, Work};
 use crate::transport::connection::{ListenerConfig, client_limits};
+use crate::util::poll_on_wake::PollOnWake;
 use metrics::ProxyMetrics;
 use namespace::Namespace;
 
@@ -79,6 +83,7 @@ pub struct Proxy {
     namespace: Namespace,
     feeds: watch::Feeds,
     metrics: ProxyMetrics,
+    is_stopping: tokio::sync::watch::Sender<bool>,
 }
 
 impl Proxy {
@@ -87,7 +92,8 @@ impl Proxy {
     pub fn new(config: ProxyConfig, members: Channel, clock: Arc<dyn Clock>) -> Arc<Proxy> {
         let (budget, namespace) = (Budget::new(config.budget_bytes, None), Namespace::new(config.namespace.clone()));
         let feeds = watch::Feeds::new(budget.account());
-        Arc::new(Proxy { config, members, clock, budget, namespace, feeds, metrics: ProxyMetrics::new() })
+        let (metrics, is_stopping) = (ProxyMetrics::new(), tokio::sync::watch::Sender::new(false));
+        Arc::new(Proxy { config, members, clock, budget, namespace, feeds, metrics, is_stopping })
     }
 
     /// Returns the configuration of a listener that serves the proxy's clients.
@@ -103,13 +109,27 @@ impl Proxy {
         self.config.request_bytes_max.saturating_add(REQUEST_OVERHEAD_BYTES)
     }
 
-    /// Registers the proxy and keeps its endpoints up to date, until `stop` resolves. Then removes the registration.
+    /// Registers the proxy and keeps its endpoints up to date, until `stop` resolves. Then removes the registration and
+    /// ends all streams.
     pub async fn run(&self, stop: impl Future<Output = ()>) {
         tokio::select! {
             biased;
             () = registry::register(self, stop) => {}
             () = registry::sync_endpoints(self) => {}
         }
+        self.is_stopping.send_replace(true);
+    }
+
+    /// Ends a stream with `Unavailable` when the proxy stops, so that its client moves on immediately.
+    fn until_stopping(&self, responses: impl Stream<Item = Piece> + Send + 'static) -> Work {
+        let mut is_stopping = self.is_stopping.subscribe();
+        let stopping = PollOnWake::new(async move { _ = is_stopping.wait_for(|it| *it).await });
+        let end = stopping.map(|()| Piece::Failed(RequestError::Stopped.into())).into_stream();
+        let (mut end, mut responses) = (end.fuse(), Box::pin(responses));
+        Box::pin(stream::poll_fn(move |cx| match end.poll_next_unpin(cx) {
+            Poll::Pending => responses.poll_next_unpin(cx),
+            ended => ended,
+        }))
     }
 
     /// Checks that the cluster serves linearizable reads. The proxy has no token, so a rejected user counts as healthy.

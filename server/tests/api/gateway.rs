@@ -197,7 +197,7 @@ async fn http2_carries_unary_calls_large_bodies_and_streams() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn websockets_carry_calls_and_tokens_but_not_those_of_foreign_pages() {
-    let (_cluster, url) = member(&["--cors=https://console.example:443"]);
+    let (mut cluster, url) = member(&["--cors=https://console.example:443"]);
     let rpc = Rpc::to(&url);
     enable_auth(&rpc).await;
     let token = rpc.token("root", "a password").await;
@@ -237,6 +237,10 @@ async fn websockets_carry_calls_and_tokens_but_not_those_of_foreign_pages() {
     assert_eq!(post(&url, "kv/range", &[&authorization], r#"{"key":"YQ=="}"#).1["header"]["revision"], "3");
     assert_eq!(post(&url, "kv/put", &[&format!("Cookie: {cookie}")], PUT).0, 400);
     assert_eq!(post(&url, "kv/put", &["Authorization: Bearer wrong"], PUT).0, 401);
+
+    let mut silent = open("kv/put", &[]).await.unwrap();
+    cluster.nodes[0].terminate();
+    assert_eq!(json(silent.next().await)["message"], "etcdserver: server stopped");
 }
 
 #[test]

@@ -21,7 +21,7 @@ impl Proxy {
     async fn start(command: &str, cluster: &Cluster, flags: &[&str]) -> Proxy {
         let address = format!("127.0.0.1:{}", support::free_port());
         let mut process = support::evenkeel([command, "start", "--listen-addr", &address]);
-        let process = process.arg(format!("--endpoints={}", cluster.endpoints().join(","))).args(flags);
+        let process = process.arg(format!("--endpoints={},", cluster.endpoints().join(","))).args(flags);
         let url = format!("http://{address}");
         let proxy = Proxy { process: process.stderr(Stdio::null()).spawn().unwrap(), rpc: Rpc::to(&url), url };
         until("the proxy listens", async || std::net::TcpStream::connect(&address).is_ok()).await;
@@ -254,4 +254,19 @@ async fn the_tcp_gateway_uses_a_member_again_as_soon_as_it_is_back() {
     let own = format!("127.0.0.1:{}", support::free_port());
     let output = support::run(&mut support::evenkeel(["gateway", "start", "--listen-addr", &own, "--endpoints", &own]));
     assert!(output.status.code() == Some(1) && String::from_utf8_lossy(&output.stderr).contains("own address"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_proxy_that_stops_ends_watches_and_waiters_with_a_status() {
+    let cluster = Cluster::serving(1);
+    let mut proxy = Proxy::start("grpc-proxy", &cluster, &[]).await;
+    let (rpc, mut watch) = (proxy.rpc.clone(), watch(&proxy.rpc, "create_request { key: 'l' range_end: 'm' }").await);
+    rpc.ok("Lock/Lock", "name: 'l'").await;
+    let waiter = tokio::spawn(async move { rpc.call("Lock/Lock", "name: 'l'").await });
+    revisions(&mut watch, 2).await;
+    support::run(std::process::Command::new("kill").arg(proxy.process.id().to_string()));
+    for ended in [watch.text().await, waiter.await.unwrap()] {
+        assert_eq!(ended.unwrap_err(), "Unavailable: etcdserver: server stopped");
+    }
+    until("the proxy has exited", async || proxy.process.try_wait().unwrap().is_some()).await;
 }

@@ -73,6 +73,45 @@ fn parse(der: &[u8], ignored: &[i32]) -> Result<Owned<ffi::X509>, Error> {
     Ok(certificate)
 }
 
+/// Parses the certificate of a CA. As in Go, a name constraint on the URIs or email addresses of `example.org` also applies
+/// to its subdomains. RFC 5280 writes that as `.example.org`, so this adds such a constraint.
+fn parse_ca(der: &[u8]) -> Result<Owned<ffi::X509>, Error> {
+    let (ca, mut critical) = (parse(der, &IGNORED_IN_CA)?, 0);
+    // SAFETY: `constraints` is a decoded copy of the extension, and owns its subtrees, including the added ones. A new
+    // subtree has an empty name, which takes ownership of the string. A missing list is null, and has no elements.
+    unsafe {
+        let found = ffi::X509_get_ext_d2i(ca.get(), ffi::NID_name_constraints, &mut critical, std::ptr::null_mut());
+        // If the extension is malformed, the verification fails.
+        let Ok(constraints) = Owned::new(found.cast(), ffi::NAME_CONSTRAINTS_free) else { return Ok(ca) };
+        for subtrees in [(*constraints.get()).permittedSubtrees, (*constraints.get()).excludedSubtrees] {
+            for index in 0..ffi::OPENSSL_sk_num(subtrees.cast()) {
+                let (subtree, mut kind) = (ffi::OPENSSL_sk_value(subtrees.cast(), index), 0);
+                let name =
+                    ffi::GENERAL_NAME_get0_value((*subtree.cast::<ffi::GENERAL_SUBTREE>()).base, &mut kind).cast();
+                if ![ffi::GEN_URI, ffi::GEN_EMAIL].contains(&kind) || ffi::ASN1_STRING_length(name) <= 0 {
+                    continue;
+                }
+                let domain =
+                    std::slice::from_raw_parts(ffi::ASN1_STRING_get0_data(name), ffi::ASN1_STRING_length(name) as _);
+                if domain.starts_with(b".") || domain.contains(&b'@') {
+                    continue;
+                }
+                let (dotted, added, text) =
+                    ([b".", domain].concat(), ffi::GENERAL_SUBTREE_new(), ffi::ASN1_IA5STRING_new());
+                assert!(!added.is_null() && !text.is_null(), "out of memory");
+                assert_eq!(ffi::ASN1_STRING_set(text, dotted.as_ptr().cast(), dotted.len() as _), 1, "out of memory");
+                ffi::GENERAL_NAME_set0_value((*added).base, kind, text.cast());
+                assert_ne!(ffi::OPENSSL_sk_push(subtrees.cast(), added.cast()), 0, "out of memory");
+            }
+        }
+        let (id, replace) = (ffi::NID_name_constraints, ffi::X509V3_ADD_REPLACE as _);
+        if ffi::X509_add1_ext_i2d(ca.get(), id, constraints.get().cast(), critical, replace) != 1 {
+            return Err(Error::Invalid("malformed name constraints"));
+        }
+    }
+    Ok(ca)
+}
+
 /// Creates a stack that borrows `certificates`, and must therefore be dropped before them.
 fn stack_of(certificates: &[Owned<ffi::X509>]) -> Result<Owned<ffi::OPENSSL_STACK>, Error> {
     // SAFETY: the stack is valid, and `OPENSSL_sk_free` does not free its elements.
@@ -95,8 +134,8 @@ pub fn verify(leaf: &[u8], intermediates: &[&[u8]], anchor: &[u8], now: i64) -> 
 }
 
 fn verify_chain(leaf: &[u8], intermediates: &[&[u8]], anchor: &[u8], now: i64) -> Result<Vec<usize>, Error> {
-    let (leaf, anchor) = (parse(leaf, &IGNORED_IN_LEAF)?, parse(anchor, &IGNORED_IN_CA)?);
-    let intermediates = intermediates.iter().map(|der| parse(der, &IGNORED_IN_CA)).collect::<Result<Vec<_>, _>>()?;
+    let (leaf, anchor) = (parse(leaf, &IGNORED_IN_LEAF)?, parse_ca(anchor)?);
+    let intermediates = intermediates.iter().map(|der| parse_ca(der)).collect::<Result<Vec<_>, _>>()?;
     let untrusted = stack_of(&intermediates)?;
     // SAFETY: every pointer comes from an `Owned` that outlives `context`, or from `context` itself. AWS-LC's error
     // texts and built-in object identifiers are static.

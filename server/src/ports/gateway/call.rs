@@ -18,6 +18,7 @@ use super::schema::Rpc;
 use super::values::{Value, Values, too_large};
 use super::{Gateway, http_status, json};
 use crate::env::block_in_place;
+use crate::error::RequestError;
 use crate::member::budget::{Account, Reservation, SMALL_BYTES};
 use crate::transport::call::{Encoded, Piece, Requests, Route, Work};
 use crate::transport::connection::ClientInfo;
@@ -59,7 +60,7 @@ impl Call {
             }
             // As in etcd, anything after the first value is ignored.
             route => Box::pin(stream::once(async move {
-                match (reader.next().await.map(Option::unwrap_or_default), route) {
+                match (reader.only_request().await, route) {
                     (Ok(request), Route::Unary(begin)) => {
                         let memory = reader.memory;
                         Piece::Then(begin(request).inspect(move |_| _ = &memory).boxed())
@@ -110,6 +111,16 @@ impl Reader {
                 }
                 None => return Ok(None),
             }
+        }
+    }
+
+    /// Returns the request of a call that has one. A client that has not sent it yet does not delay a shutdown.
+    async fn only_request(&mut self) -> Result<Bytes, Status> {
+        let context = self.gateway.context.clone();
+        tokio::select! {
+            biased;
+            request = self.next() => request.map(Option::unwrap_or_default),
+            () = context.lifecycle.draining() => Err(RequestError::Stopped.into()),
         }
     }
 

@@ -78,7 +78,11 @@ impl Values {
                 b'"' => self.in_string = !self.in_string,
                 // Skip the escaped byte, even if it has not arrived yet.
                 b'\\' if self.in_string => self.scanned += 1,
-                _ if self.in_string => {}
+                // Strings make up most of a request, so their plain bytes are skipped in one step.
+                _ if self.in_string => {
+                    let rest = &self.buffer[self.scanned..];
+                    self.scanned += memchr::memchr2(b'"', b'\\', rest).unwrap_or(rest.len());
+                }
                 b',' => self.items += 1,
                 b'{' | b'[' if self.depth == DEPTH_MAX => {
                     return Err(Status::invalid_argument(format!("proto: nested more than {DEPTH_MAX} levels deep")));

@@ -95,7 +95,12 @@ impl Members {
                 false => Err(format!("--endpoints: {text:?} is neither [http[s]://]HOST:PORT nor unix[s]://PATH")),
             }
         };
-        self.endpoints.iter().map(|text| endpoint(text.trim())).collect()
+        // Templates often leave a trailing comma.
+        let listed = Vec::from_iter(self.endpoints.iter().map(|text| text.trim()).filter(|text| !text.is_empty()));
+        if listed.is_empty() {
+            return Err("--endpoints must name at least one member".into());
+        }
+        listed.into_iter().map(endpoint).collect()
     }
 
     async fn discover(&self, tls: &Tls) -> Result<Vec<Endpoint>, String> {

@@ -40,9 +40,9 @@ struct Interest {
 pub(super) fn route(proxy: Arc<Proxy>, call_info: &CallInfo) -> Route {
     let caller =
         Interest { token: call_info.token().cloned(), wants_leader: call_info.wants_leader(), ..Default::default() };
-    Route::Stream(Box::new(|requests| {
-        let mut stream = stream::WatchStream::new(proxy, caller, requests);
+    Route::Stream(Box::new(move |requests| {
+        let mut stream = stream::WatchStream::new(proxy.clone(), caller, requests);
         let responses = futures_util::stream::poll_fn(move |cx| stream.poll_piece(cx).map(Some));
-        Box::pin(futures_util::stream::iter([Piece::Opened { is_bulk: true }]).chain(responses))
+        proxy.until_stopping(futures_util::stream::iter([Piece::Opened { is_bulk: true }]).chain(responses))
     }))
 }

@@ -56,6 +56,18 @@ async fn series_begin_at_zero_and_count_what_clients_do() {
     }
 }
 
+#[tokio::test]
+async fn puts_compactions_and_defragmentations_are_measured() {
+    let cluster = Cluster::serving(1);
+    let (node, puts) = (&cluster.nodes[0], "KV/Put key: 'a' value: 'bc'\nKV/Put key: 'a'");
+    rpc(node).script(&format!("{puts}\nKV/Compact revision: 3 physical: true\nMaintenance/Defragment")).await;
+    assert_eq!(metric(node, "etcd_debugging_mvcc_total_put_size_in_bytes"), 4.0);
+    assert_eq!(metric(node, "etcd_disk_backend_defrag_duration_seconds_count"), 1.0);
+    until("the compaction is counted", async || metric(node, "etcd_debugging_mvcc_db_compaction_keys_total") == 1.0)
+        .await;
+    assert!(1e9 < metric(node, "etcd_debugging_mvcc_db_compaction_last"));
+}
+
 /// By family: its type, the names of its labels, and its buckets.
 fn shapes(scrape: &str) -> BTreeMap<&str, BTreeSet<String>> {
     let (mut shapes, mut family) = (BTreeMap::<_, BTreeSet<_>>::new(), "");
@@ -79,19 +91,9 @@ fn shapes(scrape: &str) -> BTreeMap<&str, BTreeSet<String>> {
 
 #[tokio::test]
 async fn each_family_of_etcd_has_its_shape_here_or_is_about_what_we_do_not_have() {
-    /// Go, bbolt, files of snapshots, the v2 store, the proxy, and what etcd marks as being for its own debugging.
-    const ABSENT: &[&str] = &[
-        "go_",
-        "promhttp_",
-        "etcd_server_go_",
-        "etcd_snap_",
-        "etcd_grpc_proxy_",
-        "etcd_debugging_",
-        "etcd_disk_backend_defrag_",
-        "etcd_mvcc_db_open_read_",
-        "process_network_",
-        "process_virtual_memory_max_",
-    ];
+    let manual = include_str!("../../../../docs/monitoring.md");
+    let table = manual.split_once("What they measure in etcd").unwrap().1.split_once("\n\n").unwrap().0;
+    let absent = Vec::from_iter(table.split('`').skip(1).step_by(2).map(|pattern| pattern.trim_end_matches('*')));
     let Some(etcd) = support::reference("etcd") else { return };
     let mut scrapes = Vec::new();
     for program in [None, Some(etcd)] {
@@ -107,7 +109,7 @@ async fn each_family_of_etcd_has_its_shape_here_or_is_about_what_we_do_not_have(
     let (ours, mut theirs) = (shapes(&scrapes[0]), shapes(&scrapes[1]));
     assert!(100 < theirs.len());
     theirs.retain(|name, shape| {
-        ours.get(name).map_or(!ABSENT.iter().any(|start| name.starts_with(start)), |ours| ours != shape)
+        ours.get(name).map_or(!absent.iter().any(|start| name.starts_with(start)), |ours| ours != shape)
     });
     assert!(theirs.is_empty(), "{theirs:#?}");
 }

@@ -101,7 +101,7 @@ fn the_containers_of_patroni_mix_variables_and_flags_with_one_dash() {
 }
 
 #[test]
-fn the_variables_of_a_cluster_for_patroni_which_is_told_that_there_is_no_gateway() {
+fn the_variables_of_a_cluster_for_patroni() {
     let settings = of_variables(
         "ETCD_NAME=db1 ETCD_DATA_DIR=/var/lib/etcd ETCD_UNSUPPORTED_ARCH=arm64 ETCD_ENABLE_V2=true
         ETCD_LISTEN_PEER_URLS=http://0.0.0.0:2380 ETCD_INITIAL_ADVERTISE_PEER_URLS=http://db1:2380
@@ -111,10 +111,7 @@ fn the_variables_of_a_cluster_for_patroni_which_is_told_that_there_is_no_gateway
         ETCD_ELECTION_TIMEOUT=5000 ETCD_HEARTBEAT_INTERVAL=1000 ETCD_INITIAL_ELECTION_TICK_ADVANCE=false
         ETCD_AUTO_COMPACTION_RETENTION=1",
     );
-    assert_eq!(
-        warned(&settings),
-        ["ETCD_ENABLE_V2=true", "ETCD_ENABLE_GRPC_GATEWAY", "http://0.0.0.0:2379", "http://0.0.0.0:2380"]
-    );
+    assert_eq!(warned(&settings), ["ETCD_ENABLE_V2=true", "http://0.0.0.0:2379", "http://0.0.0.0:2380"]);
     assert_eq!(settings.config.initial_cluster.len(), 3);
 }
 

@@ -209,7 +209,7 @@ fn bad_configuration_exits_1() {
         ("serve", "'serve' is not a valid flag"),
         ("--pre-vote false", "'false' is not a valid flag"),
         ("-- x", "'x' is not a valid flag"),
-        ("grpc-proxy start", "'grpc-proxy' is not supported yet"),
+        ("--name a grpc-proxy start", "the subcommand 'grpc-proxy' must come before all flags"),
         ("--heartbeat-interval 0", "--heartbeat-interval must be >0"),
         (
             "--election-timeout 400",
@@ -227,15 +227,6 @@ fn bad_configuration_exits_1() {
             "cannot listen on TLS for https://127.0.0.1:1: set --peer-cert-file",
         ),
         ("--listen-metrics-urls unix://", "--listen-metrics-urls: the path of the socket is missing"),
-        ("--initial-cluster a", "--initial-cluster: empty URL given for \"a\"; write it as a=http://HOST:PORT"),
-        ("--cert-file /c", "--cert-file and --key-file must both be present"),
-        ("--client-cert-auth", "--client-cert-auth and --trusted-ca-file need --cert-file"),
-        ("--peer-auto-tls --peer-client-cert-auth", "--peer-client-cert-auth and --peer-trusted-ca-file need"),
-        ("--auto-tls --client-crl-file /l", "--client-crl-file and --client-cert-allowed-* require"),
-        ("--auto-tls --tls-min-version TLS1.1", "--tls-min-version: unexpected TLS version"),
-        ("--auto-tls --tls-min-version TLS1.3 --tls-max-version TLS1.2", "--tls-min-version is greater"),
-        ("--auto-tls --tls-min-version TLS1.3 --cipher-suites A", "cipher suites cannot be configured"),
-        ("--auto-tls --self-signed-cert-validity 0", "--self-signed-cert-validity must be 1 or more"),
         ("--auth-token jwt,sign-method", "invalid auth options: \"sign-method\" is not NAME=VALUE"),
         ("--auth-token jwt,ttl=5", "invalid auth options: ttl=5 is not a duration"),
         ("--auth-token oauth", "invalid auth options: unknown token type"),
@@ -459,6 +450,26 @@ fn a_file_may_be_saved_by_any_editor() {
 }
 
 #[test]
+fn wrong_tls_flags_are_an_error_only_on_a_side_that_uses_tls() {
+    for (arguments, message) in [
+        ("--cert-file /c", "--cert-file and --key-file must both be present"),
+        ("--client-cert-auth", "--client-cert-auth and --trusted-ca-file need --cert-file"),
+        ("--peer-auto-tls --peer-client-cert-auth", "--peer-client-cert-auth and --peer-trusted-ca-file need"),
+        ("--auto-tls --client-crl-file /l", "--client-crl-file and --client-cert-allowed-* require"),
+        ("--auto-tls --tls-min-version TLS1.1", "--tls-min-version: unexpected TLS version"),
+        ("--auto-tls --tls-min-version TLS1.3 --tls-max-version TLS1.2", "--tls-min-version is greater"),
+        ("--auto-tls --tls-min-version TLS1.3 --cipher-suites A", "cipher suites cannot be configured"),
+        ("--auto-tls --self-signed-cert-validity 0", "--self-signed-cert-validity must be 1 or more"),
+    ] {
+        let side = if arguments.starts_with("--peer") { "peer" } else { "metrics" };
+        let (exit, found) = refused(run(&format!("{arguments} --listen-{side}-urls https://127.0.0.1:1"), &[], ""));
+        assert!(exit == 1 && found.starts_with(message), "{arguments}: {found}");
+        let Ok(Command::Serve(settings)) = run(arguments, &[], "") else { panic!("{arguments}") };
+        assert!(settings.warnings.iter().any(|warning| warning.contains(message)), "{arguments}");
+    }
+}
+
+#[test]
 fn a_wrong_file_is_refused_with_its_place() {
     for (file, message) in [
         ("a: [", "configuration file f: "),
@@ -467,14 +478,17 @@ fn a_wrong_file_is_refused_with_its_place() {
         ("- a", "configuration file f: it must be a map"),
         ("pre-vote: 3", "configuration file f: invalid value \"3\" for pre-vote"),
         ("name: {a: b}", "configuration file f: name: expected a plain value"),
-        ("peer-transport-security: {cert-file: /c}", "--peer-cert-file and --peer-key-file must both be present"),
         (
-            "client-transport-security: {allowed-hostnames: [a]}",
+            "listen-peer-urls: https://127.0.0.1:1\npeer-transport-security: {cert-file: /c}",
+            "--peer-cert-file and --peer-key-file must both be present",
+        ),
+        (
+            "listen-metrics-urls: https://127.0.0.1:1\nclient-transport-security: {allowed-hostnames: [a]}",
             "--client-crl-file and --client-cert-allowed-* require",
         ),
         (
-            "client-transport-security: {crt-file: /c}",
-            "configuration file f: unknown key crt-file in a transport-security section",
+            "client-transport-security: {alowed-cn: a}",
+            "configuration file f: unknown key alowed-cn in a transport-security section",
         ),
         ("replace: true", "--replace needs --initial-cluster-state existing"),
     ] {
