@@ -1,5 +1,5 @@
 //! The mutants that `sim mutants --gate` must detect: every known bug, each mutant that no scenario detects, and those
-//! that test the generated runs with a single fault.
+//! that test the generated runs with a single fault, a proxy or the Lock service.
 
 use evenkeel_raft::Mutant;
 
@@ -71,6 +71,10 @@ const DETECTIONS: &[(Mutant, u64, &str)] = &[
     (Mutant::CheckpointNotDeferred, 4, "recovery"),
     (Mutant::ParkedRequestStays, 94, "recovery"),
     (Mutant::ApplySkipsRepair, 4, "recovery"),
+    (Mutant::WaiterWinsWithoutKey, 55, "locks"),
+    (Mutant::ProxyReadsLocally, 45, "linearizable"),
+    (Mutant::ProxyResumeSkipsRevision, 24, "watch"),
+    (Mutant::ProxyProgressOvertakes, 24, "watch"),
 ];
 
 /// Returns the first seed to try and the check that must fail, if the gate must detect this mutant.
