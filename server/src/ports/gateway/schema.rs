@@ -2,8 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use prost_reflect::{DescriptorPool, MethodDescriptor};
+
+/// The maximum number of copies of the descriptors, which is a member's maximum number of worker threads.
+const COPIES_MAX: usize = 16;
 
 /// Each service with its routes below `/v3/` and their methods.
 const ROUTES: &[(&str, &[(&str, &str)])] = &[
@@ -103,7 +107,16 @@ impl Rpc {
     }
 }
 
-pub(super) static RPCS: LazyLock<BTreeMap<&str, Rpc>> = LazyLock::new(|| {
+/// Returns the RPC of each route. A conversion changes the reference count of its descriptors for every field, so each
+/// thread has a copy of its own, as long as there are enough.
+pub(super) fn rpcs() -> &'static BTreeMap<&'static str, Rpc> {
+    static COPIES: [LazyLock<BTreeMap<&str, Rpc>>; COPIES_MAX] = [const { LazyLock::new(build) }; COPIES_MAX];
+    static THREADS: AtomicUsize = AtomicUsize::new(0);
+    thread_local!(static COPY: usize = THREADS.fetch_add(1, Ordering::Relaxed) % COPIES_MAX);
+    &COPIES[COPY.with(|copy| *copy)]
+}
+
+fn build() -> BTreeMap<&'static str, Rpc> {
     let pool = DescriptorPool::from_file_descriptor_set(crate::ports::reflection::descriptors());
     let pool = pool.expect("the build generated valid descriptors");
     let rpc = |service: &str, name: &str| {
@@ -115,10 +128,10 @@ pub(super) static RPCS: LazyLock<BTreeMap<&str, Rpc>> = LazyLock::new(|| {
         .iter()
         .flat_map(|(service, routes)| routes.iter().map(|(route, name)| (*route, rpc(service, name))))
         .collect()
-});
+}
 
 pub(super) fn find(route: &str) -> Option<&'static Rpc> {
-    RPCS.get(route)
+    rpcs().get(route)
 }
 
 #[cfg(test)]
@@ -127,10 +140,10 @@ mod tests {
 
     #[test]
     fn every_rpc_of_etcd_except_range_stream_has_a_route() {
-        let pool = RPCS["watch"].method.parent_pool();
+        let pool = rpcs()["watch"].method.parent_pool();
         let services = pool.services().filter(|service| service.package_name() != "grpc.health.v1");
         let methods = services.flat_map(|service| Vec::from_iter(service.methods()));
-        let missing = methods.filter(|method| RPCS.values().all(|rpc| rpc.method != *method));
+        let missing = methods.filter(|method| rpcs().values().all(|rpc| rpc.method != *method));
         assert_eq!(Vec::from_iter(missing.map(|method| method.name().to_owned())), ["RangeStream"]);
     }
 }

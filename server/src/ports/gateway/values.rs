@@ -104,7 +104,8 @@ impl Values {
 /// The entry point for fuzzing. Converts a body, which arrives in `chunks`, to the requests of the route with this index.
 /// Returns each request as protobuf and converted back to JSON, up to the first error.
 pub fn fuzz_requests(route: usize, chunks: &[&[u8]], bytes_max: usize) -> Vec<(Bytes, Vec<u8>)> {
-    let input = schema::RPCS.values().nth(route % schema::RPCS.len()).expect("the index is in range").method.input();
+    let input =
+        schema::rpcs().values().nth(route % schema::rpcs().len()).expect("the index is in range").method.input();
     let (mut values, mut requests) = (Values::new(bytes_max), Vec::new());
     for chunk in chunks {
         values.push(chunk);

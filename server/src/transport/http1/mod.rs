@@ -22,6 +22,7 @@ use tokio::time::{sleep, timeout};
 use super::CallInfo;
 use super::connection::{GRACE, ListenerConfig};
 use super::socket::Stream;
+use crate::util::poll_on_wake::PollOnWake;
 use exchange::Exchanges;
 use socket::Socket;
 
@@ -74,12 +75,14 @@ pub(super) async fn serve(
     // With `writev`, hyper keeps the parts of a response, and their reservations, instead of copying them.
     builder.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT).half_close(true).writev(true);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(socket), service).with_upgrades());
+    // The connection is polled several times for each request, and polling the shared stop signal would take a lock.
+    let mut stopped = PollOnWake::new(async move { _ = stop.wait_for(|stop| *stop).await });
     // An error here means that the client disconnected or used another protocol, which needs no handling.
     let is_stopping = tokio::select! {
         biased;
         _ = connection.as_mut() => false,
         false = sleep(HEADER_TIMEOUT).map(|()| has_request.load(Ordering::Relaxed)) => return,
-        _ = stop.wait_for(|stop| *stop) => true,
+        () = &mut stopped => true,
     };
     if is_stopping {
         connection.as_mut().graceful_shutdown();
@@ -90,7 +93,7 @@ pub(super) async fn serve(
     tokio::select! {
         biased;
         () = session => {}
-        () = stop.wait_for(|stop| *stop).map(drop).then(|()| sleep(GRACE)) => {}
+        () = stopped.then(|()| sleep(GRACE)) => {}
     }
 }
 
