@@ -71,7 +71,7 @@ const DETECTIONS: &[(Mutant, u64, &str)] = &[
     (Mutant::CheckpointNotDeferred, 4, "recovery"),
     (Mutant::ParkedRequestStays, 94, "recovery"),
     (Mutant::ApplySkipsRepair, 4, "recovery"),
-    (Mutant::WaiterWinsWithoutKey, 55, "locks"),
+    (Mutant::WaiterWinsWithoutKey, 63, "locks"),
     (Mutant::ProxyReadsLocally, 45, "linearizable"),
     (Mutant::ProxyResumeSkipsRevision, 24, "watch"),
     (Mutant::ProxyProgressOvertakes, 24, "watch"),
