@@ -150,7 +150,7 @@ async fn listen_url(scheme: &str, address: &str) -> Result<String, String> {
     first.map(|first| format!("{scheme}://{first}")).ok_or_else(|| format!("--listen-addr {address} does not resolve"))
 }
 
-/// Reports to systemd that the proxy is listening, and resolves when it is told to stop.
+/// Reports to systemd that the proxy is listening, and resolves at a stop signal.
 async fn until_stopped(mut signals: Signals) {
     if let Some(path) = std::env::var_os("NOTIFY_SOCKET")
         && let Err(error) = notify::Manager::at(&path).and_then(|manager| manager.tell("READY=1"))

@@ -266,7 +266,7 @@ impl Subscription {
         Read { events, position, header, progress_responses, notifications }
     }
 
-    /// Asks the member for a progress notification. Returns the number of responses so far.
+    /// Requests a progress notification from the member. Returns the number of responses so far.
     pub fn request_progress(&self) -> u64 {
         let mut state = self.feed.state();
         state.wants_progress = true;

@@ -55,7 +55,7 @@ struct Watcher {
     start: i64,
     /// The first revision that the watcher has not read. It is 0 until a member has decided where the watcher starts.
     cursor: i64,
-    /// The newest revision that the client has been told about.
+    /// The newest revision that has been reported to the client.
     reported: i64,
     fragment: bool,
     /// The number of the feed's periodic notifications that the watcher has seen, if its client wants them.

@@ -8,7 +8,7 @@ use super::fields::{number, text, tree};
 use crate::support::rpc::{method, parsed, words};
 use crate::support::web;
 
-/// Returns the route of a method, if it has one whose response ends by itself.
+/// Returns the route of a method, if it has one whose response is finite.
 pub fn route(name: &str) -> Option<String> {
     let (service, method) = name.split_once('/')?;
     let (service, method) = (service.to_lowercase(), method.to_lowercase());

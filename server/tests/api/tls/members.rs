@@ -88,7 +88,7 @@ async fn all_certificates_and_the_ca_are_replaced_under_load_and_no_call_fails()
 fn a_member_says_nothing_to_one_whose_certificate_is_not_trusted_or_is_for_another_host() {
     let ca = Ca::new("ca");
     let elsewhere = ca.issue(|it| it.subject_alt_names = vec![SanType::IpAddress([127, 0, 0, 9].into())]);
-    for (identity, reason) in [(Ca::new("other").issue(|_| {}), "unknown authority"), (elsewhere, "127.0.0.1")] {
+    for (identity, reason) in [(Ca::new("other").issue(|_| {}), "unknown authority"), (elsewhere, "not 127.0.0.1")] {
         let mut cluster = secured(2, &ca);
         give(&cluster.nodes[1], &identity);
         cluster.nodes[0].start();
