@@ -15,6 +15,7 @@ pub mod consensus;
 pub mod disk;
 pub mod env;
 pub mod error;
+pub mod etcd_data;
 pub mod integrity;
 pub mod leader;
 pub mod member;
@@ -77,8 +78,13 @@ pub struct Server {
 /// Starts a member. It recovers from its disk, connects to its peers and listens for clients, and it serves them as
 /// soon as it has published its attributes to the cluster.
 pub async fn serve(config: Config, env: Env) -> Result<Server, ServeError> {
-    config.limits.check();
     let listeners = ports::bind(&config, &env).await.map_err(|e| ServeError::Listen(e.to_string()))?;
+    serve_on(listeners, config, env).await
+}
+
+/// Like [`serve`], with ports that are already bound.
+pub async fn serve_on(listeners: Listeners, config: Config, env: Env) -> Result<Server, ServeError> {
+    config.limits.check();
     let booted = boot::boot(&config, &env).await?;
     booted.announce(&config, &env);
     let context = Context::new(booted.ids, config, env);
@@ -178,25 +184,39 @@ async fn serve_clients(
     listeners: Listeners,
     services: Services,
 ) {
-    let served = async {
+    let inspector = services.inspector.clone();
+    let becomes_ready = async {
         let prepared = async {
             cluster::attributes::publish(&context, &shared, &consensus).await;
             integrity.check_at_start().await;
         };
         tokio::select! {
             biased;
-            () = context.lifecycle.draining() => return,
+            () = context.lifecycle.draining() => return false,
             () = prepared => {}
         }
         if context.lifecycle.outcome().is_some() {
-            return;
+            return false;
         }
         context.observe(Event::Ready);
         context.lifecycle.became_ready();
         tracing::info!("ready to serve client requests");
-        let inspector = services.inspector.clone();
-        if let Err(error) = listeners.serve(services, inspector).await {
+        true
+    };
+    let serve = async {
+        if let Err(error) = listeners.serve(services, inspector.clone()).await {
             context.fail(format!("serving clients failed: {error}"));
+        }
+    };
+    let served = async {
+        let mut becomes_ready = std::pin::pin!(becomes_ready);
+        tokio::select! {
+            biased;
+            is_ready = &mut becomes_ready => if is_ready { serve.await },
+            // Beside members that run etcd, the wait can be long. The ports then respond to probes, and hold all calls.
+            () = inspector.etcd_peers.met() => {
+                futures_util::future::join(becomes_ready, serve).await;
+            }
         }
     };
     let cut = async {

@@ -50,11 +50,12 @@ pub struct Auth {
     revision: u64,
     users: BTreeMap<Arc<str>, Arc<User>>,
     roles: BTreeMap<Arc<str>, Arc<Role>>,
+    is_imported: bool,
 }
 
 impl Default for Auth {
     fn default() -> Auth {
-        Auth { enabled: false, revision: 1, users: BTreeMap::new(), roles: BTreeMap::new() }
+        Auth { enabled: false, revision: 1, users: BTreeMap::new(), roles: BTreeMap::new(), is_imported: false }
     }
 }
 
@@ -68,7 +69,7 @@ impl Auth {
     ) -> Result<Auth, Error> {
         let users = users.into_iter().map(|(name, user)| (name.into(), Arc::new(user))).collect();
         let roles = roles.into_iter().map(|(name, role)| (name.into(), Arc::new(role))).collect();
-        let auth = Auth { enabled, revision: revision.max(1), users, roles };
+        let auth = Auth { enabled, revision: revision.max(1), users, roles, is_imported: false };
         if enabled {
             auth.has_root()?;
         }
@@ -78,6 +79,33 @@ impl Auth {
     /// Returns whether authentication is enabled.
     pub fn is_enabled(&self) -> bool {
         self.enabled
+    }
+
+    /// Returns whether the users were imported from etcd. Their password hashes may then differ between members,
+    /// because each etcd 3.4 member chose its own salt.
+    pub fn is_imported(&self) -> bool {
+        self.is_imported
+    }
+
+    /// Sets the result of [`Auth::is_imported`].
+    #[must_use]
+    pub fn with_imported(self, is_imported: bool) -> Auth {
+        Auth { is_imported, ..self }
+    }
+
+    /// Returns the same users and roles without the history that etcd does not store. Every user counts as added at the
+    /// current revision, which invalidates all earlier logins, and the order of permissions follows from their ranges.
+    #[must_use]
+    pub fn without_history(&self) -> Auth {
+        let user = |user: &User| User { added_at: self.revision, logins_from: self.revision, ..user.clone() };
+        let role = |role: &Role| {
+            let mut permissions = role.permissions().to_vec();
+            permissions.sort_by(|a, b| (&a.range_end, a.access as u8).cmp(&(&b.range_end, b.access as u8)));
+            Role::new(permissions)
+        };
+        let users = self.users.iter().map(|(name, it)| (name.clone(), Arc::new(user(it)))).collect();
+        let roles = self.roles.iter().map(|(name, it)| (name.clone(), Arc::new(role(it)))).collect();
+        Auth { users, roles, is_imported: true, ..*self }
     }
 
     /// Returns the auth revision, which counts changes and starts at 1.

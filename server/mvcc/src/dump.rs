@@ -229,7 +229,7 @@ impl Restore {
     /// Adds a version.
     #[inline]
     pub fn version(&mut self, row: VersionRow) -> Result<(), RestoreError> {
-        let stored = self.checked(&row)?;
+        let stored = checked(&row, self.store.revision())?;
         let tally = Tally::of(&row.key, &stored);
         let mut book = |floor, tally: &Tally| self.pages.entry(Page::number_of(floor)).or_default().book(floor, tally);
         if !stored.version.is_live() {
@@ -258,19 +258,6 @@ impl Restore {
     }
 
     #[inline]
-    fn checked(&self, row: &VersionRow) -> Result<Stored, RestoreError> {
-        let version = Version { create: row.create.0, version: row.version, lease: row.lease.0, kind: row.kind };
-        let makes_sense = match row.kind {
-            VersionKind::Put(_) => 0 < row.create.0 && row.create <= row.main && 0 < row.version,
-            VersionKind::Tombstone => version == Version::TOMBSTONE,
-        };
-        if row.key.is_empty() || row.main.0 < 1 || self.store.revision() < row.main || !makes_sense {
-            return Err(RestoreError::BadVersion);
-        }
-        Ok(Stored { at: At { main: row.main.0, sub: row.sub }, version })
-    }
-
-    #[inline]
     fn close_key(&mut self) -> Result<(), RestoreError> {
         let Some((key, history)) = self.open.take() else { return Ok(()) };
         if history.dead_at() <= self.store.compacted {
@@ -290,6 +277,20 @@ impl Restore {
         self.close_key()?;
         Ok(Store { keys: self.keys.finish(), expiry: CompactionTally::of(self.pages), ..self.store })
     }
+}
+
+/// Validates a version of a store whose revision is `newest`.
+#[inline]
+pub(crate) fn checked(row: &VersionRow, newest: Revision) -> Result<Stored, RestoreError> {
+    let version = Version { create: row.create.0, version: row.version, lease: row.lease.0, kind: row.kind };
+    let makes_sense = match row.kind {
+        VersionKind::Put(_) => 0 < row.create.0 && row.create <= row.main && 0 < row.version,
+        VersionKind::Tombstone => version == Version::TOMBSTONE,
+    };
+    if row.key.is_empty() || row.main.0 < 1 || newest < row.main || !makes_sense {
+        return Err(RestoreError::BadVersion);
+    }
+    Ok(Stored { at: At { main: row.main.0, sub: row.sub }, version })
 }
 
 /// Restores a store from all of its records.

@@ -127,18 +127,22 @@ impl Store {
 
     pub(crate) fn lease_checkpoint(&mut self, checkpoints: &[LeaseCheckpoint]) -> Response {
         for &LeaseCheckpoint { id, remaining_seconds, granted_at } in checkpoints {
-            if !self.leases.get(&id).is_some_and(|lease| lease.is(granted_at)) {
-                continue;
+            if let Some(lease) = self.leases.get(&id).filter(|lease| lease.is(granted_at)) {
+                self.rewrite_lease(id, remaining_seconds, lease.granted_at);
             }
-            let change = |lease: &mut Lease| {
-                let old = lease.share(id);
-                lease.remaining_seconds = remaining_seconds;
-                lease.share(id).wrapping_sub(old)
-            };
-            let change = self.leases.update(&id, change).expect("the lease exists");
-            self.tally.shares = self.tally.shares.wrapping_add(change);
         }
         Response::LeaseCheckpoint
+    }
+
+    /// Sets the remaining TTL of a lease and the index of its grant. Does nothing if the lease does not exist.
+    pub fn rewrite_lease(&mut self, id: LeaseId, remaining_seconds: i64, granted_at: u64) {
+        let change = |lease: &mut Lease| {
+            let old = lease.share(id);
+            (lease.remaining_seconds, lease.granted_at) = (remaining_seconds, granted_at);
+            lease.share(id).wrapping_sub(old)
+        };
+        let change = self.leases.update(&id, change).unwrap_or(0);
+        self.tally.shares = self.tally.shares.wrapping_add(change);
     }
 
     /// Clears all lease checkpoints, so that every lease has its full TTL again.

@@ -253,6 +253,12 @@ mutant_table! {
         "the gRPC proxy skips a revision when it moves a watcher to another member";
     ProxyProgressOvertakes, "proxy-progress-overtakes",
         "the gRPC proxy sends a progress notification before every watcher has reached its revision";
+    ImportDropsTail, "import-drops-tail", "an import from etcd drops the entries that are not known to be committed";
+    ImportForgetsVote, "import-forgets-vote", "an import from etcd forgets the member's vote";
+    ImportNotSynced, "import-not-synced", "a member sends messages before the retirement of etcd's directory is durable";
+    ImportAppliesTail, "import-applies-tail", "an import from etcd applies entries beyond the commit index";
+    ImportIgnoresChange, "import-ignores-change", "an import from etcd proceeds despite a pending membership change";
+    ImportDatesLeases, "import-dates-leases", "an imported lease counts as granted at the index of etcd's database file";
 }
 
 /// The set of mutants enabled in one member. Without the `mutants` feature, this type has no size.

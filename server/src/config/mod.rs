@@ -132,6 +132,9 @@ pub struct Config {
     pub max_learners: usize,
     /// Start a new single-member cluster from this member's data.
     pub force_new_cluster: bool,
+    /// Start an election as soon as a quorum is connected. This is set after an import from etcd, because the member
+    /// may complete a quorum that has no leader.
+    pub campaign_at_start: bool,
     /// If the data directory is empty, join as a replacement for the member with the same peer URLs.
     pub replace: bool,
     /// As the leader, promote every learner as soon as it has caught up.
@@ -259,6 +262,7 @@ impl Default for Config {
             strict_reconfig_check: true,
             max_learners: 1,
             force_new_cluster: false,
+            campaign_at_start: false,
             replace: false,
             auto_promote_learners: false,
             checks: Checks::DEFAULT,

@@ -129,6 +129,7 @@ impl Consensus {
         if feature_gates::PROPOSER <= Release::turned_on_by(published.cluster_version()) {
             header.requester_member_id = self.context.ids.member;
         }
+        mutant!(let _rewritten = Some(&mut request).map(|request| self.context.env.observer.proposing(request)));
         let len = request.encoded_len();
         let fits = quota::entry_bytes(&request, len, published) <= self.context.config.max_request_bytes;
         let data = fits.then(|| {

@@ -23,6 +23,9 @@ pub trait Observer: Send + Sync {
     fn injects(&self, _fault: InjectedFault) -> bool {
         false
     }
+    /// Lets the simulator rewrite a request before it is proposed, so that the member stands in for etcd. Only builds
+    /// with the feature `mutants` call this.
+    fn proposing(&self, _request: &mut evenkeel_proto::etcdserverpb::InternalRaftRequest) {}
 }
 
 /// The reason why an observer is shown the replicated state.

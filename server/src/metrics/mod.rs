@@ -209,6 +209,8 @@ families! {
         db_in_use_bytes: IntGauge = gauge("etcd_mvcc_db_total_size_in_use_in_bytes");
     "The data format version, which determines the builds that can read this member's files."
         data_format: IntGauge = gauge("evenkeel_data_format");
+    "The number of other members that run etcd and are trying to reach this one."
+        etcd_peers: IntGauge = gauge("evenkeel_etcd_peers");
     "The revision of users and roles." auth_revision: IntGauge = gauge("etcd_debugging_auth_revision");
     "The total number of logins that failed because of a wrong user name or password."
         logins_failed: IntCounter = counter("evenkeel_auth_logins_failed_total");

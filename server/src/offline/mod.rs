@@ -6,7 +6,7 @@ pub mod check;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use evenkeel_mvcc::Store;
+use evenkeel_mvcc::{Command, Revision, Store};
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::{Entry, Index, Mutants, Payload, Position};
 use evenkeel_storage::checkpoint::stored_identity;
@@ -20,6 +20,8 @@ use crate::integrity::contradiction;
 use crate::integrity::wal::{has_other_voters, refusal};
 use crate::member::Ids;
 use crate::metrics::RequestKind;
+use crate::state::hash_kv::hash_kv;
+use crate::state::lookup::NoValues;
 use crate::state::replay::{ReplayError, replay};
 use crate::state::values::ValueReader;
 use crate::state::{Cluster, State, auth};
@@ -105,6 +107,16 @@ impl Directory {
         // Insert the final members first, so that the entries in which they publish their names can be applied.
         state.change_cluster(|cluster| cluster.members = self.cluster().members);
         Ok(replay(state, survey.entries(), &values).await)
+    }
+
+    /// Computes `HashKV` of the checkpoint up to `revision`, as a member would whose compact revision is `compacted`.
+    pub async fn hash_kv(&self, revision: i64, compacted: i64) -> Result<u32, String> {
+        let (survey, mut store) =
+            (self.wal.as_ref().map_err(ToString::to_string)?, self.checkpoint.state.store.clone());
+        let (index, term) = store.applied();
+        let Ok(_) = store.apply(index + 1, term, &Command::Compact { revision: Revision(compacted) }, &NoValues);
+        let values = ValueReader::new(survey.values(), &Store::new()).map_err(|error| error.to_string())?;
+        hash_kv(&store, revision, &values).await.map(|found| found.hash).map_err(|error| error.to_string())
     }
 
     /// The first entry that needs a lost value. A member stops at this entry unless a peer supplies the value. The entries

@@ -291,6 +291,7 @@ impl Applier {
         let mut changes = None;
         let change = |state: &mut State| -> Result<_, Absent> {
             let uncompacted = request.compaction.map(|_| state.store.clone());
+            mutant!(let was_normalized = crate::state::imported::is_normalized(state));
             let answer = match entry::apply(state, (index, term), request, command.as_ref(), memory, inputs)? {
                 Effect::Refused(refusal) => Err(refusal),
                 Effect::Store(command, outcome) => {
@@ -312,6 +313,9 @@ impl Applier {
                 }
             };
             mutant!(let _injected = super::mutants::corrupt_roles(&*self.context.env.observer, state));
+            // Only a member that stands in for etcd in the simulator applies imported entries as the leader.
+            mutant!(let _followed = (!was_normalized && crate::state::imported::is_normalized(state))
+                .then(|| self.leases.deadlines().replaced(&state.store, self.leases.now())));
             Ok((answer, state.store.revision().0, state.content_hash()))
         };
         // The task that sends heartbeats may be waiting for this thread.

@@ -4,7 +4,8 @@
 //! member of a cluster has no leader to wait for, so it ticks immediately until it campaigns. Any other member checks
 //! its connections every 50 ms for up to 5 s. Once it is connected to two or more peers it would soon hear from a
 //! leader, so it skips all but two ticks of the election timeout. This never happens in a two-member cluster, where the
-//! follower must not depose a leader that is merely slow and that depends on its vote.
+//! follower must not depose a leader that is merely slow and that depends on its vote. A member that has just imported
+//! etcd's data instead campaigns as soon as a quorum is connected.
 //!
 //! The first tick comes after one interval plus a random fraction of another, so that members that start together do
 //! not time out and campaign together. This jitter never makes a timeout shorter than configured.
@@ -35,6 +36,8 @@ pub fn first(seed: u64, tick: Duration) -> Duration {
 pub struct FirstTicks {
     state: State,
     election_ticks: u32,
+    /// The number of connected peers at which the timer is fast-forwarded, and by how many ticks.
+    advance: (usize, u32),
     clock: Arc<dyn Clock>,
 }
 
@@ -53,10 +56,15 @@ impl FirstTicks {
     pub fn new(config: &Config, clock: Arc<dyn Clock>, members: usize) -> FirstTicks {
         let state = match members {
             0 | 1 => State::Alone,
-            _ if !config.initial_election_tick_advance => State::Over,
+            _ if !config.initial_election_tick_advance && !config.campaign_at_start => State::Over,
             _ => State::Looks { left: POLLS_MAX, next: clock.sleep(POLL_INTERVAL) },
         };
-        FirstTicks { state, election_ticks: config.election_ticks(), clock }
+        let election_ticks = config.election_ticks();
+        let advance = match config.campaign_at_start {
+            true => (members / 2, 2 * election_ticks),
+            false => (PEERS_MIN, election_ticks - 2),
+        };
+        FirstTicks { state, election_ticks, advance, clock }
     }
 
     /// Whether the fast-forward has happened or can no longer happen.
@@ -76,9 +84,9 @@ impl FirstTicks {
                 State::Looks { left, next } => {
                     next.as_mut().await;
                     *left -= 1;
-                    if PEERS_MIN <= connected() {
+                    if self.advance.0 <= connected() {
                         self.state = State::Over;
-                        return self.election_ticks - 2;
+                        return self.advance.1;
                     }
                     if *left == 0 {
                         self.state = State::Over;

@@ -19,6 +19,7 @@ use crate::config::Config;
 use crate::env::Env;
 use crate::env::real::clock::RealClock;
 use crate::env::real::files::ConnectionClass;
+use crate::member::Context;
 use crate::member::budget::Budget;
 use crate::service::Services;
 use crate::service::inspect::Inspect;
@@ -46,6 +47,11 @@ pub struct Listeners {
 
 /// Binds all client and metrics ports. If one fails, none stays bound.
 pub async fn bind(config: &Config, _: &Env) -> Result<Listeners, BindError> {
+    bind_now(config)
+}
+
+/// Like [`bind`], for a caller that has no environment yet. It must run inside the runtime that will serve the ports.
+pub fn bind_now(config: &Config) -> Result<Listeners, BindError> {
     let urls =
         [&config.listen_client_urls[..], &config.listen_client_http_urls, &config.advertise_client_urls].concat();
     let mut listened =
@@ -99,7 +105,8 @@ impl Listeners {
         let tracing = context.config.tracing.as_ref().map(Tracing::start).transpose().map_err(io::Error::other)?;
         let router = || tracing.iter().fold(client_router(services.clone()), |router, tracing| tracing.around(router));
         let gateway = context.config.enable_grpc_gateway.then(|| Arc::new(Gateway::new(context.clone(), router())));
-        let web: Arc<dyn HttpHandler> = Arc::new(Web { inspect: inspect.clone(), browsers: self.browsers, gateway });
+        let web = Web { context: context.clone(), inspect: inspect.clone(), browsers: self.browsers, gateway };
+        let web: Arc<dyn HttpHandler> = Arc::new(web);
         let [mut calls, mut pages] = [(); 2].map(|()| ListenerConfig::for_clients(context, router()));
         calls.pages = self.http.is_empty().then(|| web.clone());
         (pages.router, pages.pages) = (None, Some(web));
@@ -128,6 +135,7 @@ impl Listeners {
 
 /// The plain HTTP endpoints of the client port.
 struct Web {
+    context: Arc<Context>,
     inspect: Arc<dyn Inspect>,
     browsers: Arc<BrowserPolicy>,
     gateway: Option<Arc<Gateway>>,
@@ -143,6 +151,9 @@ impl HttpHandler for Web {
         let is_call = request.method() != Method::OPTIONS && gateway::route_of(request.uri().path()).is_some();
         match (self.browsers.admit(&request), &self.gateway) {
             (Err(why), _) => HttpReply::text(StatusCode::MISDIRECTED_REQUEST.as_u16(), why),
+            (Ok(_), Some(_)) if is_call && self.context.lifecycle.is_starting() => {
+                HttpReply::text(StatusCode::SERVICE_UNAVAILABLE.as_u16(), "the member is starting\n")
+            }
             (Ok(browser), Some(gateway)) if is_call => gateway.serve(request, browser),
             (Ok(browser), _) => HttpReply::Page(Box::pin(self.page(request).map(|mut response| {
                 response.headers_mut().extend(browser.headers);

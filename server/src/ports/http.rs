@@ -104,6 +104,8 @@ pub async fn respond(
     match path {
         "/version" => versions(&inspect.facts()),
         "/metrics" => {
+            let etcd_peers = inspect.etcd_peers().map_or(0, |peers| peers.current().len());
+            inspect.metrics().etcd_peers.set(etcd_peers as i64);
             let body = inspect.metrics().render(&inspect.facts());
             Reply { status: 200, content_type: METRICS, body }
         }
@@ -174,6 +176,11 @@ async fn health(inspect: &dyn Inspect, query: &Query<'_>) -> Reply {
         inspect.read(serializable).await.err().map_or_else(String::new, |error| format!("RANGE ERROR:{error}"))
     };
     let healthy = reason.is_empty();
+    // An incomplete migration does not make a member unhealthy, but the operator should learn of it.
+    let reason = match inspect.etcd_peers().and_then(|peers| peers.notice()) {
+        Some(notice) => format!("{reason}{}ETCD MEMBERS: {notice}", if healthy { "" } else { "; " }),
+        None => reason,
+    };
     let body = format!(r#"{{"health":"{healthy}","reason":{}}}"#, json!(reason));
     if healthy {
         inspect.metrics().health_success.inc();

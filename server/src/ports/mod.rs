@@ -29,7 +29,7 @@ mod simulated;
 mod spans;
 
 #[cfg(not(madsim))]
-pub use client::{BindError, Listeners, bind};
+pub use client::{BindError, Listeners, bind, bind_now};
 #[cfg(madsim)]
 pub use simulated::{BindError, Listeners, bind};
 // The paths under which release 0.2 exported what a caller needs to build a `peers::RealNetwork`.

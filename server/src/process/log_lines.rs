@@ -66,9 +66,15 @@ pub fn start(settings: &LogSettings) -> io::Result<()> {
 /// too.
 #[track_caller]
 pub fn fatal(settings: &LogSettings, message: &str) {
+    last(settings, "fatal", message);
+}
+
+/// Like [`fatal`], with another level.
+#[track_caller]
+pub fn last(settings: &LogSettings, level: &'static str, message: &str) {
     let at = std::panic::Location::caller();
     let caller = &format!("{}:{}", short(at.file()), at.line());
-    let line = Line { level: "fatal", since_epoch: now(), caller, message, fields: &[] };
+    let line = Line { level, since_epoch: now(), caller, message, fields: &[] };
     let text = line.render(settings.format);
     if let Some(log) = LOG.get() {
         log.everywhere().for_each(|output| output.write_last(&text));

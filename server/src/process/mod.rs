@@ -20,6 +20,7 @@ use evenkeel::env::real::emfile_retry_disk::EmfileRetryDisk;
 use evenkeel::env::real::files;
 use evenkeel::env::real::secrets::RealSecrets;
 use evenkeel::env::task_probe::TaskProbe;
+use evenkeel::etcd_data::export;
 use evenkeel::ports::peers::RealNetwork;
 use evenkeel::release::EVENKEEL;
 use evenkeel::{Server, cluster};
@@ -36,9 +37,11 @@ mod discovery;
 #[cfg(feature = "mutants")]
 mod failpoints;
 mod flags;
+mod import;
 mod log_lines;
 mod machine;
 mod notify;
+mod progress;
 mod proxies;
 mod stuck_detector;
 mod util;
@@ -54,12 +57,14 @@ const THREADS_MAX: usize = 16;
 /// A thread that replaced a blocked worker exits after being idle for this long, which frees its heap.
 const SPARE_THREAD_IDLE: Duration = Duration::from_secs(2);
 
-/// The reason for a shutdown that is not a failure.
+/// The reason for an exit that is not a fatal error.
 enum End {
     /// The process received this signal.
     Signaled(SignalKind),
     /// The member was removed from the cluster.
     Removed,
+    /// The data directory is etcd's, and was not imported for this reason.
+    NotImported(String),
 }
 
 /// Runs the process.
@@ -85,14 +90,17 @@ pub fn main() -> ExitCode {
         Ok(Command::Serve(mut settings)) => {
             cgroup::memory_limit().into_iter().for_each(|limit| settings.fit_into_memory(limit));
             let end = run(&settings);
-            if let Err(reason) = &end {
-                log_lines::fatal(&settings.log, reason);
+            match &end {
+                Err(reason) => log_lines::fatal(&settings.log, reason),
+                // Bitnami's scripts delete the data directory when they see a line of the level `fatal`.
+                Ok(End::NotImported(reason)) => log_lines::last(&settings.log, "error", reason),
+                Ok(_) => {}
             }
             log_lines::finish();
             match end {
                 Ok(End::Signaled(signal)) => die_by(signal),
                 Ok(End::Removed) => ExitCode::SUCCESS,
-                Err(_) => ExitCode::FAILURE,
+                Ok(End::NotImported(_)) | Err(_) => ExitCode::FAILURE,
             }
         }
         Err(refusal) => {
@@ -182,9 +190,27 @@ async fn serve(settings: &Settings) -> Result<End, String> {
     let mut config = settings.config.clone();
     machine::advertise_default_host(&mut config, &settings.initial_members);
     let mut signals = Signals::new().map_err(|error| format!("cannot listen for signals: {error}"))?;
-    let directory = member_directory(&config.data_dir)?;
+    let etcd = match import::Pending::find(settings) {
+        Ok(etcd) => etcd,
+        Err(reason) => return Ok(End::NotImported(reason)),
+    };
     let secrets = Arc::new(RealSecrets::open(&config.auth)?);
     let network = Arc::new(RealNetwork::bind(&config).map_err(|error| error.to_string())?);
+    let mut listeners = None;
+    if let Some(etcd) = etcd {
+        // Clients that reconnect during the import wait, instead of being refused and backing off.
+        listeners = Some(evenkeel::ports::bind_now(&config).map_err(|error| error.to_string())?);
+        tokio::select! {
+            biased;
+            signal = signals.next() => return Ok(End::Signaled(signal)),
+            imported = etcd.run(settings) => if let Err(reason) = imported {
+                return Ok(End::NotImported(reason));
+            }
+        }
+        config.campaign_at_start = true;
+    }
+    let directory = member_directory(&config.data_dir)?;
+    config.release = import::release(settings);
     let disk = Arc::new(open_disk(&directory, settings)?);
     let env = Env {
         disk: Arc::new(EmfileRetryDisk::new(disk.clone())),
@@ -198,10 +224,14 @@ async fn serve(settings: &Settings) -> Result<End, String> {
     let starting = async {
         discovery::complete(&mut config, &settings.initial_members, &env).await?;
         announce(&config, settings);
-        evenkeel::serve(config, env).await.map_err(|error| error.to_string())
+        let server = match listeners {
+            Some(listeners) => evenkeel::serve_on(listeners, config, env).await,
+            None => evenkeel::serve(config, env).await,
+        };
+        server.map_err(|error| error.to_string())
     };
     let start = TaskProbe::steady("start");
-    let watchdog = Watchdog::watch(start.clone(), disk, timeouts());
+    let watchdog = Watchdog::watch(start.clone(), disk.clone(), timeouts());
     let watchdog = watchdog.map_err(|error| format!("cannot start a thread: {error}"))?;
     let server = tokio::select! {
         biased;
@@ -221,8 +251,11 @@ async fn serve(settings: &Settings) -> Result<End, String> {
     let timeout = server.drain_timeout() + STOP_TIMEOUT;
     watchdog.stops(timeout + log_lines::EXIT_FLUSH_TIMEOUT);
     let stopping = async {
+        let inspector = server.inspector().clone();
         server.stop().await;
         network.stop();
+        // Only an export to etcd reads this, and it works without in most cases.
+        let _ = export::record_applied(&*disk, inspector.shared().view().applied()).await;
     };
     tokio::select! {
         biased;
@@ -308,21 +341,14 @@ fn timeouts() -> stuck_detector::WatchdogTimeouts {
     stuck_detector::WATCHDOG_TIMEOUTS
 }
 
-/// Returns the directory for the member's files. Fails, without changing anything, if etcd wrote the data directory or
-/// a restore is unfinished.
+/// Returns the directory for the member's files. Fails, without changing anything, if a restore is unfinished.
 // These are only startup checks. The member itself accesses its files through the `Disk` trait.
 #[allow(clippy::disallowed_methods, clippy::disallowed_types)]
 fn member_directory(data_dir: &str) -> Result<PathBuf, String> {
     let member = Path::new(data_dir).join("member");
     // An installer may have created `snap` as an empty directory. Remove it to make way for the guard file of the same
     // name, which keeps etcd from starting on this data.
-    let snap = member.join("snap");
-    if snap.is_dir() && std::fs::remove_dir(&snap).is_err() {
-        return Err(format!(
-            "data directory {data_dir} was written by etcd and has not been modified; to migrate, save a snapshot of \
-             etcd and restore it with `evenkeel util snapshot restore` into an empty --data-dir"
-        ));
-    }
+    let _ = std::fs::remove_dir(member.join("snap"));
     if Path::new(data_dir).join(util::UNFINISHED).exists() {
         return Err(format!(
             "a restore into {data_dir} has not finished; wait for it, or empty the directory and restore again"

@@ -1,9 +1,10 @@
 //! Computes the `HashKV` result for a snapshot file. Nothing is written to disk; the values are held in memory.
 
 use bytes::Bytes;
-use evenkeel_mvcc::{Revision, VersionKind, VersionRow};
+use evenkeel_mvcc::{Loader, VersionKind, VersionRow};
 use evenkeel_storage::bbolt::Source;
 
+use crate::disk::backup::load;
 use crate::disk::backup::read::{self, Fault, Versions};
 use crate::error::RequestError;
 use crate::state::hash_kv::hash_kv;
@@ -13,8 +14,8 @@ use crate::state::to_wire::{Fetch, ValueRequest};
 pub async fn of_backup(file: &dyn Source, revision: i64) -> Result<(u32, i64, i64), String> {
     let mut held = Held::default();
     let contents = read::read(file, &mut held).await.map_err(|fault| fault.to_string())?;
-    let newest = Revision(contents.revision).max(contents.compacted.unwrap_or(Revision(0))).max(Revision::EMPTY_STORE);
-    let store = super::index(&contents, std::mem::take(&mut held.rows), newest, contents.compacted, &mut Vec::new());
+    let revisions = (contents.newest(), contents.compacted);
+    let store = load::index(&contents, std::mem::take(&mut held.versions), revisions, (1, 1), &mut Vec::new());
     let found = hash_kv(&store.map_err(|fault| fault.to_string())?, revision, &held).await;
     found.map(|found| (found.hash, found.revision.0, found.compacted.0)).map_err(|error| error.to_string())
 }
@@ -22,7 +23,7 @@ pub async fn of_backup(file: &dyn Source, revision: i64) -> Result<(u32, i64, i6
 /// The revision history in memory. The offset in each row is an index into `values`.
 #[derive(Default)]
 struct Held {
-    rows: Vec<VersionRow>,
+    versions: Loader,
     values: Vec<Bytes>,
 }
 
@@ -36,8 +37,7 @@ impl Versions for Held {
             at.offset = self.values.len().try_into().map_err(|_| Fault::Contents("it has too many versions".into()))?;
             self.values.push(value);
         }
-        self.rows.push(row);
-        Ok(())
+        self.versions.push(row).map_err(|error| Fault::Contents(error.to_string()))
     }
 }
 

@@ -6,6 +6,7 @@ use evenkeel_raft::SoftState;
 use futures_core::future::BoxFuture;
 
 use super::Dependencies;
+use super::etcd_peers::EtcdPeers;
 use super::maintenance::database_bytes;
 use crate::consensus::Consensus;
 use crate::disk::stored::Checkpoints;
@@ -27,6 +28,10 @@ pub trait Inspect: Send + Sync + 'static {
     fn read(&self, serializable: bool) -> BoxFuture<'_, Result<(), String>>;
     /// Resolves when clients should move to another member, because this one is draining or stopping.
     fn draining(&self) -> BoxFuture<'_, ()>;
+    /// The record of the members that run etcd, if the implementation keeps one.
+    fn etcd_peers(&self) -> Option<&EtcdPeers> {
+        None
+    }
 }
 
 /// Exposes a running member to health probes, metric scrapes and the process's watchdog.
@@ -36,6 +41,7 @@ pub struct Inspector {
     pub(super) consensus: Arc<Consensus>,
     pub(super) stored: Arc<Checkpoints>,
     pub(super) hub: Arc<Hub>,
+    pub(crate) etcd_peers: EtcdPeers,
 }
 
 impl Inspector {
@@ -46,6 +52,7 @@ impl Inspector {
             consensus: parts.consensus.clone(),
             stored: parts.stored.clone(),
             hub: parts.hub.clone(),
+            etcd_peers: EtcdPeers::new(parts),
         }
     }
 
@@ -135,5 +142,9 @@ impl Inspect for Inspector {
 
     fn draining(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.context.lifecycle.draining())
+    }
+
+    fn etcd_peers(&self) -> Option<&EtcdPeers> {
+        Some(&self.etcd_peers)
     }
 }

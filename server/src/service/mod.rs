@@ -13,6 +13,7 @@ mod auth;
 mod backup;
 mod cluster;
 mod concurrency;
+pub mod etcd_peers;
 mod health;
 pub mod inspect;
 mod kv;

@@ -8,7 +8,7 @@ use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::{Index, Mutants, Term, mutant};
 
 use super::lookup::{Absent, Memory};
-use super::{State, auth, feature_gates, quota};
+use super::{State, auth, feature_gates, imported, quota};
 use crate::error::RequestError;
 use crate::release::Release;
 
@@ -36,6 +36,19 @@ pub struct MutantInputs {
 /// Applies one entry's request. `command` is the request translated for the store. If a required value is not in
 /// memory, this returns an error and leaves the state unchanged.
 pub fn apply<'a>(
+    state: &mut State,
+    position: (Index, Term),
+    request: &pb::InternalRaftRequest,
+    command: Option<&'a Command>,
+    memory: &Memory<'_>,
+    inputs: MutantInputs,
+) -> Result<Effect<'a>, Absent> {
+    let effect = apply_request(state, position, request, command, memory, inputs)?;
+    imported::applied(state, request, matches!(effect, Effect::Users));
+    Ok(effect)
+}
+
+fn apply_request<'a>(
     state: &mut State,
     (index, term): (Index, Term),
     request: &pb::InternalRaftRequest,
@@ -90,14 +103,15 @@ pub fn may_take_long(request: &pb::InternalRaftRequest) -> bool {
 /// proposing member.
 fn forbidden(state: &State, request: &pb::InternalRaftRequest, mutants: Mutants) -> Option<RequestError> {
     state.auth()?;
-    let refusal = state.authorise(&auth::caller(request), request).err()?;
+    let caller = if imported::is_imported(request) { imported::caller(state, request) } else { auth::caller(request) };
+    let refusal = state.authorise(&caller, request).err()?;
     mutant!(mutants, AuthNotAtApply => return None);
     Some(refusal)
 }
 
 /// Applies requests that change users and roles. They have no effect until the data format supports users.
 fn apply_auth(state: &mut State, request: &pb::InternalRaftRequest) -> Effect<'static> {
-    if state.format() < request.data_format {
+    if state.auth().is_none() && state.format() < request.data_format {
         state.set_auth(Default::default());
         tracing::info!(
             data_format = state.format(),

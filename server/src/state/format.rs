@@ -4,6 +4,7 @@
 //! |---|---|
 //! | 1 | keys, leases, members |
 //! | 2 | users and roles; entries that identify their caller |
+//! | 3 | entries and users that were imported from etcd ([`super::imported`]) |
 //!
 //! A Raft entry raises the format when a request first needs it (`cluster/version.rs`), and the format is never
 //! lowered. A cluster that has never had users can therefore be rolled back to a build that supports only format 1.
@@ -21,6 +22,8 @@ use prost::Message;
 pub const FIRST: u32 = 1;
 /// The first format with users and roles.
 pub const USERS: u32 = 2;
+/// The first format with data that was imported from etcd. Only the entries that etcd wrote have this number.
+pub const IMPORTED: u32 = 3;
 /// The newest format that this build supports.
 pub const NEWEST: u32 = evenkeel_storage::checkpoint::FORMAT_MAX;
 
@@ -35,13 +38,21 @@ pub fn entry(data_format: u32) -> pb::InternalRaftRequest {
     pb::InternalRaftRequest { data_format, cluster_version_set, ..Default::default() }
 }
 
+/// Marks `request` as one that etcd wrote. [`read`] restores its cluster version.
+pub fn imported(request: pb::InternalRaftRequest) -> pb::InternalRaftRequest {
+    let pb::InternalRaftRequest { data_format, cluster_version_set, .. } = entry(IMPORTED);
+    let true_cluster_version = request.cluster_version_set.as_ref().map(|set| set.ver.clone()).unwrap_or_default();
+    pb::InternalRaftRequest { data_format, cluster_version_set, true_cluster_version, ..request }
+}
+
 /// Decodes an entry into an empty `request`. Removes the version fence if this build supports the entry's data format,
 /// and fails otherwise.
 pub fn read(payload: Bytes, request: &mut pb::InternalRaftRequest) -> Result<(), Unreadable> {
     request.merge(payload).map_err(Unreadable::Malformed)?;
     if request.data_format != 0 {
         known(request.data_format).map_err(Unreadable::Later)?;
-        request.cluster_version_set = None;
+        let ver = Some(std::mem::take(&mut request.true_cluster_version)).filter(|ver| !ver.is_empty());
+        request.cluster_version_set = ver.map(|ver| membershippb::ClusterVersionSetRequest { ver });
     }
     Ok(())
 }

@@ -17,6 +17,7 @@ pub mod feature_gates;
 pub mod format;
 pub mod from_wire;
 pub mod hash_kv;
+pub mod imported;
 pub mod layout;
 pub mod lookup;
 pub mod published;
@@ -55,12 +56,22 @@ pub struct State {
     /// Present from data format 2 on.
     auth: Option<Arc<Auth>>,
     auth_hash: u128,
+    /// Whether [`imported::normalize`] is known to change nothing. This only saves work.
+    is_normalized: bool,
 }
 
 impl State {
     /// Creates a state without users and roles.
     pub fn new(store: Store, cluster: Cluster) -> State {
-        let mut state = State { store, cluster, cluster_hash: 0, cluster_content_hash: 0, auth: None, auth_hash: 0 };
+        let mut state = State {
+            store,
+            cluster,
+            cluster_hash: 0,
+            cluster_content_hash: 0,
+            auth: None,
+            auth_hash: 0,
+            is_normalized: false,
+        };
         state.change_cluster(|_| {});
         state
     }
@@ -85,7 +96,11 @@ impl State {
 
     /// The data format that this state requires.
     pub fn format(&self) -> u32 {
-        if self.auth.is_some() { format::USERS } else { format::FIRST }
+        match &self.auth {
+            None => format::FIRST,
+            Some(auth) if auth.is_imported() => format::IMPORTED,
+            Some(_) => format::USERS,
+        }
     }
 
     /// The users and roles, if the data format supports them.
@@ -95,7 +110,7 @@ impl State {
 
     /// Replaces the users and roles.
     pub fn set_auth(&mut self, auth: Auth) {
-        self.auth_hash = hash_of(&auth::stored::to_proto(&auth));
+        self.auth_hash = hash_of(&auth::stored::comparable(&auth));
         self.auth = Some(Arc::new(auth));
     }
 

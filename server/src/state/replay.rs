@@ -7,11 +7,12 @@ use evenkeel_mvcc::Command;
 use evenkeel_raft::{Entry, Index, Mutants, Payload};
 use evenkeel_storage::{Purpose, ValueError, ValueLocation};
 
-use super::entry::{self, MutantInputs};
+use super::entry::{self, Effect, MutantInputs};
 use super::format::{self, Unreadable};
 use super::lookup::{self, Memory};
 use super::values::ValueReader;
 use super::{State, from_wire};
+use crate::error::RequestError;
 use crate::release::Release;
 
 /// The number of entries to apply before yielding to other tasks.
@@ -41,12 +42,7 @@ pub async fn replay(
 ) -> Result<State, ReplayError> {
     let applied = state.store.applied().0;
     for (count, (entry, place)) in entries.iter().filter(|(entry, _)| applied < entry.index.0).enumerate() {
-        match &entry.payload {
-            Payload::Data(data) => {
-                apply(&mut state, entry, (Bytes::from_owner(data.clone()), *place), values).await?;
-            }
-            Payload::Empty | Payload::Config(_) => state.store.note_applied(entry.index.0, entry.term.0),
-        }
+        apply(&mut state, entry, *place, values).await?;
         if count % ENTRIES_PER_TURN == ENTRIES_PER_TURN - 1 {
             tokio::task::yield_now().await;
         }
@@ -54,12 +50,18 @@ pub async fn replay(
     Ok(state)
 }
 
-async fn apply(
+/// Applies one entry whose payload is at `place`. Returns the error with which its request was rejected, if it was.
+pub async fn apply(
     state: &mut State,
     entry: &Entry,
-    (payload, place): (Bytes, ValueLocation),
+    place: ValueLocation,
     values: &ValueReader,
-) -> Result<(), ReplayError> {
+) -> Result<Option<RequestError>, ReplayError> {
+    let Payload::Data(data) = &entry.payload else {
+        state.store.note_applied(entry.index.0, entry.term.0);
+        return Ok(None);
+    };
+    let payload = Bytes::from_owner(data.clone());
     let failed = |needs_lost_value, reason| ReplayError { index: entry.index, needs_lost_value, reason };
     let mut request = Default::default();
     format::read(payload.clone(), &mut request).map_err(|unreadable| match unreadable {
@@ -71,7 +73,12 @@ async fn apply(
     let inputs = MutantInputs { mutants: Mutants::NONE, release: Release::NEWEST };
     loop {
         let applied = entry::apply(state, (entry.index, entry.term), &request, command.as_ref(), &memory, inputs);
-        let Err(absent) = applied else { return Ok(()) };
+        let absent = match applied {
+            Ok(Effect::Refused(error)) => return Ok(Some(error)),
+            Ok(Effect::Store(_, outcome)) => return Ok(outcome.result.err().map(RequestError::from)),
+            Ok(Effect::Users | Effect::Cluster) => return Ok(None),
+            Err(absent) => absent,
+        };
         let read = match &mut command {
             Some(Command::Txn(txn)) => lookup::prepare(&state.store, txn, absent, &mut memory).await,
             _ => memory.read(absent, Vec::new()).await,

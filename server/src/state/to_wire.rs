@@ -67,6 +67,14 @@ impl Fetch for Shared {
     }
 }
 
+/// For a directory in which no value moves, because no member runs on it.
+impl Fetch for super::values::ValueReader {
+    async fn fetch(&self, shown: &[ValueRequest<'_>]) -> Result<Vec<Bytes>, RequestError> {
+        let values = self.read(&Vec::from_iter(shown.iter().map(|shown| *shown.at)), Purpose::PassOn).await;
+        values.into_iter().map(|value| value.map_err(|error| unreadable(&error))).collect()
+    }
+}
+
 async fn from_disk(shared: &Shared, shown: &[ValueRequest<'_>]) -> Result<Vec<Bytes>, RequestError> {
     let places: Vec<ValueRef> = shown.iter().map(|shown| *shown.at).collect();
     let mut values = Vec::with_capacity(shown.len());

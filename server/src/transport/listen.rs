@@ -114,6 +114,14 @@ async fn serve_one(
     if http1::is_http1(&input) {
         return http1::serve(io, input, known, listener, stop).await;
     }
+    // A gRPC client regards a member as available once it responds, so a starting member keeps it waiting.
+    if let Some(lifecycle) = listener.context.as_ref().map(|it| &it.lifecycle).filter(|it| it.is_starting()) {
+        tokio::select! {
+            biased;
+            () = lifecycle.draining() => return,
+            () = lifecycle.ready() => {}
+        }
+    }
     // The connection yields on its own. Tokio's cooperative budget would needlessly delay hundreds of RPCs.
     tokio::task::unconstrained(connection::resume(io, input, known, listener, stop)).await;
 }

@@ -9,6 +9,7 @@ mod differential;
 mod etcd_client;
 mod etcdctl;
 mod gateway;
+mod migration;
 mod proxy;
 #[path = "../support/mod.rs"]
 mod support;

@@ -1,9 +1,10 @@
 //! Backups in etcd's snapshot file format: a bbolt database followed by its SHA-256.
 //!
 //! [`save`] produces a backup while the member keeps serving. [`read`] parses a backup made by Evenkeel or etcd.
-//! `schema` describes the buckets. `server/src/restore.rs` builds a data directory from a backup.
+//! `schema` describes the buckets. `load` copies a file into a WAL and a key index, for a restore or an import.
 
 mod ignored_grants;
+pub(crate) mod load;
 pub mod read;
 pub mod save;
-mod schema;
+pub(crate) mod schema;

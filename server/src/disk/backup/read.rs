@@ -1,15 +1,18 @@
 //! Parses and validates a snapshot file made by Evenkeel or etcd.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use bytes::Bytes;
+use evenkeel_auth::Auth;
 use evenkeel_mvcc::{Key, LeaseId, Revision, VersionKind, VersionRow};
 use evenkeel_proto::{authpb, etcdserverpb as pb, mvccpb, store as storepb};
-use evenkeel_storage::bbolt::{ReadError, Reader, Source};
+use evenkeel_storage::bbolt::{Bucket, ReadError, Reader, Source};
 use prost::Message;
 use sha2::{Digest, Sha256};
 
 use super::{ignored_grants, schema};
+use crate::state::auth::stored;
 use crate::state::from_wire;
 
 const SHA_BYTES: u64 = 32;
@@ -55,20 +58,31 @@ impl std::error::Error for Fault {}
 
 /// Verifies the SHA-256 at the end of a snapshot file.
 pub fn verify(file: &dyn Source) -> Result<(), Fault> {
+    let (expected, mut sha) = (checksum(file)?, Sha256::new());
+    hashed_part(file, |bytes| sha.update(bytes))?;
+    if expected[..] == sha.finalize()[..] { Ok(()) } else { Err(Fault::Checksum) }
+}
+
+/// Returns the SHA-256 at the end of a snapshot file.
+pub fn checksum(file: &dyn Source) -> Result<Bytes, Fault> {
     // Check the structure first, so that a truncated file is not reported as merely lacking its checksum.
     Reader::open(file)?;
     if file.size() % SECTOR != SHA_BYTES {
         return Err(Fault::NoChecksum);
     }
-    let (mut sha, end) = (Sha256::new(), file.size() - SHA_BYTES);
-    for at in (0..end).step_by(HASHED_AT_ONCE) {
-        sha.update(file.read(at, HASHED_AT_ONCE.min((end - at) as usize)).map_err(ReadError::Io)?);
-    }
-    let told = file.read(end, SHA_BYTES as usize).map_err(ReadError::Io)?;
-    if told[..] == sha.finalize()[..] { Ok(()) } else { Err(Fault::Checksum) }
+    Ok(file.read(file.size() - SHA_BYTES, SHA_BYTES as usize).map_err(ReadError::Io)?)
 }
 
-/// The contents of a backup other than its key versions. Members are omitted, because a restored cluster has its own.
+/// Passes the bytes that the [`checksum`] covers to `update`, in order.
+pub fn hashed_part(file: &dyn Source, mut update: impl FnMut(&[u8])) -> Result<(), Fault> {
+    let end = file.size().saturating_sub(SHA_BYTES);
+    for at in (0..end).step_by(HASHED_AT_ONCE) {
+        update(&file.read(at, HASHED_AT_ONCE.min((end - at) as usize)).map_err(ReadError::Io)?);
+    }
+    Ok(())
+}
+
+/// The contents of a backup other than its key versions.
 #[derive(Default)]
 pub struct Contents {
     /// The hash of all bucket names and rows, as `etcdutl snapshot status` computes it.
@@ -89,6 +103,8 @@ pub struct Contents {
     pub dropped_grants: Vec<String>,
     /// The active alarms.
     pub alarms: Vec<pb::AlarmMember>,
+    /// The rows that only an import needs, such as the members and the applied index, by bucket and key.
+    pub other: BTreeMap<&'static str, schema::Rows>,
 }
 
 /// A sink for the key versions of a backup, which arrive oldest first.
@@ -102,28 +118,18 @@ pub trait Versions {
 
 /// Reads every row of a file.
 pub async fn read<V: Versions>(file: &dyn Source, versions: &mut V) -> Result<Contents, V::Error> {
-    let mut reader = Reader::open(file).map_err(Fault::Pages)?;
-    let buckets = reader.buckets().map_err(Fault::Pages)?;
-    if !buckets.iter().any(|bucket| bucket.name == schema::KEY) {
-        return Err(Fault::Contents("the file is not an etcd database: it has no bucket \"key\"".into()).into());
-    }
+    let (mut reader, buckets) = open(file)?;
     let mut contents = Contents { bytes: reader.size(), ..Contents::default() };
     for bucket in &buckets {
-        let (name, mut rows) = (String::from_utf8_lossy(&bucket.name), reader.rows(bucket).map_err(Fault::Pages)?);
+        if bucket.name != schema::KEY {
+            contents.take_bucket(&mut reader, bucket)?;
+            continue;
+        }
+        let mut rows = reader.rows(bucket).map_err(Fault::Pages)?;
         contents.hash = crc32c::crc32c_append(contents.hash, &bucket.name);
         while let Some((key, value)) = rows.next_row().map_err(Fault::Pages)? {
             contents.hash = crc32c::crc32c_append(crc32c::crc32c_append(contents.hash, &key), &value);
-            let bad = || {
-                Fault::Contents(format!(
-                    "the row {:?} of the bucket {name:?} is malformed",
-                    key.slice(..key.len().min(64))
-                ))
-            };
-            if name != schema::KEY {
-                contents.take(&name, &key, &value).ok_or_else(bad)?;
-                continue;
-            }
-            let (row, value) = version(&key, value).ok_or_else(bad)?;
+            let (row, value) = version(&key, value).ok_or_else(|| malformed(schema::KEY, &key))?;
             contents.revision = row.main.0;
             // etcd records a revision bump as a row without a key.
             if !row.key.is_empty() {
@@ -132,6 +138,42 @@ pub async fn read<V: Versions>(file: &dyn Source, versions: &mut V) -> Result<Co
         }
     }
     Ok(contents)
+}
+
+/// Reads all buckets except the key versions. The hash and the revision of the result are meaningless.
+pub fn read_metadata(file: &dyn Source) -> Result<Contents, Fault> {
+    let (mut reader, buckets) = open(file)?;
+    let mut contents = Contents { bytes: reader.size(), ..Contents::default() };
+    for bucket in buckets.iter().filter(|bucket| bucket.name != schema::KEY) {
+        contents.take_bucket(&mut reader, bucket)?;
+    }
+    Ok(contents)
+}
+
+/// Returns up to `limit` versions with their values, beginning at `revision`.
+pub fn versions_from(file: &dyn Source, revision: Revision, limit: usize) -> Result<Vec<(VersionRow, Bytes)>, Fault> {
+    let (mut reader, buckets) = open(file)?;
+    let bucket = buckets.iter().find(|bucket| bucket.name == schema::KEY).expect("`open` has checked it");
+    let (mut rows, mut found) = (reader.rows_from(bucket, &revision.0.to_be_bytes())?, Vec::new());
+    while found.len() < limit
+        && let Some((key, value)) = rows.next_row()?
+    {
+        found.push(version(&key, value).ok_or_else(|| malformed(schema::KEY, &key))?);
+    }
+    Ok(found)
+}
+
+fn open(file: &dyn Source) -> Result<(Reader<'_>, Vec<Bucket>), Fault> {
+    let mut reader = Reader::open(file)?;
+    let buckets = reader.buckets()?;
+    if !buckets.iter().any(|bucket| bucket.name == schema::KEY) {
+        return Err(Fault::Contents("the file is not an etcd database: it has no bucket \"key\"".into()));
+    }
+    Ok((reader, buckets))
+}
+
+fn malformed(bucket: &str, key: &Bytes) -> Fault {
+    Fault::Contents(format!("the row {:?} of the bucket {bucket:?} is malformed", key.slice(..key.len().min(64))))
 }
 
 fn version(key: &[u8], encoded: Bytes) -> Option<(VersionRow, Bytes)> {
@@ -151,6 +193,27 @@ fn version(key: &[u8], encoded: Bytes) -> Option<(VersionRow, Bytes)> {
 }
 
 impl Contents {
+    /// The store's revision. A compaction may have removed the newest row.
+    pub fn newest(&self) -> Revision {
+        Revision(self.revision).max(self.compacted.unwrap_or(Revision(0))).max(Revision::EMPTY_STORE)
+    }
+
+    /// Validates the users and roles.
+    pub fn users(&self) -> Result<Auth, Fault> {
+        stored::from_proto(self.auth.clone())
+            .map_err(|why| Fault::Contents(format!("its users and roles are invalid: {why}")))
+    }
+
+    fn take_bucket(&mut self, reader: &mut Reader<'_>, bucket: &Bucket) -> Result<(), Fault> {
+        let (name, mut rows) = (String::from_utf8_lossy(&bucket.name), reader.rows(bucket)?);
+        self.hash = crc32c::crc32c_append(self.hash, &bucket.name);
+        while let Some((key, value)) = rows.next_row()? {
+            self.hash = crc32c::crc32c_append(crc32c::crc32c_append(self.hash, &key), &value);
+            self.take(&name, &key, &value).ok_or_else(|| malformed(&name, &key))?;
+        }
+        Ok(())
+    }
+
     /// Decodes one row. Returns `None` if it is malformed.
     fn take(&mut self, bucket: &str, key: &[u8], value: &[u8]) -> Option<()> {
         match (bucket, key) {
@@ -183,7 +246,12 @@ impl Contents {
                 self.leases.push((LeaseId(lease.id), lease.ttl));
             }
             (schema::ALARM, _) => self.alarms.push(pb::AlarmMember::decode(key).ok()?),
-            _ => {}
+            _ => {
+                let kept = [schema::META, schema::CLUSTER, schema::MEMBERS, schema::REMOVED, schema::EXPORTED];
+                if let Some(bucket) = kept.into_iter().find(|kept| *kept == bucket) {
+                    self.other.entry(bucket).or_default().insert(key.into(), value.into());
+                }
+            }
         }
         Some(())
     }

@@ -26,12 +26,21 @@ pub const ALARM: &str = "alarm";
 pub const AUTH: &str = "auth";
 pub const USERS: &str = "authUsers";
 pub const ROLES: &str = "authRoles";
+pub const CLUSTER: &str = "cluster";
+pub const MEMBERS: &str = "members";
+pub const REMOVED: &str = "members_removed";
+/// The bucket in which an export stores the state that etcd has no place for. etcd keeps it and never reads it.
+pub const EXPORTED: &str = "evenkeel";
 
 pub const COMPACTION_BEGUN: &[u8] = b"scheduledCompactRev";
 pub const COMPACTION_DONE: &[u8] = b"finishedCompactRev";
 pub const STORAGE_VERSION: &[u8] = b"storageVersion";
 pub const AUTH_ENABLED: &[u8] = b"authEnabled";
 pub const AUTH_REVISION: &[u8] = b"authRevision";
+pub const APPLIED_INDEX: &[u8] = b"consistent_index";
+pub const APPLIED_TERM: &[u8] = b"term";
+pub const CLUSTER_VERSION: &[u8] = b"clusterVersion";
+pub const DOWNGRADE: &[u8] = b"downgrade";
 
 /// A lease, with its times in seconds.
 #[derive(Clone, PartialEq, Message)]
@@ -62,7 +71,7 @@ pub fn small_buckets(state: &State) -> Vec<(&'static str, Rows)> {
         });
         (hex(id), member.to_string().into())
     });
-    let version = cluster.version.map(|version| ("clusterVersion".into(), version.to_string().into()));
+    let version = cluster.version.map(|version| (CLUSTER_VERSION.into(), version.to_string().into()));
     let downgrade = cluster.downgrade.map(|target| json!({"target-version": target.to_string(), "enabled": true}));
     let alarms = cluster.alarms.iter().map(|&(member_id, alarm)| pb::AlarmMember { member_id, alarm }.encode_to_vec());
     vec![
@@ -81,12 +90,9 @@ pub fn small_buckets(state: &State) -> Vec<(&'static str, Rows)> {
         ),
         (ROLES, auth.roles.iter().map(|role| (role.name.to_vec(), role.encode_to_vec())).collect()),
         (ALARM, alarms.filter(|alarm| !alarm.is_empty()).map(|alarm| (alarm, Vec::new())).collect()),
-        (
-            "cluster",
-            version.into_iter().chain(downgrade.map(|it| ("downgrade".into(), it.to_string().into()))).collect(),
-        ),
-        ("members", members.collect()),
-        ("members_removed", cluster.removed.iter().map(|id| (hex(id), "removed".into())).collect()),
+        (CLUSTER, version.into_iter().chain(downgrade.map(|it| (DOWNGRADE.into(), it.to_string().into()))).collect()),
+        (MEMBERS, members.collect()),
+        (REMOVED, cluster.removed.iter().map(|id| (hex(id), "removed".into())).collect()),
     ]
 }
 
@@ -95,8 +101,8 @@ fn meta(state: &State) -> Rows {
     let [voters, learners] =
         [&configuration.voters, &configuration.learners].map(|ids| Vec::from_iter(ids.iter().map(|id| id.0)));
     let mut rows = Rows::from([
-        ("consistent_index".into(), index.to_be_bytes().into()),
-        ("term".into(), term.to_be_bytes().into()),
+        (APPLIED_INDEX.into(), index.to_be_bytes().into()),
+        (APPLIED_TERM.into(), term.to_be_bytes().into()),
         ("confState".into(), json!({"voters": voters, "learners": learners, "auto_leave": false}).to_string().into()),
     ]);
     rows.extend(storage_version(state).map(|version| (STORAGE_VERSION.into(), version.into())));

@@ -15,6 +15,7 @@ use evenkeel_mvcc::{Command, Lease, LeaseCheckpoint, LeaseId, Store};
 use evenkeel_raft::{Mutants, mutant};
 
 use crate::member::resources::Usage;
+use crate::state::imported::GRANTED_BY_ETCD;
 
 #[cfg(feature = "mutants")]
 mod mutants;
@@ -426,7 +427,9 @@ impl Timetable {
         let whole = seconds(lease.ttl_seconds);
         let counts = self.use_remaining && lease.remaining_seconds != 0;
         let left = if counts { seconds(lease.remaining_seconds).min(whole) } else { whole };
-        now + left + self.terms.grace
+        // A leader of etcd that has lost its quorum renews leases until it notices, for up to two election timeouts.
+        let graces = if lease.granted_at == GRANTED_BY_ETCD { 2 } else { 1 };
+        now + left + self.terms.grace * graces
     }
 }
 

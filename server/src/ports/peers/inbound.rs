@@ -15,7 +15,7 @@ use futures_core::future::BoxFuture;
 use futures_util::{StreamExt, stream};
 use hyper::{Request, Response};
 use prost::Message as _;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tonic::{Status, Streaming};
 
 use crate::env::Inbound;
@@ -58,6 +58,8 @@ pub(super) struct Own {
     pub(super) me: NodeId,
     pub(super) cluster: u64,
     pub(super) inbox: Sender<Inbound>,
+    /// Notified when a member opens a stream. It may have just started, so the links stop waiting to reconnect.
+    pub(super) arrivals: Arc<Notify>,
 }
 
 /// Receives the streams of other members. It responds with `Unavailable` until the member has started. The port must
@@ -116,6 +118,7 @@ impl Receiver {
                 other => {
                     // Deployment scripts wait for this line to learn that the cluster still accepts the member.
                     tracing::info!(remote_peer_id = %from, "established TCP streaming connection with remote peer");
+                    own.arrivals.notify_waiters();
                     other.insert((from, self.metrics.inbound(from.0)))
                 }
             };
@@ -196,6 +199,13 @@ struct PeerHttpHandler(Arc<OnceLock<Arc<dyn Inspect>>>);
 impl HttpHandler for PeerHttpHandler {
     fn page(&self, request: Request<()>) -> BoxFuture<'static, Response<String>> {
         let inspect = Arc::clone(&self.0);
+        // etcd keeps trying to open its streams, and names itself in each attempt.
+        let id = |name| u64::from_str_radix(request.headers().get(name)?.to_str().ok()?, 16).ok();
+        if let Some((cluster, member)) = id("x-etcd-cluster-id").zip(id("x-server-from"))
+            && let Some(peers) = inspect.get().and_then(|inspect| inspect.etcd_peers())
+        {
+            peers.note(cluster, member);
+        }
         Box::pin(async move { plain(request, inspect.get().map(|inspect| &**inspect), Surface::Peer).await })
     }
 }

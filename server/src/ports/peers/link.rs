@@ -19,10 +19,12 @@ use evenkeel_proto::health::HealthCheckRequest;
 use evenkeel_proto::health::health_client::HealthClient;
 use evenkeel_proto::peer::Frame;
 use evenkeel_proto::peer::peer_client::PeerClient;
+use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tonic::Code;
 use tonic::transport::{Channel, Endpoint};
 
+use super::inbound::Own;
 use super::lane::{Push, Queue};
 use crate::env::queue::{Limits, Sender};
 use crate::env::{Inbound, MessageKind, Peer};
@@ -55,7 +57,8 @@ pub(super) struct Link {
 }
 
 impl Link {
-    pub(super) fn open(peer: Peer, tls: Option<&Tls>, inbox: Sender<Inbound>, counters: PeerOut) -> Link {
+    pub(super) fn open(peer: Peer, tls: Option<&Tls>, own: &Own, counters: PeerOut) -> Link {
+        let inbox = own.inbox.clone();
         let (urgent, bulk) = (Queue::new(URGENT), Queue::new(BULK));
         let open = Arc::new(AtomicUsize::new(0));
         let lane = |queue: &Arc<Queue>, name| {
@@ -65,6 +68,7 @@ impl Link {
                 tls: tls.cloned(),
                 queue: Arc::clone(queue),
                 inbox: inbox.clone(),
+                arrivals: own.arrivals.clone(),
                 counters: counters.clone(),
                 open: Arc::clone(&open),
             };
@@ -115,6 +119,7 @@ struct Lane {
     tls: Option<Tls>,
     queue: Arc<Queue>,
     inbox: Sender<Inbound>,
+    arrivals: Arc<Notify>,
     counters: PeerOut,
     /// The number of this link's lanes that are up.
     open: Arc<AtomicUsize>,
@@ -168,7 +173,9 @@ impl Lane {
             }
             was_up = lived.is_some();
             if !held {
-                tokio::time::sleep(pause).await;
+                let arrival = self.arrivals.notified();
+                tokio::time::sleep(PAUSE_MIN).await;
+                _ = tokio::time::timeout(pause - PAUSE_MIN, arrival).await;
                 pause = (pause * 2).min(PAUSE_MAX);
                 let next = urls.next().expect("the URL cycle is endless");
                 was_up &= next == url;

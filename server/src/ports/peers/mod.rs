@@ -42,7 +42,7 @@ pub struct RealNetwork {
 #[derive(Default)]
 struct State {
     listeners: Vec<Port>,
-    own: Option<(NodeId, Sender<Inbound>)>,
+    own: Option<NodeId>,
     links: BTreeMap<NodeId, Link>,
 }
 
@@ -108,20 +108,21 @@ impl RealNetwork {
 
 impl Network for RealNetwork {
     fn start(&self, me: NodeId, cluster: u64, inbox: Sender<Inbound>) {
-        let own = Own { me, cluster, inbox: inbox.clone() };
+        let own = Own { me, cluster, inbox, arrivals: Default::default() };
         assert!(self.own.set(own).is_ok(), "one network serves one member");
         self.open();
-        self.state().own = Some((me, inbox));
+        self.state().own = Some(me);
     }
 
     fn set_peers(&self, peers: Vec<Peer>) {
         let mut state = self.state();
-        let State { own: Some((me, inbox)), links, .. } = &mut *state else { return };
+        let State { own: Some(me), links, .. } = &mut *state else { return };
         links.retain(|_, link| peers.contains(&link.peer));
         for peer in peers {
             if peer.id != *me && !links.contains_key(&peer.id) {
                 let counters = self.metrics.out(me.0, peer.id.0);
-                links.insert(peer.id, Link::open(peer, self.tls.as_ref(), inbox.clone(), counters));
+                let own = self.own.get().expect("the network has started");
+                links.insert(peer.id, Link::open(peer, self.tls.as_ref(), own, counters));
             }
         }
     }

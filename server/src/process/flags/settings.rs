@@ -33,6 +33,10 @@ pub struct Settings {
     pub initial_members: InitialMembers,
     /// The WAL directory, if it is outside the data directory.
     pub wal_dir: Option<String>,
+    /// Whether the directory of a member of a live etcd cluster may be imported.
+    pub import_etcd_data: bool,
+    /// Whether `--release-level` is set explicitly.
+    pub has_release_level: bool,
     /// Whether these settings come from a configuration file.
     pub is_from_file: bool,
     /// Whether to lock the process's memory in RAM.
@@ -75,6 +79,8 @@ pub(super) fn settings(mut values: Values, arguments: &[String]) -> Result<Setti
         log,
         initial_members,
         wal_dir: values.set("wal-dir").map(str::to_owned),
+        import_etcd_data: values.is_true("import-etcd-data"),
+        has_release_level: values.source("release-level").is_some(),
         is_from_file,
         memory_mlock: values.is_true("memory-mlock"),
         memory_limit: None,

@@ -40,7 +40,7 @@ impl DataDir {
 pub fn open(dir: &Path, to_write: bool) -> Result<Arc<dyn Disk>, String> {
     let (shown, member) = (dir.display(), dir.join("member"));
     if member.join("snap/db").exists() {
-        return Err(format!("{shown} was written by etcd; use etcdutl"));
+        return Err(format!("{shown} was written by etcd; use etcdutl, or start Evenkeel with --import-etcd-data"));
     }
     match fs::read_dir(&member) {
         Ok(_) => {}

@@ -9,8 +9,10 @@
 mod check;
 mod completion;
 mod directory;
-mod file;
+mod export;
 mod manual;
+mod preflight;
+mod prepare;
 mod restore;
 mod status;
 mod table;
@@ -79,6 +81,14 @@ enum Command {
         #[arg(long)]
         force: bool,
     },
+    /// Check whether a running etcd cluster can move to Evenkeel, how long that takes and what would differ. Changes
+    /// nothing. Exits with status 1 if the cluster cannot move.
+    Preflight(Box<preflight::Preflight>),
+    /// Copy a snapshot file of a running etcd into the data directory of one of its members, so that a later start
+    /// with --import-etcd-data only has to catch up.
+    PrepareImport(prepare::Prepare),
+    /// Convert the data directory of a stopped member, so that etcd starts on it as the same member.
+    ExportEtcd(directory::DataDir),
     /// Print the hash of a snapshot file's key-value history, as `etcdctl endpoint hashkv` does for a member. Needs
     /// about as much memory as the size of the file.
     Hashkv {
@@ -176,6 +186,9 @@ async fn run(command: Command, called: &'static str, format: status::Format) -> 
         Command::Check(dir) => check::run(dir.path(), format).await,
         Command::Wal(Wal::Dump(dump)) => dump.run(format).await,
         Command::AcceptLoss { dir, force } => directory::accept_loss(dir.path(), force, format).await,
+        Command::Preflight(preflight) => preflight.run(format).await,
+        Command::PrepareImport(prepare) => prepare.run().await,
+        Command::ExportEtcd(dir) => export::run(dir.path()).await,
         Command::Hashkv { file, rev } => status::print_hash(&file, rev, format).await,
         Command::Defrag { data_dir } => {
             let shown = data_dir.display();

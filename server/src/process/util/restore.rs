@@ -13,9 +13,10 @@ use evenkeel_storage::Disk;
 use evenkeel_storage::real::RealDisk;
 use evenkeel_storage::wal::WAL_DIR;
 
-use super::file::BackupFile;
 use super::tell;
 use crate::process::flags::{go, urls};
+use crate::process::import::bulk;
+use crate::process::progress::{Progress, ProgressFile};
 
 /// The name of the temporary directory inside the data directory. A member does not start while it exists, because the
 /// member would bootstrap an empty cluster.
@@ -85,16 +86,20 @@ impl Restore {
     async fn fill(
         &self,
         config: &Config,
-        file: &BackupFile,
-        mut disk: RealDisk,
+        file: &ProgressFile,
+        (mut disk, unfinished): (RealDisk, &Path),
         log: Option<&Path>,
     ) -> Result<Restored, RestoreError> {
         let existed = log.is_some_and(Path::exists);
         disk.place_log(log).map_err(|error| RestoreError::Config(error.to_string()))?;
         let disk: Arc<dyn Disk> = Arc::new(disk);
-        let options = Options { skip_hash_check: self.skip_hash_check, bump_revision: self.bump_revision };
-        let restored = restore(config, &disk, file, options).await;
-        drop(disk);
+        let options = Options { skip_hash_check: true, bump_revision: self.bump_revision };
+        let restoring = bulk::write(unfinished, async move { restore(config, &disk, file, options).await });
+        let restoring = async { restoring.await.map_err(|error| RestoreError::Disk(error.to_string()))? };
+        let restored = match self.skip_hash_check {
+            true => restoring.await,
+            false => bulk::verifying(file, restoring).await.unwrap_or_else(|fault| Err(fault.into())),
+        };
         // The directory had no files before the restore, so all of them can be removed.
         if let (Err(_), Some(log)) = (&restored, log) {
             fs::read_dir(log).into_iter().flatten().flatten().for_each(|file| drop(fs::remove_file(file.path())));
@@ -143,7 +148,7 @@ impl Restore {
     /// Restores the snapshot. The result is either a complete data directory or none.
     pub async fn run(&self) -> Result<(), String> {
         let config = self.config()?;
-        let file = BackupFile::open(&self.file, if self.skip_hash_check { 2 } else { 3 })?;
+        let file = ProgressFile::backup(&self.file, Progress::on_terminal("restoring"), 1)?;
         let (shown, directory) = (&config.data_dir, Path::new(&config.data_dir));
         let existed = match fs::read_dir(directory) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => false,
@@ -155,8 +160,9 @@ impl Restore {
             Err(error) => return Err(format!("data-dir {shown:?} could not be read: {error}")),
         };
         let unfinished = directory.join(UNFINISHED);
-        let disk = RealDisk::open(&unfinished, false).map_err(|error| error.to_string())?;
-        let restored = self.fill(&config, &file, disk, self.log_apart(directory).as_deref()).await;
+        let disk = RealDisk::open(&unfinished, true).map_err(|error| error.to_string())?;
+        let restored = self.fill(&config, &file, (disk, &unfinished), self.log_apart(directory).as_deref()).await;
+        drop(file);
         let Restored { ids, revision, keys, warnings } = restored.map_err(|error| {
             let _ =
                 fs::remove_dir_all(&unfinished).and_then(|()| if existed { Ok(()) } else { fs::remove_dir(directory) });

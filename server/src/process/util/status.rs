@@ -8,8 +8,8 @@ use bytes::Bytes;
 use evenkeel::disk::backup::read::{self, Contents, Fault, Versions};
 use evenkeel_mvcc::{Key, VersionKind, VersionRow};
 
-use super::file::BackupFile;
 use super::table::{Align, table};
+use crate::process::progress::{Progress, ProgressFile};
 
 /// The output format.
 #[derive(Clone, Copy, Default, clap::ValueEnum)]
@@ -39,7 +39,8 @@ impl Versions for Live {
 
 /// Verifies a snapshot file and prints its status.
 pub async fn print(path: &Path, format: Format) -> Result<(), String> {
-    let (file, mut live) = (BackupFile::open(path, 2)?, Live::default());
+    let (file, mut live) =
+        (ProgressFile::backup(path, Progress::on_terminal("reading the backup"), 2)?, Live::default());
     let named = |fault: Fault| format!("{}: {fault}", path.display());
     match read::verify(&file) {
         Err(Fault::NoChecksum) => {
@@ -70,7 +71,11 @@ pub async fn print(path: &Path, format: Format) -> Result<(), String> {
 
 /// Prints the hash of a snapshot file's key-value history.
 pub async fn print_hash(path: &Path, revision: i64, format: Format) -> Result<(), String> {
-    let found = evenkeel::restore::hash::of_backup(&BackupFile::open(path, 1)?, revision).await;
+    let found = evenkeel::restore::hash::of_backup(
+        &ProgressFile::backup(path, Progress::on_terminal("reading the backup"), 1)?,
+        revision,
+    )
+    .await;
     let (hash, revision, compacted) = found.map_err(|why| format!("{}: {why}", path.display()))?;
     let cells = [hash.to_string(), revision.to_string(), compacted.to_string()];
     super::print(&match format {
@@ -84,7 +89,7 @@ pub async fn print_hash(path: &Path, revision: i64, format: Format) -> Result<()
 }
 
 /// Formats a size with the same rounding as `etcdutl`.
-fn size(bytes: u64) -> String {
+pub fn size(bytes: u64) -> String {
     let power = bytes.max(1).ilog(1_000);
     let number = (bytes as f64 / 1_000_u64.pow(power) as f64 * 10.0).round() / 10.0;
     format!("{number:.*} {}", usize::from(number < 10.0), ["B", "kB", "MB", "GB", "TB", "PB", "EB"][power as usize])

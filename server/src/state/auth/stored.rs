@@ -28,7 +28,17 @@ pub fn to_proto(auth: &Auth) -> storepb::Auth {
         revision: auth.revision(),
         users: users.collect(),
         roles: roles.collect(),
+        imported: auth.is_imported(),
     }
+}
+
+/// Serializes what all members must agree on. That excludes the password hashes of imported users.
+pub fn comparable(auth: &Auth) -> storepb::Auth {
+    let mut stored = to_proto(auth);
+    if auth.is_imported() {
+        stored.users.iter_mut().flat_map(|it| &mut it.user).for_each(|user| user.password.clear());
+    }
+    stored
 }
 
 /// The inverse of [`to_proto`].
@@ -43,7 +53,8 @@ pub fn from_proto(stored: storepb::Auth) -> Result<Auth, String> {
     for role in stored.roles {
         roles.push((name(&role.name)?, Role::new(role.key_permission.iter().filter_map(permission_from).collect())));
     }
-    Auth::restore(stored.enabled, stored.revision, users, roles).map_err(|error| RequestError::from(error).to_string())
+    let auth = Auth::restore(stored.enabled, stored.revision, users, roles);
+    Ok(auth.map_err(|error| RequestError::from(error).to_string())?.with_imported(stored.imported))
 }
 
 /// Converts a role's permissions to etcd's messages.

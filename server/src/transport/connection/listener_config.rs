@@ -110,7 +110,7 @@ pub struct ListenerConfig {
     pub budget: Arc<Budget>,
     pub(super) clock: Arc<dyn Clock>,
     /// The member's context, if this listener serves its clients.
-    pub(super) context: Option<Arc<Context>>,
+    pub(in crate::transport) context: Option<Arc<Context>>,
     pub(super) full_turns: Arc<Semaphore>,
     /// The number of connections that wait for a permit from `full_turns`.
     pub(super) queued: AtomicUsize,

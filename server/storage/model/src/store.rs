@@ -238,7 +238,8 @@ impl Store {
 
     /// Replaces the disk's contents with those of `source`.
     pub fn copy_from(&mut self, source: &Store) {
-        (self.copy, self.last_ino, self.last_seq) = (Some(source.contents()), source.last_ino, source.last_seq);
+        (self.copy, self.last_ino, self.last_seq) =
+            (Some(source.contents()), self.last_ino.max(source.last_ino), self.last_seq.max(source.last_seq));
         self.put_back();
     }
 

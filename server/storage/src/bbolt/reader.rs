@@ -156,6 +156,14 @@ impl<'a> Reader<'a> {
         self.walk(bucket.top.clone(), 0)
     }
 
+    /// Returns the rows of a bucket from the first key that is not less than `from`. It can be called repeatedly.
+    pub fn rows_from(&mut self, bucket: &Bucket, from: &[u8]) -> Result<Rows<'_, 'a>, ReadError> {
+        self.seen.fill(false);
+        let mut rows = self.walk(bucket.top.clone(), 0)?;
+        rows.seek(from)?;
+        Ok(rows)
+    }
+
     fn walk(&mut self, top: Bytes, flags: u32) -> Result<Rows<'_, 'a>, ReadError> {
         let root = self.meta.root.clone().get_u64_le();
         let top = match top.clone().try_get_u64_le() {
@@ -188,7 +196,35 @@ impl<'a> Reader<'a> {
     }
 }
 
+impl Node {
+    /// Returns the key of an element, or `None` if it lies outside the page.
+    fn key(&self, element: usize, is_leaf: bool) -> Option<&[u8]> {
+        let at = HEADER + element * ELEMENT;
+        let mut fields = &self.bytes.get(at..at + ELEMENT)?[if is_leaf { 4 } else { 0 }..];
+        let [distance, len] = [(); 2].map(|()| fields.get_u32_le() as usize);
+        self.bytes.get(at + distance..)?.get(..len)
+    }
+}
+
 impl Rows<'_, '_> {
+    /// Descends towards `from`. It stops at a corrupt page, which [`Rows::next_row`] then reports.
+    fn seek(&mut self, from: &[u8]) -> Result<(), ReadError> {
+        while self.path.len() < DEPTH_MAX {
+            let node = self.path.last_mut().expect("a new cursor is at the root");
+            let (kind, count) = ((&node.bytes[8..]).get_u16_le(), (&node.bytes[10..]).get_u16_le());
+            let is_before = |element: &usize| node.key(*element, kind == KIND_LEAF).is_some_and(|key| key < from);
+            let before = (0..count.into()).take_while(is_before).count();
+            node.next = before;
+            if kind != KIND_BRANCH || before == 0 {
+                break;
+            }
+            let child = (&node.bytes[HEADER + (before - 1) * ELEMENT + 8..]).get_u64_le();
+            let child = self.reader.node(node.page, child)?;
+            self.path.push(child);
+        }
+        Ok(())
+    }
+
     /// Returns the next key and its value.
     pub fn next_row(&mut self) -> Result<Option<(Bytes, Bytes)>, ReadError> {
         while let Some(node) = self.path.last_mut() {

@@ -31,7 +31,7 @@ use crate::wal::{Identity, LogStart};
 pub const CHECKPOINT_DIR: &str = "checkpoint";
 
 /// The newest data format that this build can read. Formats differ only in the caller's records.
-pub const FORMAT_MAX: u32 = 2;
+pub const FORMAT_MAX: u32 = 3;
 /// The record kind of the header. Callers may use all other kinds.
 const KIND_HEADER: u8 = 255;
 

@@ -214,7 +214,7 @@ pub(crate) struct BatchHeader {
 }
 
 impl BatchHeader {
-    fn encode(&self, seed: u64) -> ([u8; BATCH_HEADER as usize], u32) {
+    pub fn encode(&self, seed: u64) -> ([u8; BATCH_HEADER as usize], u32) {
         let mut out = [0; BATCH_HEADER as usize];
         let mut fields = &mut out[8..];
         fields.put_u32_le(self.segment);

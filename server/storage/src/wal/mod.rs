@@ -31,6 +31,7 @@ pub(crate) mod format;
 mod loss;
 mod mutants;
 mod recovery;
+mod relabel;
 mod release;
 mod replay;
 mod salvage;

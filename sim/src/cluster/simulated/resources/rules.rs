@@ -77,6 +77,7 @@ const GAUGES: Exceptions = &[
             "etcd_server_version",
             "evenkeel_cluster_id",
             "evenkeel_data_format",
+            "evenkeel_etcd_peers",
             "evenkeel_limit",
         ],
         "the member's identity or configuration",

@@ -1,0 +1,134 @@
+//! Loads etcd's database file in one pass: the values go into a WAL, and the versions into a key index.
+
+use bytes::Bytes;
+use evenkeel_mvcc::{
+    Command, FETCHED_KEYS_MAX, LEASE_TTL_SECONDS_MAX, LeaseId, LeaseRecord, Loader, Revision, Store, ValueRef,
+    VersionKind, VersionRow,
+};
+use evenkeel_storage::bbolt::Source;
+use evenkeel_storage::{Batch, RECORD_BYTES_MAX, Wal, WalError, value_crc};
+
+use super::read::{self, Contents, Fault, Versions};
+use crate::state::lookup::NoValues;
+
+/// Bytes of keys and values that are written with one fsync. With their record headers, they usually fit one batch.
+const BATCH_BYTES: usize = 3 << 20;
+
+/// Why a file could not be loaded.
+pub enum LoadError {
+    /// The file is invalid.
+    File(Fault),
+    /// The WAL cannot be written.
+    Wal(WalError),
+}
+
+impl From<Fault> for LoadError {
+    fn from(fault: Fault) -> LoadError {
+        LoadError::File(fault)
+    }
+}
+
+/// The size at which a batch for a WAL with segments of `segment_bytes` is written.
+pub fn batch_bytes(segment_bytes: u32) -> usize {
+    BATCH_BYTES.min(segment_bytes as usize / 16)
+}
+
+/// Validates all rows of `file`, and copies the values into `wal`.
+pub async fn copy(file: &dyn Source, wal: &mut Wal, segment_bytes: u32) -> Result<(Contents, Loader), LoadError> {
+    let (versions, rows, values) = Default::default();
+    let mut copy = Copy { wal, versions, rows, values, bytes: 0, batch_max: batch_bytes(segment_bytes) };
+    let contents = read::read(file, &mut copy).await?;
+    copy.flush().await?;
+    Ok((contents, copy.versions))
+}
+
+/// Builds the store with this revision and compact revision, as of the entry `applied`. Leases have their full TTL.
+pub fn index(
+    contents: &Contents,
+    versions: Loader,
+    (revision, compacted): (Revision, Option<Revision>),
+    applied: (u64, u64),
+    warnings: &mut Vec<String>,
+) -> Result<Store, Fault> {
+    let lease = |(id, ttl): (LeaseId, i64)| LeaseRecord {
+        id,
+        ttl_seconds: ttl.clamp(1, LEASE_TTL_SECONDS_MAX),
+        remaining_seconds: 0,
+        granted_at: applied.0,
+    };
+    // Bugs in etcd have left keys attached to leases that no longer exist, and etcd never expires those keys.
+    let missing = |id| lease((id, LEASE_TTL_SECONDS_MAX));
+    let store = versions.finish(revision, contents.leases.iter().copied().map(lease), missing);
+    let mut store = store.map_err(|error| Fault::Contents(error.to_string()))?;
+    if let lost @ 1.. = store.lease_count() - contents.leases.len() {
+        warnings.push(format!(
+            "keys are attached to {lost} leases that are missing from the snapshot; these leases \
+            are recreated with a TTL of 285 years"
+        ));
+    }
+    match compacted {
+        Some(_) if applied.0 == 0 => return Err(Fault::Contents("it is compacted, but has no applied index".into())),
+        Some(revision) => {
+            let Ok(outcome) = store.apply(applied.0, applied.1, &Command::Compact { revision }, &NoValues);
+            assert!(outcome.result.is_ok(), "the compact revision must not be above the current revision");
+        }
+        None if applied.0 == 0 => {}
+        None => store.note_applied(applied.0, applied.1),
+    }
+    Ok(store)
+}
+
+/// Copies values into the WAL in batches.
+struct Copy<'a> {
+    wal: &'a mut Wal,
+    versions: Loader,
+    /// The versions of the next batch, and those of their values that are not empty.
+    rows: Vec<VersionRow>,
+    values: Vec<Bytes>,
+    bytes: usize,
+    batch_max: usize,
+}
+
+impl Versions for Copy<'_> {
+    type Error = LoadError;
+
+    async fn take(&mut self, mut row: VersionRow, value: Bytes) -> Result<(), LoadError> {
+        if RECORD_BYTES_MAX < value.len() {
+            return Err(Fault::Contents(format!("a value of {} bytes is too large", value.len())).into());
+        }
+        self.bytes += row.key.len() + value.len();
+        if let VersionKind::Put(at) = &mut row.kind
+            && !value.is_empty()
+        {
+            at.crc = value_crc(&value);
+            self.values.push(value);
+        }
+        self.rows.push(row);
+        if self.batch_max <= self.bytes { self.flush().await } else { Ok(()) }
+    }
+}
+
+impl Copy<'_> {
+    async fn flush(&mut self) -> Result<(), LoadError> {
+        let written = self.wal.commit(Batch { carries: &self.values, ..Batch::default() }).await;
+        let mut places = written.map_err(LoadError::Wal)?.carry_places.into_iter();
+        let mut rows = self.rows.drain(..);
+        for number in 0.. {
+            if number % FETCHED_KEYS_MAX == 0 {
+                let ahead = rows.as_slice().iter().take(FETCHED_KEYS_MAX);
+                self.versions.prefetch(&Vec::from_iter(ahead.map(|row| &*row.key)));
+            }
+            let Some(mut row) = rows.next() else { break };
+            if let VersionKind::Put(at) = &mut row.kind
+                && !at.is_empty()
+            {
+                let place = places.next().expect("the WAL returns a location for each value");
+                *at = ValueRef { segment: place.segment, offset: place.offset, ..*at };
+            }
+            self.versions.push(row).map_err(|error| Fault::Contents(error.to_string()))?;
+        }
+        self.values.clear();
+        self.bytes = 0;
+        Ok(())
+    }
+}

@@ -1,0 +1,287 @@
+//! Builds etcd's data directory from that of a stopped Evenkeel member.
+//!
+//! The database file gets the state at the last entry that is known to be committed. The WAL gets all later entries,
+//! and some earlier ones for members that lag. Evenkeel stores no commit index, so [`known_committed`] infers one.
+
+use std::io;
+
+use bytes::Bytes;
+use evenkeel_mvcc::{ByRevision, Revision, Store, ValueRef, VersionKind};
+use evenkeel_proto::etcdserverpb as pb;
+use evenkeel_raft::{Entry, Index, NodeId, Payload, Position, Term};
+use evenkeel_storage::bbolt::{Layout, Writer};
+use evenkeel_storage::wal::{Survey, WAL_DIR};
+use evenkeel_storage::{Disk, OpenMode, Purpose, ReadPriority, ValueLocation};
+use prost::Message;
+
+use super::messages::{self, HardState, Record, SnapshotRecord};
+use super::wal::{Encoder, FIRST_FILE};
+use super::{DATABASE, members, origin, translate};
+use crate::cluster::apply;
+use crate::disk::backup::schema;
+use crate::env::Ids;
+use crate::offline::Directory;
+use crate::release::Release;
+use crate::state::values::ValueReader;
+use crate::state::{Cluster, State, format, replay, to_wire};
+
+/// The file in which a graceful shutdown records the last applied entry.
+const APPLIED_FILE: &str = "applied";
+/// The number of committed entries that the WAL keeps, which is how many etcd keeps for slow followers.
+const CATCH_UP_ENTRIES: u64 = 5_000;
+/// The versions are sorted by revision in at most this many slices, each of which requires a scan of the key index.
+const SLICES_MAX: usize = 16;
+const SLICE_VERSIONS_MIN: usize = 1 << 16;
+/// The bytes of keys and values that are read and written at once.
+const STEP_BYTES: usize = 4 << 20;
+
+const START_AGAIN: &str = "start the member, wait until it serves, stop it with SIGTERM, and repeat the export";
+
+/// Receives etcd's files. Paths are relative to its directory `member`.
+pub trait Output: Send {
+    /// Writes `bytes` at `offset`, and creates the file if it does not exist.
+    fn write(&mut self, path: &str, offset: u64, bytes: &[u8]) -> io::Result<()>;
+}
+
+/// Records that the entry `applied` is committed. That stays true, so the file needs no sync and is never outdated.
+pub async fn record_applied(disk: &dyn Disk, (index, term): (u64, u64)) -> io::Result<()> {
+    let mut bytes = [index.to_le_bytes(), term.to_le_bytes()].concat();
+    bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
+    disk.open(APPLIED_FILE, OpenMode::Create).await?.write_at(0, bytes.into()).await
+}
+
+/// Returns the entry that [`record_applied`] has recorded, if the file is intact.
+pub async fn recorded_applied(disk: &dyn Disk) -> Option<Position> {
+    let file = disk.open(APPLIED_FILE, OpenMode::Read).await.ok()?;
+    let bytes = file.read(Vec::from_iter(Some(0..20)), ReadPriority::One).await.pop()?.ok()?;
+    let ([index, term], crc) = bytes.as_chunks() else { return None };
+    let position = Position { index: Index(u64::from_le_bytes(*index)), term: Term(u64::from_le_bytes(*term)) };
+    (*crc == crc32c::crc32c(&bytes[..16]).to_le_bytes()).then_some(position)
+}
+
+/// Returns the last entry of a directory that is certainly committed. `applied` is an entry that the member has applied.
+pub fn known_committed(directory: &Directory, applied: Option<Position>) -> u64 {
+    let entries = || directory.wal.iter().flat_map(Survey::entries).map(|(entry, _)| entry);
+    let configuration = directory.cluster().configuration;
+    let is_alone = configuration.members().into_iter().eq([NodeId(directory.ids.member)]);
+    let mut known = directory.checkpoint.start.index;
+    let (mut first_of_term, mut last_change) = (Position::default(), Index(0));
+    for entry in entries() {
+        let position = Position { index: entry.index, term: entry.term };
+        first_of_term = if first_of_term.term == entry.term { first_of_term } else { position };
+        let mut request = pb::InternalRaftRequest::default();
+        known = known.max(match &entry.payload {
+            // The only member commits all that it has.
+            _ if applied == Some(position) || is_alone => entry.index,
+            // A leader changes the membership only after the previous change is committed.
+            Payload::Config(_) => std::mem::replace(&mut last_change, entry.index),
+            // Before it sets the cluster version, a leader waits until its first entry is committed.
+            Payload::Data(data)
+                if known == Index(0)
+                    && format::read(Bytes::from_owner(data.clone()), &mut request).is_ok()
+                    && request.data_format == 0
+                    && request.cluster_version_set.is_some() =>
+            {
+                first_of_term.index
+            }
+            _ => known,
+        });
+    }
+    known.0
+}
+
+/// The contents of etcd's directory.
+pub struct Export {
+    /// The IDs of the member.
+    pub ids: Ids,
+    /// The term, the vote and the commit index.
+    pub hard_state: HardState,
+    /// The state in the database file.
+    pub state: State,
+    /// The Raft log.
+    pub entries: Vec<messages::Entry>,
+    /// The oldest etcd that can start on the directory.
+    pub release: Release,
+    /// The entry that precedes `entries`, and the cluster metadata after it.
+    start: ((u64, u64), Cluster),
+    values: ValueReader,
+}
+
+impl Export {
+    /// Plans the export of a directory whose entries up to `committed` are committed.
+    pub async fn of(directory: &Directory, committed: u64) -> Result<Export, String> {
+        let survey = directory.wal.as_ref().map_err(ToString::to_string)?;
+        Export::of_entries(directory, survey.entries(), committed).await
+    }
+
+    /// Like [`Export::of`], with the entries of the directory's WAL given explicitly.
+    pub async fn of_entries(
+        directory: &Directory,
+        entries: &[(Entry, ValueLocation)],
+        committed: u64,
+    ) -> Result<Export, String> {
+        let survey = usable_wal(directory)?;
+        let values = ValueReader::new(survey.values(), &Store::new()).map_err(|error| error.to_string())?;
+        let mut state = directory.checkpoint.state.clone();
+        let (mut start, mut exported) = ((state.store.applied(), state.cluster().clone()), state.clone());
+        let (mut translated, mut release) = (Vec::new(), state.cluster().level());
+        for (entry, place) in entries.iter().filter(|(entry, _)| directory.checkpoint.start.index < entry.index) {
+            let (index, term) = (entry.index.0, entry.term.0);
+            if let Payload::Config(change) = &entry.payload {
+                if committed < index {
+                    return Err(format!(
+                        "entry {index} changes the membership, and is not known to be committed; {START_AGAIN}"
+                    ));
+                }
+                let mut outcome = Ok(());
+                state.change_cluster(|cluster| outcome = apply::apply(cluster, change).map(drop));
+                outcome?;
+            }
+            let data = apply_and_translate(&mut state, entry, *place, &values, committed < index).await?;
+            translated.push(messages::Entry { kind: messages::Entry::NORMAL, term, index, data });
+            // etcd cannot start from a snapshot at index 0.
+            if matches!(entry.payload, Payload::Config(_)) || index == 1 || index + CATCH_UP_ENTRIES <= committed {
+                start = ((index, term), state.cluster().clone());
+                translated.clear();
+            }
+            if index <= committed {
+                release = state.cluster().level();
+            }
+            if index == committed {
+                exported = state.clone();
+            }
+            release = release.max(state.cluster().level());
+        }
+        check(&exported, directory.ids)?;
+        let evenkeel_raft::HardState { term, vote } = survey.hard_state();
+        let hard_state =
+            HardState { term: term.0, vote: vote.map_or(0, |id| id.0), commit: exported.store.applied().0 };
+        Ok(Export { ids: directory.ids, hard_state, state: exported, entries: translated, release, start, values })
+    }
+
+    /// The bytes of keys and values that the database file will have.
+    pub fn data_bytes(&self) -> u64 {
+        self.state.store.live_bytes()
+    }
+
+    /// Encodes the WAL up to its entries.
+    pub fn wal_head(&self) -> Encoder {
+        let (((index, term), cluster), mut wal) = (&self.start, Encoder::new(self.ids));
+        let conf_state = Some(members::conf_state(cluster));
+        wal.push(Record::SNAPSHOT, &SnapshotRecord { index: *index, term: *term, conf_state });
+        wal
+    }
+
+    /// Writes all files. Returns the size of the database file.
+    pub async fn write(&self, output: &mut impl Output) -> Result<u64, String> {
+        let mut wal = self.wal_head();
+        self.entries.iter().for_each(|entry| wal.push(Record::ENTRY, entry));
+        wal.push(Record::STATE, &self.hard_state);
+        let (name, snapshot) = members::snapshot_file(&self.start.1, self.start.0);
+        write(output, &format!("{WAL_DIR}/{FIRST_FILE}"), 0, &wal.finish())?;
+        write(output, &name, 0, &snapshot)?;
+        self.write_database(output).await
+    }
+
+    async fn write_database(&self, output: &mut impl Output) -> Result<u64, String> {
+        let (store, mut writer, mut offset) = (&self.state.store, Writer::new(Layout::default()), 0);
+        // etcd would keep renewing a lease by its remaining TTL, unless it runs with lease checkpoints.
+        let lease = |id: i64, ttl| (id.to_be_bytes().into(), schema::Lease { id, ttl, remaining: 0 }.encode_to_vec());
+        let leases = store.lease_records().map(|it| lease(it.id.0, it.ttl_seconds)).collect();
+        let extra = [(schema::LEASE, leases), (schema::EXPORTED, origin::bucket(&self.state, self.ids.cluster))];
+        for (name, rows) in schema::small_buckets(&self.state).into_iter().chain(extra) {
+            rows.iter().for_each(|(key, value)| writer.put(key, value));
+            writer.close_bucket(name);
+        }
+        let slice = SLICE_VERSIONS_MIN.max(store.version_count() as usize / SLICES_MAX);
+        let (mut versions, mut written) = (ByRevision::new(store.revision(), slice), Revision::EMPTY_STORE);
+        let mut encoded = Vec::new();
+        while !versions.is_done() {
+            versions.scan(store, usize::MAX);
+            let (mut rows, mut places, mut bytes) = (Vec::new(), Vec::new(), 0);
+            while bytes < STEP_BYTES
+                && let Some(row) = versions.take()
+            {
+                let place = if let VersionKind::Put(at) = row.kind { at } else { ValueRef::EMPTY };
+                bytes += row.key.len() + place.len as usize;
+                places.push(place);
+                rows.push(row);
+            }
+            for (row, value) in rows.iter().zip(self.values.read(&places, Purpose::PassOn).await) {
+                written = row.main;
+                encoded.clear();
+                let key_bytes = to_wire::bucket_row(row, value.map_err(|error| error.to_string())?, &mut encoded);
+                writer.put(&encoded[..key_bytes], &encoded[key_bytes..]);
+            }
+            offset += write(output, DATABASE, offset, &writer.take())?;
+        }
+        if written < store.revision() {
+            writer.put(&schema::bumped(store.revision()), &[]);
+        }
+        writer.close_bucket(schema::KEY);
+        let layout = writer.finish();
+        write(output, DATABASE, offset, &writer.take())?;
+        // The first pages describe the layout, which is known only now.
+        write(output, DATABASE, 0, &Writer::new(layout).take())?;
+        Ok(layout.bytes())
+    }
+}
+
+fn write(output: &mut impl Output, path: &str, offset: u64, bytes: &[u8]) -> Result<u64, String> {
+    output.write(path, offset, bytes).map_err(|error| format!("cannot write etcd's file {path}: {error}"))?;
+    Ok(bytes.len() as u64)
+}
+
+/// Returns the WAL, unless it may have lost entries. etcd would vote as if the member had never acknowledged them.
+fn usable_wal(directory: &Directory) -> Result<&Survey, String> {
+    if let Some(why) = directory.refusal().or(directory.contradiction.map(str::to_owned)) {
+        return Err(why);
+    }
+    let survey = directory.wal.as_ref().map_err(ToString::to_string)?;
+    if survey.loss().is_some() || survey.missing_entries().is_some() {
+        return Err(format!("the last write of the WAL is incomplete or corrupt; {START_AGAIN}"));
+    }
+    Ok(survey)
+}
+
+/// Applies an entry, and returns its payload for etcd. `is_open` says whether etcd will apply it too.
+async fn apply_and_translate(
+    state: &mut State,
+    entry: &Entry,
+    place: ValueLocation,
+    values: &ValueReader,
+    is_open: bool,
+) -> Result<Bytes, String> {
+    let mut request = pb::InternalRaftRequest::default();
+    let data = if let Payload::Data(data) = &entry.payload { Some(data) } else { None };
+    // If the payload is unreadable, applying it reports the reason.
+    data.into_iter().for_each(|data| _ = format::read(Bytes::from_owner(data.clone()), &mut request));
+    if is_open && translate::is_second_grant(state, &request) {
+        return Err(format!("etcd may give entry {} another outcome than Evenkeel; {START_AGAIN}", entry.index));
+    }
+    let rejection = replay::apply(state, entry, place, values).await.map_err(|error| error.to_string())?;
+    let Some(data) = data else { return Ok(Bytes::new()) };
+    translate::to_etcd(data, request, rejection.is_none()).map_err(|why| format!("entry {} {why}", entry.index))
+}
+
+/// Rejects a state that etcd cannot continue from.
+fn check(state: &State, ids: Ids) -> Result<(), String> {
+    let cluster = state.cluster();
+    if state.store.applied().0 == 0 || cluster.configuration.voters.is_empty() {
+        return Err(format!("no entry is known to be committed; {START_AGAIN}"));
+    }
+    if !cluster.members.contains_key(&ids.member) {
+        return Err(format!("member {:x} has been removed, or has not caught up with its addition yet", ids.member));
+    }
+    if cluster.configuration.is_joint()
+        || cluster.members.values().any(|it| it.promote_when_ready || it.replaces.is_some())
+    {
+        return Err("a replacement or an automatic promotion of a member is in progress, which etcd cannot complete; \
+                    start the member, complete the change or remove the learner, and repeat the export"
+            .into());
+    }
+    if cluster.alarmed(pb::AlarmType::Corrupt) {
+        return Err(super::source::CORRUPT_ALARM.into());
+    }
+    Ok(())
+}

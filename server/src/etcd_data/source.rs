@@ -1,0 +1,201 @@
+//! Reads etcd's data directory, except for the keys, and decides whether it can be imported. Nothing is written.
+
+use evenkeel_proto::etcdserverpb::AlarmType;
+use evenkeel_raft::{HardState, NodeId, Term, mutant};
+
+use super::translate::{self, Translated};
+use super::wal::Log;
+use super::{DATABASE, File, Files, SNAP_DIR, members};
+use crate::config::Config;
+use crate::disk::backup::read::{self, Contents};
+use crate::disk::backup::schema;
+use crate::release::{self, Release, Version};
+use crate::service::lease::lease_ttl_min_seconds;
+use crate::state::Cluster;
+
+/// The advice for an entry that only etcd can apply.
+pub(super) const LET_ETCD_APPLY: &str =
+    "start etcd again, wait until it serves, stop it with SIGTERM, and repeat the import";
+
+/// etcd's database file, or a snapshot file of it.
+pub struct Database {
+    pub(super) file: File,
+    /// Everything except the keys.
+    pub(super) contents: Contents,
+    /// The last entry whose effect the file contains.
+    pub index: u64,
+    /// The term of that entry. etcd 3.4 does not record it.
+    term: Option<u64>,
+}
+
+impl Database {
+    /// Reads everything except the keys.
+    pub fn read(file: File) -> Result<Database, String> {
+        let contents = read::read_metadata(&*file).map_err(|fault| fault.to_string())?;
+        let number =
+            |name: &[u8]| Some(u64::from_be_bytes(contents.other.get(schema::META)?.get(name)?[..].try_into().ok()?));
+        let (index, term) = (number(schema::APPLIED_INDEX).unwrap_or(0), number(schema::APPLIED_TERM));
+        Ok(Database { file, index, term: term.filter(|term| *term != 0), contents })
+    }
+
+    fn open(files: &dyn Files, path: &str) -> Result<Database, String> {
+        let file = files.open(path).map_err(|error| error.to_string());
+        file.and_then(Database::read).map_err(|why| format!("member/{path}: {why}"))
+    }
+
+    /// The index and the term of the file's last entry. Fails if `log` disagrees with the file or ends before it.
+    pub(super) fn position(&self, log: &Log) -> Result<(u64, u64), String> {
+        let (index, last) = (self.index, log.last());
+        match (log.term(index), self.term) {
+            _ if last < index => Err(format!(
+                "the database file contains entry {index}, but the WAL ends at entry {last}; the WAL is truncated, or \
+                 the two are from different members"
+            )),
+            (Some(logged), Some(stored)) if logged != stored => Err(format!(
+                "entry {index} has term {stored} in the database file, but term {logged} in the WAL; the two are from \
+                 different clusters"
+            )),
+            (Some(term), _) | (_, Some(term)) if log.first() <= index + 1 => Ok((index, term)),
+            _ => Err(format!("the WAL lacks the entries that follow entry {index} of the database file")),
+        }
+    }
+}
+
+/// The data directory of a member of etcd.
+pub struct EtcdDirectory {
+    /// The Raft log.
+    pub log: Log,
+    /// The database file.
+    pub database: Database,
+    /// The last entry that is known to be committed.
+    pub committed: u64,
+    /// The members and the cluster version as of that entry.
+    pub cluster: Cluster,
+    /// Whether the directory is as `etcdutl snapshot restore` made it.
+    pub is_restored: bool,
+    pub(super) ttl_min: i64,
+}
+
+impl EtcdDirectory {
+    /// Reads the directory of a stopped member. The log includes the entry `from`, if the WAL still has it.
+    pub fn read(config: &Config, files: &dyn Files, from: u64) -> Result<EtcdDirectory, String> {
+        EtcdDirectory::with(config, files, Database::open(files, DATABASE)?, from, false)
+    }
+
+    /// Reads the directory of a running member. `backup` stands in for its database file, which keeps changing.
+    pub fn read_live(config: &Config, files: &dyn Files, backup: Database) -> Result<EtcdDirectory, String> {
+        EtcdDirectory::with(config, files, backup, u64::MAX, true)
+    }
+
+    fn with(
+        config: &Config,
+        files: &dyn Files,
+        mut database: Database,
+        from: u64,
+        is_live: bool,
+    ) -> Result<EtcdDirectory, String> {
+        let mut from = from.min(database.index.saturating_sub(config.snapshot_catchup_entries));
+        if database.contents.version.is_empty() {
+            from = from.min(members::newest_snapshot(files, database.index)?.map_or(0, |(index, _)| index));
+        }
+        let log = Log::read(files, from, is_live)?;
+        if database.index < log.snapshot.0 && !is_live {
+            // etcd has received a snapshot from its leader, but has not moved the file into place yet.
+            database =
+                Database::open(files, &format!("{SNAP_DIR}/{:016x}.snap.db", log.snapshot.0)).map_err(|why| {
+                    format!("member/{DATABASE} is older than the snapshot at entry {}, and {why}", log.snapshot.0)
+                })?;
+        }
+        database.position(&log)?;
+        let committed = log.hard_state.commit.max(database.index);
+        if log.last() < committed {
+            return Err(format!("the WAL is truncated: entry {committed} is committed, but it ends at {}", log.last()));
+        }
+        let is_restored = (log.first(), log.last(), log.hard_state.term) == (1, log.snapshot.0, 1) && 0 < log.last();
+        let ttl_min = lease_ttl_min_seconds(config.election_timeout);
+        let mut directory =
+            EtcdDirectory { log, database, committed, cluster: Cluster::default(), is_restored, ttl_min };
+        directory.cluster = directory.replay_members(config, files)?;
+        directory.check(config)?;
+        Ok(directory)
+    }
+
+    pub(super) fn entry(&self, index: u64) -> Result<Translated, String> {
+        Ok(translate::to_evenkeel(&self.log.entry(index)?, self.ttl_min))
+    }
+
+    /// The term and the vote. etcd writes entries before the term, so a torn write can leave the term behind.
+    pub(super) fn hard_state(&self) -> HardState {
+        let (stored, last_term) = (self.log.hard_state, self.log.term(self.log.last()).unwrap_or(0));
+        let vote = Some(NodeId(stored.vote)).filter(|_| stored.vote != 0 && last_term <= stored.term);
+        HardState { term: Term(stored.term.max(last_term)), vote }
+    }
+
+    fn replay_members(&self, config: &Config, files: &dyn Files) -> Result<Cluster, String> {
+        let stored =
+            members::of_database(&self.database.contents).map_err(|why| format!("member/{DATABASE}: {why}"))?;
+        let (from, mut cluster) = match members::newest_snapshot(files, self.database.index)? {
+            _ if !self.database.contents.version.is_empty() => (self.database.index, stored.clone()),
+            Some((index, name)) => (index, members::of_snapshot(files, &name)?),
+            None => (0, Cluster::default()),
+        };
+        // etcd's limit may have been higher than it is now.
+        let may_learn = |id, learners| {
+            learners < config.max_learners || stored.members.contains_key(&id) || stored.removed.contains(&id)
+        };
+        for index in from + 1..=self.log.last() {
+            match self.entry(index)? {
+                Translated::Members(change) if index <= self.committed => {
+                    members::change(&mut cluster, &change, may_learn)
+                }
+                Translated::Members(_) => {
+                    mutant!(config.mutants, ImportIgnoresChange => continue);
+                    return Err(format!(
+                        "entry {index} changes the membership, and is not known to be committed; {LET_ETCD_APPLY}. If \
+                         most members already run Evenkeel, replace this member instead"
+                    ));
+                }
+                Translated::Request(request, _) if index <= self.committed => members::publish(&mut cluster, &request),
+                Translated::Unsupported(why @ translate::V2_DATA) => {
+                    return Err(format!(
+                        "entry {index} {why}; stop its clients, delete their keys, and wait until etcd has saved a snapshot"
+                    ));
+                }
+                Translated::Unsupported(why) if self.database.index < index => {
+                    return Err(format!("entry {index} {why}; {LET_ETCD_APPLY}"));
+                }
+                Translated::Empty | Translated::Request(..) | Translated::Unsupported(_) => {}
+            }
+        }
+        let configuration = Cluster::bootstrap(cluster.members.clone()).configuration;
+        Ok(Cluster { configuration, ..cluster })
+    }
+
+    fn check(&self, config: &Config) -> Result<(), String> {
+        let (own, contents) = (self.log.ids.member, &self.database.contents);
+        let storage = contents.version.parse().unwrap_or(Release::V3_5.version());
+        let newest = self.cluster.version.unwrap_or(Version::LOWEST).max(storage);
+        if Release::NEWEST.version() < newest {
+            return Err(format!("it has version {newest}; downgrade the cluster to {} first", Release::NEWEST));
+        }
+        if release::admit(config.release, storage, self.cluster.version).is_err() {
+            return Err(format!("it has version {newest}, which is above --release-level; remove that flag"));
+        }
+        if self.cluster.removed.contains(&own) {
+            return Err(format!("its member {own:x} has been removed from the cluster"));
+        }
+        if !self.cluster.members.contains_key(&own) {
+            return Err(format!(
+                "the WAL belongs to member {own:x}, which the data does not list; either the WAL and the database file \
+                 are from different clusters, or the member is new and has not caught up yet"
+            ));
+        }
+        contents.users().map_err(|why| format!("member/{DATABASE}: {why}"))?;
+        if !self.is_restored && contents.alarms.iter().any(|alarm| alarm.alarm() == AlarmType::Corrupt) {
+            return Err(CORRUPT_ALARM.into());
+        }
+        Ok(())
+    }
+}
+
+pub(super) const CORRUPT_ALARM: &str = "the alarm CORRUPT is active, so the members may have different data; repair the cluster and disarm the alarm first";

@@ -1,0 +1,269 @@
+//! `util preflight`, which rehearses an import with a backup of the running cluster, and reports whether it can move.
+
+mod compare;
+
+use std::collections::BTreeSet;
+use std::fs::{self, DirBuilder, File};
+use std::io::Write;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use evenkeel::config::Config;
+use evenkeel::etcd_data::source::{Database, EtcdDirectory};
+use evenkeel::offline::Directory;
+use evenkeel::release::Release;
+use evenkeel::restore::{Options, restore};
+use evenkeel_client::{Client, ConnectOptions, TlsOptions};
+use evenkeel_storage::Disk;
+use evenkeel_storage::real::RealDisk;
+use serde_json::json;
+use tokio::signal::unix::{SignalKind, signal};
+
+use super::status::{Format, size};
+use super::table::{Align, printable, table};
+use crate::process::import::bulk;
+use crate::process::import::files::EtcdFiles;
+use crate::process::import::layout::Layout;
+use crate::process::progress::{Progress, ProgressFile};
+
+/// The timeout of each request. `HashKV` reads the entire store.
+const TIMEOUT: Duration = Duration::from_secs(120);
+/// The time for the process start, etcd's WAL and the election, which does not depend on the size of the store.
+const SWITCH_SECONDS: f64 = 1.0;
+/// A prepared import loads the key index, writes it, and loads it again.
+const INDEX_PASSES: f64 = 3.0;
+/// The free space that an import needs besides that for the data: the current WAL segment, a spare and checkpoints.
+const SPARE_BYTES: u64 = 256 << 20;
+
+/// As with etcdctl, each connection flag can also be given as a variable, such as ETCDCTL_CACERT.
+#[derive(clap::Args)]
+pub struct Preflight {
+    /// Comma-separated client URLs of the cluster. The other members are discovered [default: 127.0.0.1:2379]
+    #[arg(long)]
+    endpoints: Option<String>,
+    /// Path to the CA certificate that verifies the members.
+    #[arg(long)]
+    cacert: Option<String>,
+    /// Path to the client certificate.
+    #[arg(long)]
+    cert: Option<String>,
+    /// Path to the key of the client certificate.
+    #[arg(long)]
+    key: Option<String>,
+    /// A user with the root role, as NAME:PASSWORD or as NAME with --password.
+    #[arg(long)]
+    user: Option<String>,
+    /// The password of the user.
+    #[arg(long)]
+    password: Option<String>,
+    /// Path to the data directory of the etcd member on this machine, whose WAL and file system are then checked too.
+    #[arg(long)]
+    data_dir: Option<PathBuf>,
+    /// The member's --wal-dir, if it has one.
+    #[arg(long, requires = "data_dir")]
+    wal_dir: Option<PathBuf>,
+    /// Directory for temporary files of twice the size of the store [default: --data-dir, otherwise $TMPDIR or /tmp]
+    #[arg(long)]
+    scratch_dir: Option<PathBuf>,
+}
+
+/// The findings.
+#[derive(Default)]
+struct Report {
+    /// Each check's name, whether it has passed, and the details.
+    checks: Vec<(String, bool, String)>,
+    differences: Vec<String>,
+    /// The seconds for which a member is down in an import without and with preparation.
+    seconds: Option<(f64, f64)>,
+}
+
+impl Report {
+    fn check(&mut self, name: impl Into<String>, outcome: Result<String, String>) {
+        self.checks.push((name.into(), outcome.is_ok(), outcome.unwrap_or_else(|problem| problem)));
+    }
+
+    fn can_move(&self) -> bool {
+        self.checks.iter().all(|(_, has_passed, _)| *has_passed)
+    }
+
+    fn render(&self, format: Format) -> String {
+        let checks = self
+            .checks
+            .iter()
+            .map(|(name, passed, details)| json!({"name": name, "passed": passed, "details": details}));
+        let object = json!({
+            "canMove": self.can_move(),
+            "checks": Vec::from_iter(checks),
+            "differences": self.differences,
+            "importSeconds": self.seconds.map(|seconds| seconds.0),
+            "preparedImportSeconds": self.seconds.map(|seconds| seconds.1),
+        });
+        let line = |text: &str| printable(text.as_bytes());
+        let row = |(name, has_passed, details): &(String, bool, String)| match has_passed {
+            true => vec![line(name), "passed".into(), line(details)],
+            false => vec![line(name), "FAILED".into(), "see below".into()],
+        };
+        let mut lines =
+            vec![table(&["CHECK", "RESULT", "DETAILS"], &Vec::from_iter(self.checks.iter().map(row)), Align::Left)];
+        lines.extend(self.seconds.map(|(full, prepared)| {
+            format!(
+                "Time: on this machine, a member is down for about {full:.0} s, or for about {prepared:.0} s after \
+                 `evenkeel util prepare-import`.\nWrites pause for that long when the quorum changes sides."
+            )
+        }));
+        lines.push("Differences after the move:".into());
+        lines.extend(self.differences.iter().map(|difference| format!("  - {}", line(difference))));
+        let failed = self.checks.iter().filter(|(_, has_passed, _)| !has_passed);
+        lines.extend(failed.map(|(name, _, problem)| format!("FAILED {}: {}", line(name), line(problem))));
+        lines.extend(self.can_move().then(|| "This cluster can move to Evenkeel.".into()));
+        match format {
+            Format::Json => object.to_string(),
+            Format::Fields => super::directory::fields(&object),
+            Format::Simple | Format::Table => lines.join("\n"),
+        }
+    }
+}
+
+/// A temporary directory, which is removed when it is dropped.
+struct Scratch(PathBuf);
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir_all(&self.0);
+    }
+}
+
+impl Preflight {
+    pub async fn run(&self, format: Format) -> Result<(), String> {
+        let layout = self.data_dir.as_ref().map(|dir| Layout::of(dir, self.wal_dir.as_deref()));
+        if let Some(layout) = layout.as_ref().filter(|layout| !layout.is_etcds()) {
+            return Err(format!("{} does not hold etcd's files; check --data-dir", layout.member.display()));
+        }
+        let client = self.connect().await?;
+        let parent = self.scratch_dir.clone().or_else(|| Some(layout.as_ref()?.member.parent()?.to_owned()));
+        let scratch = parent.unwrap_or_else(std::env::temp_dir).join(format!("preflight-{}", std::process::id()));
+        let listen = |kind| signal(kind).map_err(|error| format!("cannot listen for signals: {error}"));
+        let (mut interrupt, mut terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
+        // The backup is not encrypted.
+        let created = DirBuilder::new().mode(0o700).create(&scratch);
+        created.map_err(|error| format!("cannot create {}: {error}; set --scratch-dir", scratch.display()))?;
+        let (scratch, mut report) = (Scratch(scratch), Report::default());
+        let rehearsed = tokio::select! {
+            biased;
+            _ = interrupt.recv() => return Err("interrupted".into()),
+            _ = terminate.recv() => return Err("terminated".into()),
+            rehearsed = rehearse(&client, &scratch.0, &mut report) => rehearsed,
+        };
+        match (rehearsed, &layout) {
+            (Ok(bytes), Some(layout)) => report.check("data directory", check_directory(layout, scratch, bytes)),
+            (Ok(_), None) => report
+                .differences
+                .push("No data directory was checked. Run this on each member, with --data-dir.".into()),
+            (Err(problem), _) => report.check("rehearsal", Err(problem)),
+        }
+        super::print(&report.render(format))?;
+        if report.can_move() { Ok(()) } else { Err("this cluster cannot move to Evenkeel as it is".into()) }
+    }
+
+    async fn connect(&self) -> Result<Client, String> {
+        let setting = |flag: &Option<String>, name: &str| {
+            flag.clone().or_else(|| std::env::var(format!("ETCDCTL_{name}")).ok()).filter(|value| !value.is_empty())
+        };
+        let mut options = ConnectOptions::new().with_timeout(TIMEOUT);
+        let mut tls = setting(&self.cacert, "CACERT").map(|path| TlsOptions::new().ca_file(path));
+        match (setting(&self.cert, "CERT"), setting(&self.key, "KEY")) {
+            (Some(certificate), Some(key)) => tls = Some(tls.unwrap_or_default().identity_files(certificate, key)),
+            (None, None) => {}
+            _ => return Err("--cert and --key must be set together".into()),
+        }
+        options = tls.into_iter().fold(options, ConnectOptions::with_tls);
+        if let Some(user) = setting(&self.user, "USER") {
+            let password = setting(&self.password, "PASSWORD");
+            let login = password.as_deref().map(|password| (&*user, password)).or(user.split_once(':'));
+            let (name, password) = login.ok_or("--user needs a password: write NAME:PASSWORD, or set --password")?;
+            options = options.with_user(name, password);
+        }
+        let endpoints = setting(&self.endpoints, "ENDPOINTS").unwrap_or_else(|| "127.0.0.1:2379".into());
+        let client = Client::connect(Vec::from_iter(endpoints.split(',').map(str::trim)), Some(options)).await;
+        client.map_err(|error| format!("cannot connect to {endpoints}: {error}"))
+    }
+}
+
+/// Imports a backup into `scratch`, and compares the result with the cluster. Returns the size of the imported files.
+async fn rehearse(client: &Client, scratch: &Path, report: &mut Report) -> Result<u64, String> {
+    let members = compare::members(client, report).await?;
+    let (leases_before, path) = (compare::lease_ids(client).await?, scratch.join("backup.db"));
+    download(client, &path).await.map_err(|why| format!("cannot save a snapshot: {why}"))?;
+    let file = ProgressFile::backup(&path, Progress::on_terminal("rehearsing the import"), 1)?;
+    let (member, began) = (scratch.join("member"), Instant::now());
+    let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(&member, true).map_err(|error| error.to_string())?);
+    let (config, options) = (Config::default(), Options { skip_hash_check: true, ..Options::default() });
+    let restored = bulk::write(&member, restore(&config, &disk, &file, options)).await;
+    let restored = restored.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
+    let (copied, loading) = (began.elapsed().as_secs_f64(), Instant::now());
+    drop(file);
+    let directory = Directory::read(disk).await?;
+    let loaded = loading.elapsed().as_secs_f64();
+    let prepared = SWITCH_SECONDS + INDEX_PASSES * loaded;
+    report.seconds = Some((prepared.max(SWITCH_SECONDS + copied + loaded), prepared));
+
+    let state = &directory.checkpoint.state;
+    let bytes = evenkeel::state::quota::used_bytes(&state.store);
+    report.check("rehearsal", Ok(format!("{} keys at revision {}, {}", restored.keys, restored.revision, size(bytes))));
+    compare::hashes(&members, &directory, report).await;
+    report.check("leases", compare::leases(client, &state.store, &leases_before).await);
+    report.check("users and roles", compare::users(client, &members, state).await);
+
+    let versions = BTreeSet::from_iter(members.iter().map(|member| Release::turned_on_by(member.version)));
+    let release = versions.first().copied().unwrap_or_default();
+    // Unlike a restore, an import keeps the alarms.
+    report.differences.extend(restored.warnings.into_iter().filter(|warning| !warning.starts_with("the alarm")));
+    report.differences.extend([
+        format!("Members report version {} until you delete etcd's files and restart them.", release.server()),
+        format!(
+            "Each lease starts again with its full TTL, as after a leader change ({} now).",
+            state.store.lease_count()
+        ),
+        "The quota counts the stored data instead of the file size, and defragmentation does nothing.".into(),
+    ]);
+    if state.auth().is_some_and(|auth| auth.is_enabled()) {
+        report.differences.push("Simple tokens end, as after a restart, so clients authenticate again.".into());
+    }
+    Ok(bytes)
+}
+
+async fn download(client: &Client, path: &Path) -> Result<(), Box<dyn std::error::Error>> {
+    let (mut file, mut progress) = (File::create(path)?, Progress::on_terminal("saving a snapshot"));
+    let (mut pieces, mut saved) = (client.snapshot().await?, 0);
+    while let Some(piece) = pieces.message().await? {
+        file.write_all(piece.blob())?;
+        saved += piece.blob().len() as u64;
+        progress.advance(piece.blob().len() as u64, saved + piece.remaining_bytes());
+    }
+    Ok(())
+}
+
+/// Checks the local member's WAL, and that its file system supports an import of `bytes`.
+fn check_directory(layout: &Layout, scratch: Scratch, bytes: u64) -> Result<String, String> {
+    let file = ProgressFile::open(&scratch.0.join("backup.db")).map_err(|error| error.to_string())?;
+    let live = EtcdDirectory::read_live(&Config::default(), &EtcdFiles::live(layout), Database::read(Arc::new(file))?)?;
+    let id = live.log.ids.member;
+    drop((live, scratch));
+    let probe = Scratch(layout.sibling(&format!("preflight-{}", std::process::id())));
+    fs::create_dir(&probe.0).map_err(|error| format!("cannot create {}: {error}", probe.0.display()))?;
+    layout.check_exchange(&probe.0)?;
+    let values = layout.wal_dir.as_ref().unwrap_or(&layout.member);
+    let space = rustix::fs::statvfs(values).map_err(|error| format!("{}: {error}", values.display()))?;
+    let (free, needed) = (space.f_bavail * space.f_frsize, bytes + SPARE_BYTES);
+    if free < needed {
+        return Err(format!(
+            "the import needs {} on the disk of {}, but {} are free",
+            size(needed),
+            values.display(),
+            size(free)
+        ));
+    }
+    Ok(format!("member {id:x}; needs {} of {} free", size(needed), size(free)))
+}

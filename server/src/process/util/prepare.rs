@@ -1,0 +1,60 @@
+//! `util prepare-import`, which does the slow part of an import while etcd still serves.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use evenkeel::config::Config;
+use evenkeel::etcd_data::import::prepare;
+use evenkeel::etcd_data::source::{Database, EtcdDirectory};
+
+use super::tell;
+use crate::process::import::bulk;
+use crate::process::import::files::EtcdFiles;
+use crate::process::import::layout::Layout;
+use crate::process::import::staging::Staging;
+use crate::process::progress::{Progress, ProgressFile};
+
+#[derive(clap::Args)]
+pub struct Prepare {
+    /// Path to a recent snapshot file of the cluster, from `etcdctl snapshot save`.
+    file: PathBuf,
+    /// Path to the data directory of the etcd member. The command adds the directory member.import to it.
+    #[arg(long)]
+    data_dir: PathBuf,
+    /// The member's --wal-dir, if it has one.
+    #[arg(long)]
+    wal_dir: Option<PathBuf>,
+}
+
+impl Prepare {
+    pub async fn run(&self) -> Result<(), String> {
+        let (layout, config) = (Layout::of(&self.data_dir, self.wal_dir.as_deref()), Config::default());
+        let in_directory = |why: String| format!("{}: {why}", self.data_dir.display());
+        let in_file = |why: String| format!("{}: {why}", self.file.display());
+        layout.finish().map_err(|error| in_directory(error.to_string()))?;
+        if !layout.is_etcds() {
+            return Err(in_directory("it is not a data directory of etcd".into()));
+        }
+        let file = Arc::new(ProgressFile::backup(&self.file, Progress::on_terminal("preparing the import"), 1)?);
+        let backup = Database::read(file.clone()).map_err(in_file)?;
+        let live = EtcdDirectory::read_live(&config, &EtcdFiles::live(&layout), backup);
+        let live = live.map_err(|why| in_directory(format!("it cannot be imported with this snapshot file: {why}")))?;
+        let staging = Staging::open(&layout, false)?;
+        let prepared =
+            match bulk::verifying(&file, staging.fill(async |disk| prepare(&config, &live, disk).await)).await {
+                Ok(prepared) => prepared.map_err(|error| error.to_string()),
+                Err(fault) => Err(in_file(fault.to_string())),
+            };
+        let index = live.database.index;
+        drop((live, file));
+        let prepared = prepared.and_then(|it| staging.mark_prepared(index).map(|()| it).map_err(|it| it.to_string()));
+        let shown = staging.dir.display().to_string();
+        let prepared = prepared.inspect_err(|_| staging.discard())?;
+        prepared.warnings.iter().for_each(|warning| tell(&format!("Warning: {warning}")));
+        let (keys, revision) = (prepared.state.store.key_count(), prepared.state.store.revision().0);
+        super::print(&format!(
+            "prepared {shown}: {keys} keys at revision {revision}. Switch to Evenkeel soon, because the import has to \
+             catch up with all writes since the snapshot. To give up, delete that directory."
+        ))
+    }
+}
