@@ -33,7 +33,7 @@ choose() {
     *) sed -n '2,/^set /s/^# \?//p' "$0" >&2 && exit 2 ;;
     esac
     arch=$1 gnu=$cpu-linux-gnu triple=$cpu-unknown-linux-gnu programs=$packages/$1
-    deb=evenkeel_${deb_version}_$1.deb image=evenkeel_${version}_$1.oci.tar
+    deb=evenkeel_${deb_version}_$1.deb image=evenkeel_${version}_$1.oci.tar shell_image=evenkeel_${version}-shell_$1.oci.tar
 }
 
 is_of_arch() {

@@ -5,9 +5,16 @@
 credit() {
     local package
     package=$(dpkg-query -S "$2" 2>/dev/null || dpkg-query -S "${2#/usr}") || fail "$2 is in no package: use the system's compiler"
-    package=${package%: *}
-    dpkg-query -s "$package" | put "$1/var/lib/dpkg/status.d/${package%:*}"
-    put "$1/usr/share/doc/${package%:*}/copyright" <"/usr/share/doc/${package%:*}/copyright"
+    credit_packages "$1" "${package%: *}"
+}
+
+# Like `credit`, for the packages that the arguments after the first name.
+credit_packages() {
+    local package
+    for package in "${@:2}"; do
+        dpkg-query -s "$package" | put "$1/var/lib/dpkg/status.d/${package%:*}"
+        put "$1/usr/share/doc/${package%:*}/copyright" <"/usr/share/doc/${package%:*}/copyright"
+    done
 }
 
 system_tree() {
@@ -29,6 +36,25 @@ system_tree() {
     echo 'hosts: files dns' >"$1/etc/nsswitch.conf"
     printf '%s\n' root:x:0:0::/root:/sbin/nologin nonroot:x:65532:65532::/:/sbin/nologin >"$1/etc/passwd"
     printf '%s\n' root:x:0: nonroot:x:65532: >"$1/etc/group"
+}
+
+# Adds bash, the basic utilities, and those of their libraries that the layer `system` lacks.
+shell_tree() {
+    local tree=$1 included=(bash coreutils findutils grep gzip hostname mawk sed tar) file tools
+    mapfile -t tools < <(dpkg-query -L "${included[@]}" | grep -E '^(/usr)?/bin/.')
+    mkdir -p "$tree/usr/bin"
+    cp --no-dereference --preserve=mode -t "$tree/usr/bin" "${tools[@]}"
+    ln -s usr/bin "$tree/bin"
+    ln -s bash "$tree/usr/bin/sh"
+    ln -s mawk "$tree/usr/bin/awk"
+    credit_packages "$tree" "${included[@]}"
+    # ldd fails on the tools that are scripts.
+    { ldd "${tools[@]}" 2>/dev/null || true; } | awk '$2 == "=>" { print $3 }' | sort -u | while read -r file; do
+        [[ ! -e $work/system/lib/$gnu/${file##*/} ]] || continue
+        install -D "$file" "$tree/lib/$gnu/${file##*/}"
+        credit "$tree" "$(realpath -e "$file")"
+    done
+    install -D -m 644 -t "$tree/usr/share/common-licenses" /usr/share/common-licenses/*
 }
 
 etcdctl_tree() {
@@ -62,11 +88,13 @@ blob() {
     mv "$file" "$work/oci/blobs/sha256/$sum"
 }
 
+# Writes the image with the tag $2 to the file $1. The other arguments name its layers.
 make_image() {
-    local name=localhost/evenkeel:$version layer layers='' contents=() config manifest
+    local name=localhost/evenkeel:$2 layer layers='' contents=() config manifest
+    rm -rf "$work/oci"
     mkdir -p "$work/oci/blobs/sha256"
-    for layer in system etcdctl evenkeel; do
-        "${layer}_tree" "$work/$layer"
+    for layer in "${@:3}"; do
+        [[ -d $work/$layer ]] || "${layer}_tree" "$work/$layer"
         archive "$work/$layer" >"$work/layer.tar"
         contents+=("sha256:$(digest "$work/layer.tar")")
         layers+=$(gzip -n <"$work/layer.tar" | blob layer.v1.tar+gzip)

@@ -17,6 +17,7 @@ test_image() {
         CARGO_TARGET_DIR='' TMPDIR=$work/clone setpriv --reuid 65534 --regid 65534 --clear-groups clone/scripts/package "$arch" >/dev/null
     cmp {"$made",clone/target/package}/"$deb"
     cmp {"$made",clone/target/package}/"$image"
+    [[ $arch != "$native" ]] || cmp {"$made",clone/target/package}/"$shell_image"
 
     claim "containerd imports and unpacks it"
     printf 'version = 2\ndisabled_plugins = ["io.containerd.grpc.v1.cri", "io.containerd.internal.v1.opt"]\n' >containerd.toml
@@ -47,5 +48,28 @@ test_image() {
         eventually says hello engine exec next etcdctl get greeting --print-value-only
         engine rm --force next >/dev/null
     done
+    refuses 'not found' container --rm --network none "$name" sh -c true
+    engine rmi "$name" >/dev/null
+    [[ $arch != "$native" ]] || test_shell_image "$name-shell"
+}
+
+test_shell_image() {
+    local name=$1
+    claim "the image with a shell runs a start script and a probe as an unprivileged user"
+    says "*$name" engine load --quiet --input "$made/$shell_image"
+    container --detach --name scripted --network none --hostname store-2 --user 65532 "$name" \
+        /bin/sh -c 'exec etcd --name "member-$(hostname | sed "s/.*-//")" --data-dir "$(mktemp -d)"' >/dev/null
+    eventually says member-2 engine exec scripted /bin/bash -ec \
+        "set -o pipefail; etcdctl member list | grep started | awk -F ', ' '{ print \$3 }'"
+
+    claim "each of its programs finds its libraries, and each of its packages has a licence"
+    says '' engine exec scripted /usr/bin/env bash -ec '
+        for tool in /usr/bin/*; do
+            [[ -x $tool ]] || echo "$tool is a broken link"
+            timeout 10 "$tool" --version </dev/null 2>&1 | grep "shared libraries" || true
+        done
+        for package in /var/lib/dpkg/status.d/*; do test -s "/usr/share/doc/${package##*/}/copyright"; done'
+    says '*bash*coreutils*libtinfo*' engine exec scripted ls /var/lib/dpkg/status.d
+    engine rm --force scripted >/dev/null
     engine rmi "$name" >/dev/null
 }
