@@ -7,6 +7,7 @@ make_deb() {
     put "$tree/lib/systemd/system/evenkeel.service" <"$from/evenkeel.service"
     put "$tree/etc/default/evenkeel" <"$from/default"
     put "$share/evenkeel/etcd.service.d/evenkeel.conf" <"$from/in-place-of-etcd.conf"
+    put "$share/evenkeel/etcd.service.d/evenkeel-import.conf" <"$from/import-etcd-data.conf"
     put "$share/lintian/overrides/evenkeel" <"$from/lintian-overrides"
     install -D -m 644 -t "$share/evenkeel/monitoring" "$root"/server/monitoring/{alerts.yaml,dashboard.json}
 

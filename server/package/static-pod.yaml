@@ -1,5 +1,5 @@
 # The store of a control plane of one node, with kubeadm's certificates: /etc/kubernetes/manifests/etcd.yaml.
-# In a manifest that kubeadm has written, change the image alone. Either way etcd's data move by a backup: docs/install.md.
+# If etcd has already run on the node, keep kubeadm's manifest and follow docs/migration.md instead.
 apiVersion: v1
 kind: Pod
 metadata:

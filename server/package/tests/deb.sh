@@ -93,11 +93,13 @@ test_deb() {
     says evenkeel on etcdctl get owner --print-value-only
     on systemctl stop evenkeel
 
-    claim "in etcd's unit it leaves etcd's data alone, and serves their backup"
-    on cp -r /usr/share/evenkeel/etcd.service.d /etc/systemd/system/
+    claim "in etcd's unit it leaves etcd's data alone unless the import is allowed"
+    on install -D -m 644 -t /etc/systemd/system/etcd.service.d /usr/share/evenkeel/etcd.service.d/evenkeel.conf
     on systemctl daemon-reload
     refuses 'exited with error' on systemctl start etcd
     says "$before" files_of_etcd
+
+    claim "in etcd's unit it serves a restored backup of etcd"
     on mv /var/lib/etcd/default /var/lib/etcd/before-evenkeel
     on evenkeel util snapshot restore /var/backups/etcd.db --data-dir /var/lib/etcd/default --name "$(on uname -n)" &>restore.log
     on chown -R etcd: /var/lib/etcd/default

@@ -74,6 +74,18 @@ refuses() {
     ! said=$("${@:2}" 2>&1) && [[ $said == *"$1"* ]] || fail "${*:2}: expected a failure with '$1', found '$said'"
 }
 
+# Prints the code block of docs/migration.md that has the name $1 after its language.
+guide() {
+    sed -n '/^ *```sh '"$1"'$/,/```$/{/```/!p}' "$root/docs/migration.md" | grep . || fail "docs/migration.md has no block $1"
+}
+
+# Connects the new network namespace $1, with the address $2, to the bridge $3.
+add_host() {
+    ip netns add "$1"
+    ip link add "$1" up master "$3" type veth peer name eth0 netns "$1"
+    printf '%s\n' 'link set lo up' 'link set eth0 up' "address add $2/24 dev eth0" | ip -n "$1" -batch -
+}
+
 engine() {
     podman --root "$work/podman" --storage-driver vfs --runtime crun --cgroup-manager cgroupfs --events-backend none "$@"
 }
