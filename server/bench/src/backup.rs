@@ -1,5 +1,5 @@
 //! Measures the time and memory that each server needs to save a snapshot file of a large store, with and without
-//! concurrent writes. Each server then restores each snapshot file.
+//! concurrent writes. Each server then restores each snapshot file, and Evenkeel imports the directory of a killed etcd.
 //!
 //! Memory is the anonymous resident memory of the process (`RssAnon`), which excludes mapped files. The server is
 //! restarted first, so that memory retained by its allocator from filling the store cannot hide new allocations.
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use evenkeel_proto::etcdserverpb as pb;
 
 use crate::Error;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, kibibytes};
 use crate::connection::PUT;
 use crate::measure::put_in_batches;
 use crate::options::{Options, Server};
@@ -41,13 +41,19 @@ pub async fn run(options: &Options, versions: u64) -> Result<(), Error> {
         for target in options.servers() {
             options.remove_cluster_directory()?;
             let start = Instant::now();
-            let restored = restore(target, &file, &options.cluster_directory().join("n0"), options).await?;
+            let (restored, peak) = restore(target, &file, &options.cluster_directory().join("n0"), options).await?;
             let cluster = Cluster::start(target.program, 1, options).await?;
             let (name, serving) = (target.name, start.elapsed());
-            if hash(&cluster, expected.0).await? != expected {
-                return Err(format!("after the restore, {name}'s HashKV differs from {}'s", source.name).into());
+            expect_hash(&cluster, name, expected).await?;
+            println!("  {name} restored the file in {restored:.1?} with {peak} MiB, and served after {serving:.1?}");
+            if target.is_etcd {
+                drop(cluster);
+                let start = Instant::now();
+                let cluster = Cluster::start(&options.evenkeel, 1, options).await?;
+                let (serving, peak) = (start.elapsed(), cluster.mebibytes("VmHWM")?);
+                expect_hash(&cluster, "Evenkeel", expected).await?;
+                println!("  Evenkeel imported that etcd's directory with {peak} MiB, and served after {serving:.1?}");
             }
-            println!("  {name} restored the file in {restored:.1?} and served after {serving:.1?}; HashKV matches");
         }
     }
     Ok(std::fs::remove_file(&file)?)
@@ -57,11 +63,16 @@ pub async fn run(options: &Options, versions: u64) -> Result<(), Error> {
 pub async fn save(cluster: &Cluster, file: &Path, options: &Options) -> Result<Duration, Error> {
     let mut etcdctl = Command::new(options.etcd().ok_or("a backup requires --etcd")?.with_file_name("etcdctl"));
     etcdctl.args(["--endpoints", cluster.address(0), "snapshot", "save"]).arg(file);
-    time(etcdctl).await
+    Ok(time(etcdctl).await?.0)
 }
 
-/// Restores a snapshot file with the server's own tool, and returns how long that took.
-pub async fn restore(server: Server<'_>, file: &Path, data: &Path, options: &Options) -> Result<Duration, Error> {
+/// Restores a snapshot file with the server's own tool, and returns its duration and peak memory in MiB.
+pub async fn restore(
+    server: Server<'_>,
+    file: &Path,
+    data: &Path,
+    options: &Options,
+) -> Result<(Duration, u64), Error> {
     let peer = format!("http://127.0.0.1:{}", options.port + 1);
     let mut tool =
         Command::new(if server.is_etcd { server.program.with_file_name("etcdutl") } else { server.program.into() });
@@ -75,6 +86,13 @@ async fn hash(cluster: &Cluster, revision: i64) -> Result<(i64, u32), Error> {
     let (connection, request) = (cluster.connect(0).await?, pb::HashKvRequest { revision });
     let response: pb::HashKvResponse = connection.call("/etcdserverpb.Maintenance/HashKV", request).await?;
     Ok((response.hash_revision, response.hash))
+}
+
+async fn expect_hash(cluster: &Cluster, name: &str, expected: (i64, u32)) -> Result<(), Error> {
+    match hash(cluster, expected.0).await? == expected {
+        true => Ok(()),
+        false => Err(format!("{name}'s HashKV differs from that of the original store").into()),
+    }
 }
 
 async fn measure_save(cluster: &Cluster, file: &Path, with_writes: bool, options: &Options) -> Result<String, Error> {
@@ -105,13 +123,21 @@ async fn measure_save(cluster: &Cluster, file: &Path, with_writes: bool, options
     Ok(format!("{size} MiB in {duration:.1?}, and its memory grew from {initial} MiB by {added} MiB{writes}"))
 }
 
-/// Runs a command to its end, and returns how long it took.
-async fn time(mut command: Command) -> Result<Duration, Error> {
+/// Runs a command to its end, and returns its duration and peak memory in MiB.
+async fn time(mut command: Command) -> Result<(Duration, u64), Error> {
     let (start, program) = (Instant::now(), command.get_program().display().to_string());
-    let output = tokio::task::spawn_blocking(move || command.stdin(Stdio::null()).output()).await?;
-    let output = output.map_err(|error| format!("cannot run {program}: {error}"))?;
+    let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn();
+    let child = child.map_err(|error| format!("cannot run {program}: {error}"))?;
+    let (id, mut peak) = (child.id(), 0);
+    let mut ended = tokio::task::spawn_blocking(move || child.wait_with_output());
+    let output = loop {
+        peak = peak.max(kibibytes(id, "RssAnon").unwrap_or(0));
+        if let Ok(output) = tokio::time::timeout(MEMORY_POLL_INTERVAL, &mut ended).await {
+            break output??;
+        }
+    };
     if !output.status.success() {
         return Err(format!("{program} failed: {}", String::from_utf8_lossy(&output.stderr)).into());
     }
-    Ok(start.elapsed())
+    Ok((start.elapsed(), peak / 1024))
 }

@@ -97,6 +97,7 @@ impl Cluster {
             }
             command.arg(format!("--initial-cluster={}", peers.join(","))).arg("--log-level=warn");
             command.arg(format!("--quota-backend-bytes={}", 8_u64 << 30)).args(&security_flags);
+            command.env("ETCD_IMPORT_ETCD_DATA", "true");
             if options.memory_pressure.is_some() {
                 // The limits that a member derives from a cgroup with this memory limit. They are set as environment
                 // variables, because etcd ignores unknown variables.
@@ -220,12 +221,14 @@ impl Cluster {
 
     /// Returns a memory statistic of member 0 in MiB. `name` is a field of `/proc/PID/status`.
     pub fn mebibytes(&self, name: &str) -> Result<u64, Error> {
-        Ok(kibibytes(&self.members[0], name)? / 1024)
+        Ok(kibibytes(self.members[0].process.id(), name)? / 1024)
     }
 
     /// Returns the highest value of a memory statistic among all members, in MiB.
     pub fn max_mebibytes(&self, name: &str) -> Result<f64, Error> {
-        self.members.iter().try_fold(0.0, |max: f64, member| Ok(max.max(kibibytes(member, name)? as f64 / 1024.0)))
+        self.members
+            .iter()
+            .try_fold(0.0, |max: f64, member| Ok(max.max(kibibytes(member.process.id(), name)? as f64 / 1024.0)))
     }
 
     /// Returns the CPU time that all members have used, in microseconds.
@@ -241,8 +244,9 @@ fn ensure_free(address: &str) -> Result<(), Error> {
     Ok(listener.map(drop).map_err(|error| format!("cannot listen on {address}: {error}; choose another --port"))?)
 }
 
-fn kibibytes(member: &Member, name: &str) -> Result<u64, Error> {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", member.process.id()))?;
+/// Returns a field of `/proc/PID/status`.
+pub fn kibibytes(process: u32, name: &str) -> Result<u64, Error> {
+    let status = std::fs::read_to_string(format!("/proc/{process}/status"))?;
     Ok(field(&status, name).ok_or("the server has exited")?.trim_end_matches(" kB").parse()?)
 }
 

@@ -181,7 +181,7 @@ impl Run<'_> {
             self.large_value(&label("time to save a snapshot file (s)"), save.as_secs_f64());
             self.cluster.kill();
             let server = options.servers()[self.server];
-            let restore = backup::restore(server, &file, &directory.join("restored"), options).await?;
+            let (restore, _) = backup::restore(server, &file, &directory.join("restored"), options).await?;
             self.large_value(&label("time to restore that file (s)"), restore.as_secs_f64());
         }
         Ok(())
