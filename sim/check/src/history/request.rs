@@ -309,6 +309,17 @@ impl Request {
         }
     }
 
+    /// Returns whether the request contains a put of `key` with `ignore_value`.
+    pub fn keeps_value_of(&self, key: &Bytes) -> bool {
+        let mut keeps = false;
+        if let Request::Txn(txn) = self {
+            txn.visit(&mut |op| {
+                keeps |= matches!(op, TxnOp::Put(put) if put.value == Put::KEEP_VALUE && put.key == key)
+            });
+        }
+        keeps
+    }
+
     /// Calls `visitor` for every range request, including those nested in transactions.
     pub fn visit_ranges<'a>(&'a self, visitor: &mut dyn FnMut(&'a Range)) {
         match self {

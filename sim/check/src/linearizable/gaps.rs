@@ -116,7 +116,12 @@ impl Linearizable {
             self.ambiguous = false;
         }
         let Some(value) = value else { return Ok(()) };
+        // A put with `ignore_value` repeats an older value, which then does not identify the owner of the revision.
+        let owner = slot.answered.as_ref().map(|done| &done.op);
+        let mut possible = owner.into_iter().chain(self.open.values()).chain(self.unknown.values());
+        let may_be_repeated = possible.any(|op| op.request.keeps_value_of(key));
         match self.writers.get(value) {
+            Some(_) if may_be_repeated => Ok(()),
             Some(&id) => self.name(at, revision, id),
             None => {
                 let message = format!("{key:?} has the value {value:?} at {revision}, but no client put that value");

@@ -100,6 +100,26 @@ fn an_unknown_write_takes_effect_once_at_most() {
 }
 
 #[test]
+fn a_kept_value_does_not_name_its_first_writer() {
+    for returns_first in [false, true] {
+        let mut story = Story::new();
+        story.both(1, put("a", "1"), 2, done());
+        // While this put is in flight, later revisions cannot be replayed.
+        story.call(2, put("c", "slow"));
+        let keep = |key: &'static str, value| TxnOp::Put(Put { key: key.into(), value, ..Put::default() });
+        let success = vec![keep("b", "2".into()), keep("a", Put::KEEP_VALUE)];
+        story.call(3, Request::Txn(Txn { success, ..Txn::default() }));
+        let replies = vec![TxnOpReply::Put(PutReply::default()); 2];
+        let mut response = Some(Body::Txn(TxnReply { succeeded: true, replies }));
+        response.take_if(|_| returns_first).into_iter().for_each(|body| story.give(3, 4, body));
+        story.both(4, Request::Range(Range::of(KeyRange::one("a"))), 4, rows(vec![row("a", "1", 2, 4, 2)]));
+        response.into_iter().for_each(|body| story.give(3, 4, body));
+        story.give(2, 3, done());
+        says(story, "");
+    }
+}
+
+#[test]
 fn a_gap_nobody_can_fill_is_named() {
     let mut story = Story::new();
     story.both(1, put("a", "1"), 2, done());
