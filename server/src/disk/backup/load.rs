@@ -1,4 +1,6 @@
 //! Loads etcd's database file in one pass: the values go into a WAL, and the versions into a key index.
+//!
+//! Both halves take about the same time, so a second task indexes each batch while the next one is read and written.
 
 use bytes::Bytes;
 use evenkeel_mvcc::{
@@ -7,6 +9,7 @@ use evenkeel_mvcc::{
 };
 use evenkeel_storage::bbolt::Source;
 use evenkeel_storage::{Batch, RECORD_BYTES_MAX, Wal, WalError, value_crc};
+use tokio::task::JoinHandle;
 
 use super::read::{self, Contents, Fault, Versions};
 use crate::state::lookup::NoValues;
@@ -35,11 +38,12 @@ pub fn batch_bytes(segment_bytes: u32) -> usize {
 
 /// Validates all rows of `file`, and copies the values into `wal`.
 pub async fn copy(file: &dyn Source, wal: &mut Wal, segment_bytes: u32) -> Result<(Contents, Loader), LoadError> {
-    let (versions, rows, values) = Default::default();
-    let mut copy = Copy { wal, versions, rows, values, bytes: 0, batch_max: batch_bytes(segment_bytes) };
+    let (rows, values) = Default::default();
+    let indexing = tokio::spawn(async { Ok(Loader::default()) });
+    let mut copy = Copy { wal, indexing, rows, values, bytes: 0, batch_max: batch_bytes(segment_bytes) };
     let contents = read::read(file, &mut copy).await?;
     copy.flush().await?;
-    Ok((contents, copy.versions))
+    Ok((contents, copy.indexed().await?))
 }
 
 /// Builds the store with this revision and compact revision, as of the entry `applied`. Leases have their full TTL.
@@ -81,7 +85,8 @@ pub fn index(
 /// Copies values into the WAL in batches.
 struct Copy<'a> {
     wal: &'a mut Wal,
-    versions: Loader,
+    /// The task that adds the previous batch to the key index.
+    indexing: JoinHandle<Result<Loader, Fault>>,
     /// The versions of the next batch, and those of their values that are not empty.
     rows: Vec<VersionRow>,
     values: Vec<Bytes>,
@@ -112,23 +117,34 @@ impl Copy<'_> {
     async fn flush(&mut self) -> Result<(), LoadError> {
         let written = self.wal.commit(Batch { carries: &self.values, ..Batch::default() }).await;
         let mut places = written.map_err(LoadError::Wal)?.carry_places.into_iter();
-        let mut rows = self.rows.drain(..);
-        for number in 0.. {
-            if number % FETCHED_KEYS_MAX == 0 {
-                let ahead = rows.as_slice().iter().take(FETCHED_KEYS_MAX);
-                self.versions.prefetch(&Vec::from_iter(ahead.map(|row| &*row.key)));
-            }
-            let Some(mut row) = rows.next() else { break };
+        let mut rows = std::mem::take(&mut self.rows);
+        for row in &mut rows {
             if let VersionKind::Put(at) = &mut row.kind
                 && !at.is_empty()
             {
                 let place = places.next().expect("the WAL returns a location for each value");
                 *at = ValueRef { segment: place.segment, offset: place.offset, ..*at };
             }
-            self.versions.push(row).map_err(|error| Fault::Contents(error.to_string()))?;
         }
+        let versions = self.indexed().await?;
+        self.indexing = tokio::spawn(async move { add(versions, rows) });
         self.values.clear();
         self.bytes = 0;
         Ok(())
     }
+
+    async fn indexed(&mut self) -> Result<Loader, Fault> {
+        (&mut self.indexing).await.expect("indexing does not panic")
+    }
+}
+
+fn add(mut versions: Loader, rows: Vec<VersionRow>) -> Result<Loader, Fault> {
+    let mut rows = rows.into_iter();
+    while !rows.as_slice().is_empty() {
+        versions.prefetch(&Vec::from_iter(rows.as_slice().iter().take(FETCHED_KEYS_MAX).map(|row| &*row.key)));
+        for row in rows.by_ref().take(FETCHED_KEYS_MAX) {
+            versions.push(row).map_err(|error| Fault::Contents(error.to_string()))?;
+        }
+    }
+    Ok(versions)
 }

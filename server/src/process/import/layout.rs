@@ -19,7 +19,7 @@ use evenkeel::etcd_data::import::Switch;
 use evenkeel_storage::Pending;
 use evenkeel_storage::checkpoint::CHECKPOINT_DIR;
 use evenkeel_storage::wal::WAL_DIR;
-use rustix::fs::{CWD, RenameFlags, renameat_with};
+use rustix::fs::{AtFlags, CWD, RenameFlags, StatxAttributes, StatxFlags, renameat_with, statx};
 
 /// The suffixes of the staging directories, and of the directories that keep the old files.
 pub const IMPORT: &str = "import";
@@ -73,7 +73,10 @@ impl Layout {
         let instead = "migrate with a snapshot file instead";
         let device =
             |path: &Path| path.metadata().map(|it| it.dev()).map_err(|error| format!("{}: {error}", path.display()));
-        if device(&self.member)? != device(scratch)? {
+        // Only since Linux 5.8 can a bind mount from the same file system be recognized.
+        let attributes = statx(CWD, &self.member, AtFlags::empty(), StatxFlags::empty()).map(|it| it.stx_attributes);
+        let is_mount_point = attributes.is_ok_and(|it| it.contains(StatxAttributes::MOUNT_ROOT));
+        if is_mount_point || device(&self.member)? != device(scratch)? {
             return Err(format!("{} is a mount point, so it cannot be replaced; {instead}", self.member.display()));
         }
         if self.wal_dir.as_ref().is_some_and(|dir| dir.starts_with(&self.member)) {

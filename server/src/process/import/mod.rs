@@ -61,6 +61,16 @@ impl Pending {
         let kept = layout.finish().map_err(|error| unfinished(layout, &error))?.unwrap_or_default();
         drop(staging);
         warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        let next = match (source.is_restored, held_version(&source)) {
+            (true, _) => "Delete etcd's files when you no longer need them",
+            (false, Some(_)) => {
+                "When all members have moved, delete etcd's files and restart, which lets the cluster version rise"
+            }
+            (false, None) => {
+                "etcd had not decided the cluster version yet, so it can rise at once; set --release-level if an older \
+                 etcd must be able to return. Delete etcd's files when all members have moved"
+            }
+        };
         tracing::info!(
             local_member_id = format!("{:x}", source.log.ids.member),
             cluster_id = format!("{:x}", source.log.ids.cluster),
@@ -70,8 +80,7 @@ impl Pending {
             last_index = source.log.last(),
             took = ?began.elapsed(),
             kept_in = %kept.display(),
-            "imported etcd's data directory. Delete etcd's files once all members have moved, and never put them back; \
-             to return to etcd, run `evenkeel util export-etcd`"
+            "imported etcd's data directory. {next}. Never put them back; to return to etcd, run `evenkeel util export-etcd`"
         );
         Ok(())
     }
@@ -127,9 +136,13 @@ fn unfinished(layout: &Layout, error: &std::io::Error) -> String {
     format!("cannot move the old files beside {} aside: {error}; fix that and start again", layout.member.display())
 }
 
-/// Records the cluster version of a live cluster, once etcd has decided it.
+/// The cluster version of a live cluster, once etcd has decided it.
+fn held_version(source: &EtcdDirectory) -> Option<Version> {
+    source.cluster.version.filter(|version| !source.is_restored && Version::LOWEST < *version)
+}
+
 fn record_version(source: &EtcdDirectory, member: &Path) -> std::io::Result<()> {
-    match source.cluster.version.filter(|version| !source.is_restored && Version::LOWEST < *version) {
+    match held_version(source) {
         Some(version) => fs::write(member.join(ETCD_VERSION), format!("{version}\n")),
         None => Ok(()),
     }

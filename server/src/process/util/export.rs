@@ -16,7 +16,7 @@ use evenkeel_raft::Mutants;
 use evenkeel_storage::wal::WAL_DIR;
 use evenkeel_storage::without_advice;
 
-use super::status::size;
+use super::status::{keys_at, size};
 use super::{directory, print, tell};
 use crate::process::import::bulk::sync_tree;
 use crate::process::import::layout::{self, EVENKEEL_GUARD, EXPORT, Layout};
@@ -85,11 +85,10 @@ pub async fn run(dir: &Path) -> Result<(), String> {
     }
     let (store, ids, release) = (&export.state.store, export.ids, export.release);
     print(&format!(
-        "exported {shown}: {} keys at revision {}, member {:x} of cluster {:x}. Start etcd {release} on it, without the \
+        "exported {shown}: {}, member {:x} of cluster {:x}. Start etcd {release} on it, without the \
          flags that only Evenkeel has.\nEvenkeel's files are kept in {}. Delete them once all members have moved, and \
          never put them back.",
-        store.key_count(),
-        store.revision().0,
+        keys_at(store.key_count(), store.revision().0),
         ids.member,
         ids.cluster,
         kept.display()

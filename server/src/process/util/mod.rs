@@ -165,7 +165,7 @@ pub fn main(called: &'static str, arguments: impl Iterator<Item = OsString>) -> 
         tell(&format!("Error: {why}"));
         return EXIT_BAD_ARGUMENTS.into();
     }
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     match runtime
         .map_err(|error| format!("cannot start the runtime: {error}"))
         .and_then(|runtime| runtime.block_on(run(command, called, write_out)))
@@ -209,7 +209,8 @@ async fn run(command: Command, called: &'static str, format: status::Format) -> 
 }
 
 fn print(text: &str) -> Result<(), String> {
-    writeln!(std::io::stdout(), "{text}").map_err(|error| format!("cannot print: {error}"))
+    // One write, so that a reader which takes only the first line does not cause an error.
+    std::io::stdout().write_all(format!("{text}\n").as_bytes()).map_err(|error| format!("cannot print: {error}"))
 }
 
 /// Prints a line to standard error. A write error is ignored, so that the command continues if the stream is closed.

@@ -7,6 +7,7 @@ use evenkeel::config::Config;
 use evenkeel::etcd_data::import::prepare;
 use evenkeel::etcd_data::source::{Database, EtcdDirectory};
 
+use super::status::keys_at;
 use super::tell;
 use crate::process::import::bulk;
 use crate::process::import::files::EtcdFiles;
@@ -51,9 +52,9 @@ impl Prepare {
         let shown = staging.dir.display().to_string();
         let prepared = prepared.inspect_err(|_| staging.discard())?;
         prepared.warnings.iter().for_each(|warning| tell(&format!("Warning: {warning}")));
-        let (keys, revision) = (prepared.state.store.key_count(), prepared.state.store.revision().0);
+        let contents = keys_at(prepared.state.store.key_count(), prepared.state.store.revision().0);
         super::print(&format!(
-            "prepared {shown}: {keys} keys at revision {revision}. Switch to Evenkeel soon, because the import has to \
+            "prepared {shown}: {contents}. Switch to Evenkeel soon, because the import has to \
              catch up with all writes since the snapshot. To give up, delete that directory."
         ))
     }

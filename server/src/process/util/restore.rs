@@ -176,10 +176,8 @@ impl Restore {
             fs::rename(&unfinished, directory.join("member")).and_then(|()| fs::File::open(directory)?.sync_all());
         named.map_err(|error| format!("data-dir {shown:?}: {error}"))?;
         warnings.iter().for_each(|warning| tell(&format!("Warning: {warning}")));
-        let (member, cluster) = (ids.member, ids.cluster);
-        tell(&format!(
-            "restored snapshot into {shown}: {keys} keys at revision {revision}, member {member:x} of cluster {cluster:x}"
-        ));
+        let (member, cluster, contents) = (ids.member, ids.cluster, super::status::keys_at(keys, revision));
+        tell(&format!("restored snapshot into {shown}: {contents}, member {member:x} of cluster {cluster:x}"));
         Ok(())
     }
 }

@@ -94,3 +94,9 @@ pub fn size(bytes: u64) -> String {
     let number = (bytes as f64 / 1_000_u64.pow(power) as f64 * 10.0).round() / 10.0;
     format!("{number:.*} {}", usize::from(number < 10.0), ["B", "kB", "MB", "GB", "TB", "PB", "EB"][power as usize])
 }
+
+/// Describes the contents of a store, as in "2 keys at revision 5".
+pub fn keys_at(keys: impl std::fmt::Display, revision: i64) -> String {
+    let keys = keys.to_string();
+    format!("{keys} key{} at revision {revision}", if keys == "1" { "" } else { "s" })
+}

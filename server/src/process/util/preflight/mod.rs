@@ -21,7 +21,7 @@ use evenkeel_storage::real::RealDisk;
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::status::{Format, size};
+use super::status::{Format, keys_at, size};
 use super::table::{Align, printable, table};
 use crate::process::import::bulk;
 use crate::process::import::files::EtcdFiles;
@@ -36,6 +36,8 @@ const SWITCH_SECONDS: f64 = 1.0;
 const INDEX_PASSES: f64 = 3.0;
 /// The free space that an import needs besides that for the data: the current WAL segment, a spare and checkpoints.
 const SPARE_BYTES: u64 = 256 << 20;
+/// Parts of etcd's errors which mean that the cluster could not be examined with these credentials.
+const NEEDS_LOGIN: [&str; 3] = ["user name is empty", "user name not found", "permission denied"];
 
 /// As with etcdctl, each connection flag can also be given as a variable, such as ETCDCTL_CACERT.
 #[derive(clap::Args)]
@@ -160,7 +162,10 @@ impl Preflight {
             (Ok(bytes), Some(layout)) => report.check("data directory", check_directory(layout, scratch, bytes)),
             (Ok(_), None) => report
                 .differences
-                .push("No data directory was checked. Run this on each member, with --data-dir.".into()),
+                .push("No data directory was checked, so v2 keys would go unnoticed. Run this on each member, with --data-dir.".into()),
+            (Err(problem), _) if NEEDS_LOGIN.iter().any(|text| problem.contains(text)) => {
+                return Err(format!("{problem}; set --user to a user with the root role"));
+            }
             (Err(problem), _) => report.check("rehearsal", Err(problem)),
         }
         super::print(&report.render(format))?;
@@ -211,7 +216,7 @@ async fn rehearse(client: &Client, scratch: &Path, report: &mut Report) -> Resul
 
     let state = &directory.checkpoint.state;
     let bytes = evenkeel::state::quota::used_bytes(&state.store);
-    report.check("rehearsal", Ok(format!("{} keys at revision {}, {}", restored.keys, restored.revision, size(bytes))));
+    report.check("rehearsal", Ok(format!("{}, {}", keys_at(restored.keys, restored.revision), size(bytes))));
     compare::hashes(&members, &directory, report).await;
     report.check("leases", compare::leases(client, &state.store, &leases_before).await);
     report.check("users and roles", compare::users(client, &members, state).await);
