@@ -8,6 +8,7 @@
 
 mod checkpoint;
 mod config;
+mod etcd_wal;
 mod gateway;
 mod http2;
 mod log;
@@ -39,9 +40,10 @@ pub struct Target {
 pub type Verdict = Result<(), Box<dyn std::error::Error>>;
 
 /// All fuzz targets.
-pub static TARGETS: [Target; 8] = [
+pub static TARGETS: [Target; 9] = [
     Target { name: "log", check: log::check, seeds: log::seeds, has_parts: true },
     Target { name: "checkpoint", check: checkpoint::check, seeds: checkpoint::seeds, has_parts: true },
+    Target { name: "etcd-wal", check: etcd_wal::check, seeds: etcd_wal::seeds, has_parts: true },
     Target { name: "peer", check: peer::check, seeds: peer::seeds, has_parts: true },
     Target { name: "txn", check: txn::check, seeds: txn::seeds, has_parts: true },
     Target { name: "config", check: config::check, seeds: config::seeds, has_parts: false },
