@@ -76,6 +76,12 @@ const CASES: &[MutationCase] = &[
     case("proxy-among-faults", Mutant("proxy-reads-locally"), "linearizable"),
     case("proxy-among-faults", Mutant("proxy-resume-skips-revision"), "watch"),
     case("proxy-among-faults", Mutant("proxy-progress-overtakes"), "watch"),
+    case("move-among-faults", Mutant("import-drops-tail"), "ledger"),
+    case("move-among-faults", Mutant("import-forgets-vote"), "ledger"),
+    case("move-among-faults", Mutant("import-not-synced"), "ledger"),
+    case("move-among-faults", Mutant("import-applies-tail"), "recovery"),
+    case("move-among-faults", Mutant("import-ignores-change"), "recovery"),
+    case("move-among-faults", Mutant("import-dates-leases"), "state-hash"),
     case("backup-among-faults", Mutant("backup-ignores-compaction"), "panic"),
     case("backup-among-faults", Mutant("backup-without-deletions"), "backup"),
     case(

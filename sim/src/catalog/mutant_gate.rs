@@ -1,5 +1,5 @@
 //! The mutants that `sim mutants --gate` must detect: every known bug, each mutant that no scenario detects, and those
-//! that test the generated runs with a single fault, a proxy or the Lock service.
+//! that test the generated runs with a single fault, a proxy, the Lock service or a migration.
 
 use evenkeel_raft::Mutant;
 
@@ -75,6 +75,12 @@ const DETECTIONS: &[(Mutant, u64, &str)] = &[
     (Mutant::ProxyReadsLocally, 45, "linearizable"),
     (Mutant::ProxyResumeSkipsRevision, 24, "watch"),
     (Mutant::ProxyProgressOvertakes, 24, "watch"),
+    (Mutant::ImportDropsTail, 96, "ledger"),
+    (Mutant::ImportForgetsVote, 96, "ledger"),
+    (Mutant::ImportNotSynced, 189, "ledger"),
+    (Mutant::ImportAppliesTail, 96, "recovery"),
+    (Mutant::ImportIgnoresChange, 135, "recovery"),
+    (Mutant::ImportDatesLeases, 96, "state-hash"),
 ];
 
 /// Returns the first seed to try and the check that must fail, if the gate must detect this mutant.

@@ -106,6 +106,11 @@ impl SimDisk {
         fork
     }
 
+    /// Replaces the contents with those of `source`. Call this only while no process is running.
+    pub fn replace_with(&self, source: &SimDisk) {
+        source.0.with(|source, _| self.0.with(|store, _| store.copy_from(source)));
+    }
+
     /// See [`Store::truncate`].
     pub fn truncate(&self, path: &str, len: u64) {
         self.0.with(|store, _| store.truncate(path, len));

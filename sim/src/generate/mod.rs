@@ -28,6 +28,7 @@ pub mod guide;
 mod knobs;
 mod load;
 mod locks;
+mod migration;
 mod misbehavior;
 mod operations;
 pub mod profile;

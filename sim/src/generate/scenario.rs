@@ -112,6 +112,7 @@ pub fn draft(profile: &Profile, seed: u64, planted: &MutantList) -> Draft {
     faults::lose_entries(&mut draft, &frame, choices);
     quota::add(&mut draft, &frame, choices);
     proxy::add(&mut draft, choices);
+    super::migration::add(&mut draft, &frame, choices);
     reconcile(&mut draft);
     super::bandwidth::add(&mut draft, &frame, choices);
     if draft.run.get("settle").is_none() && !choices.chance("patient/busy", FULL_LOAD_FRACTION) {
@@ -157,6 +158,7 @@ pub(super) fn reconcile(draft: &mut Draft) {
     let Draft { cluster, clients, steps, expects, .. } = draft;
     corruption::limit_to_one_disk(steps);
     recovery::keep_repairable(cluster, steps);
+    super::migration::keep_possible(cluster, steps);
     start_before_quiesce(steps);
     // A client that is pinned to named members would have no endpoint left if those were removed.
     if steps.iter().any(|step| step.get_text("change") == Some("remove")) {

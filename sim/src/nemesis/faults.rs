@@ -118,6 +118,7 @@ impl Nemesis {
             Action::Restore(step) => Box::pin(self.restore(step, id)).await,
             Action::Recover(step) => Box::pin(self.recover(step, id)).await,
             Action::Drill(step) => Box::pin(self.drill(step, id)).await,
+            Action::Move(step) => Box::pin(self.move_members(step, id)).await,
             Action::Misbehave(step) => Box::pin(self.misbehave(step, id)).await,
             Action::Corrupt(step) => Box::pin(self.corrupt(step, id)).await,
             Action::PauseClients(pause) => {
@@ -182,6 +183,7 @@ impl Nemesis {
         self.run_log.divergence().disarm();
         self.cluster.pause_clients(None, false);
         self.count_full_disks(i64::MIN);
+        self.cluster.end_migration();
         for rule in rules {
             self.cluster.net.remove_rule(rule);
         }

@@ -8,7 +8,7 @@
 //! - `restore` rolls the cluster itself back, and `corrupt` tests the members' corruption checks.
 //! - `recover` rehearses disaster recovery on a copied disk, and `drill` in a cluster of its own. They and `backup`
 //!   start their members in `side_cluster`.
-//! - `misbehave` connects a faulty client.
+//! - `misbehave` connects a faulty client, and `migrate` moves members to etcd and back.
 //! - `membership_errors` checks why membership changes are rejected.
 
 pub mod admin;
@@ -26,6 +26,8 @@ mod faults;
 #[cfg(not(madsim))]
 mod faults_real;
 mod membership_errors;
+#[cfg(madsim)]
+mod migrate;
 #[cfg(madsim)]
 mod misbehave;
 pub mod probes;

@@ -66,6 +66,9 @@ pub struct Nemesis {
     /// The applied index and the revision at the time of the first copy of a disk.
     #[cfg(madsim)]
     pub(super) first_copy: Mutex<Option<(evenkeel_check::Index, evenkeel_check::Revision)>>,
+    /// Whether the members run different programs, which counts as a fault.
+    #[cfg(madsim)]
+    pub(super) is_split: std::sync::atomic::AtomicBool,
     troubles: Mutex<ActiveFaults>,
     /// The member that triggered each step, by step ID.
     subjects: Mutex<BTreeMap<String, u64>>,
@@ -115,6 +118,8 @@ impl Nemesis {
             workload,
             #[cfg(madsim)]
             first_copy: Mutex::default(),
+            #[cfg(madsim)]
+            is_split: false.into(),
             troubles: Mutex::default(),
             subjects: Mutex::default(),
             acting: Mutex::default(),
@@ -325,7 +330,7 @@ impl Nemesis {
         *self.joining.lock().expect("one thread") == Some(number)
     }
 
-    fn crash(&self, kind: RestartKind) -> Crash {
+    pub(super) fn crash(&self, kind: RestartKind) -> Crash {
         let power = *self.power.lock().expect("one thread");
         match kind {
             RestartKind::PowerLoss if power.lose_unsynced && power.torn => Crash::PowerLoss(Keep::Drawn),

@@ -159,6 +159,8 @@ verbs! {
     Misbehave, MisbehaveSpec, "misbehave";
     /// Causes an incident in a separate cluster, and checks the members' reaction and the manual's recovery procedure.
     Drill, DrillSpec, "drill";
+    /// Moves members from Evenkeel to a stand-in for etcd or back, through etcd's file formats.
+    Move, MoveSpec, "move";
 }
 
 /// Action names from other fault injection tools, each with the equivalent to suggest in the error message.
@@ -393,6 +395,7 @@ impl Action {
             Action::Recover(recover) => return vec![&recover.node],
             Action::Misbehave(misbehave) => return vec![&misbehave.node],
             Action::Restore(restore) => return vec![&restore.node],
+            Action::Move(step) => return vec![&step.node],
             Action::Defrag(defrag) => return vec![&defrag.node],
             Action::Swizzle(swizzle) => return vec![&swizzle.node],
             Action::Attrition(attrition) => return vec![&attrition.node],
@@ -417,6 +420,7 @@ impl Action {
         match self {
             Action::Restart(restart) => restart.stagger.high + restart.down.high,
             Action::Restore(restore) => restore.age,
+            Action::Move(step) => step.stagger.high,
             other => other.hold().unwrap_or(Nanos::ZERO),
         }
     }

@@ -1,5 +1,7 @@
-//! The arguments of the steps that test corruption checks and disaster recovery.
+//! The arguments of the steps that test corruption checks, disaster recovery and the migration from etcd.
 
+use super::RestartKind;
+use crate::Spread;
 use crate::field::words;
 use crate::section::{needed, section, unset};
 use crate::select::Selector;
@@ -139,6 +141,33 @@ words! {
     }
 }
 
+words! {
+    /// The program that a member runs.
+    pub enum Program, "program" {
+        /// A simulated member that stands in for etcd.
+        Etcd = "etcd",
+        /// Evenkeel.
+        Evenkeel = "evenkeel",
+    }
+}
+
+section! {
+    /// The arguments of `move`, which stops members one at a time in random order, converts their data directories, and
+    /// starts them as the other program. Members that run different programs cannot reach each other until `quiesce`.
+    MoveSpec => Move, "the step `move`" {
+        /// The affected members.
+        node: Selector = Some(Selector::All),
+        /// The program that they run afterwards.
+        to: Program = needed(),
+        /// How the members are stopped, as in `restart`.
+        kind: RestartKind = Some(RestartKind::Kill),
+        /// Delay between moving one member and moving the next, sampled for each member.
+        stagger: Spread<Nanos> = Some(Spread::fixed(Nanos::ZERO)),
+        /// Whether the members that stand in for etcd write etcd's kind of entries. Those have no logins, so a scenario
+        /// with users must turn this off.
+        rewrite_entries: bool = Some(true),
+    }
+}
 section! {
     /// The arguments of `drill`, which causes an incident in a separate cluster and follows the manual's procedure for it.
     DrillSpec => Drill, "the step `drill`" {

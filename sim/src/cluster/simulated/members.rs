@@ -44,6 +44,7 @@ use crate::observe::names::Names;
 use crate::observe::run_log::RunLog;
 use crate::observe::traffic;
 
+mod programs;
 mod rejoin;
 mod restore;
 
@@ -109,6 +110,7 @@ pub struct SimCluster {
     contacts: Contacts,
     /// The message for the first unjustified rejection of a new member.
     wrong_refusal: Mutex<Option<String>>,
+    programs: Mutex<programs::Programs>,
 }
 
 /// The text before and after the member's number in a peer URL.
@@ -177,6 +179,7 @@ impl Cluster for SimCluster {
             caught_up,
             contacts,
             wrong_refusal,
+            programs: Mutex::default(),
         }
     }
 
@@ -244,7 +247,7 @@ impl Cluster for SimCluster {
     }
 
     fn start(&self, number: u64) {
-        if self.is_shut_down.load(Ordering::Relaxed) {
+        if self.is_shut_down.load(Ordering::Relaxed) || !self.choose_program(number) {
             return;
         }
         let machine = self.machine(number);
@@ -342,6 +345,7 @@ impl Cluster for SimCluster {
         let handle = Handle::current();
         handle.kill(machine.node.id());
         handle.restart(machine.node.id());
+        self.crashed(number, crash);
         if matches!(crash, Crash::PowerLoss(_)) {
             self.run_log.happened("fault.power_loss", Some(number));
         } else {

@@ -38,6 +38,10 @@ pub struct MemberObserver {
     shown: Mutex<state::Shown>,
     /// The backlog of committed entries above which the member rejects writes.
     backlog_max: u64,
+    /// Whether the member stands in for etcd, and proposes imported entries.
+    rewrites_entries: std::sync::atomic::AtomicBool,
+    /// The highest commit index that any of the member's processes has reported.
+    pub highest_commit: std::sync::atomic::AtomicU64,
     /// Reads the resources of the running process.
     pub(super) resources: super::resources::Probe,
 }
@@ -67,8 +71,21 @@ impl MemberObserver {
             tail: Mutex::default(),
             shown: Mutex::default(),
             backlog_max: config.limits.apply_backlog as u64,
+            rewrites_entries: false.into(),
+            highest_commit: 0.into(),
             resources: Default::default(),
         })
+    }
+
+    /// Sets whether the member proposes its requests as etcd would.
+    pub fn rewrite_entries(&self, rewrites: bool) {
+        self.rewrites_entries.store(rewrites, std::sync::atomic::Ordering::Relaxed);
+    }
+
+    /// Forgets the locations in the member's WAL, which has been replaced by another with the same log.
+    pub fn forget_wal(&self) {
+        self.undurable.lock().expect("one thread").clear();
+        *self.tail.lock().expect("one thread") = Default::default();
     }
 
     /// Counts the fsyncs that have started on the member's disk since the last call.

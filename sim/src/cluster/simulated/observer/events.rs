@@ -1,8 +1,12 @@
 //! Passes each event of a member to the checkers, the expressions and the event log.
 
+use std::sync::atomic::Ordering;
+
 use bytes::Bytes;
 use evenkeel::config::CompactionRetention;
 use evenkeel::env::{Event, InjectedFault, Observer, Occasion, StateView};
+use evenkeel::etcd_data::translate;
+use evenkeel::state::format;
 use evenkeel_check::access;
 use evenkeel_check::model::{Live, Write};
 use evenkeel_check::observation::{Applied, Booted, Cause, Observation, Stored};
@@ -10,6 +14,7 @@ use evenkeel_check::rejections::Condition;
 use evenkeel_check::suite::DETECTION;
 use evenkeel_check::{Index, LeaseId, Revision, Term};
 use evenkeel_mvcc::{EventKind, ValueRef};
+use evenkeel_proto::etcdserverpb::InternalRaftRequest;
 use evenkeel_raft::{Payload, SoftState};
 use evenkeel_scenario::Value as ExprValue;
 use serde_json::json;
@@ -42,6 +47,13 @@ impl Observer for MemberObserver {
             self.run_log.happened("fault.corrupt", Some(self.number.0));
         }
         injects
+    }
+
+    fn proposing(&self, request: &mut InternalRaftRequest) {
+        if self.rewrites_entries.load(Ordering::Relaxed) {
+            let effect = translate::effect_of(std::mem::take(request), 1);
+            *request = format::imported(effect.expect("a member proposes only valid requests"));
+        }
     }
 
     fn observe(&self, event: Event<'_>) {
@@ -161,6 +173,7 @@ impl MemberObserver {
             }
             Event::Committed { index } => {
                 self.change(|seen| seen.committed = index.0);
+                self.highest_commit.fetch_max(index.0, Ordering::Relaxed);
                 self.note_backlog(false);
                 self.run_log.aside("committed", || json!({"node": member.0, "index": index.0}));
                 self.run_log.observe(Observation::Committed { member, index: Index(index.0) });
