@@ -305,7 +305,8 @@ impl CatchUp<'_> {
                 }
                 let is_second_grant = request.as_ref().is_some_and(|it| translate::is_second_grant(state, it));
                 let rejection = replay::apply(state, entry, place, &self.values).await.map_err(|it| it.to_string())?;
-                let is_doubtful = request.zip(rejection).is_some_and(|(it, why)| translate::may_be_accepted(&it, why));
+                let is_doubtful =
+                    request.zip(rejection).is_some_and(|(it, why)| translate::may_be_accepted(state, &it, why));
                 if self.source.database.index < index && (is_second_grant || is_doubtful) {
                     return Err(
                         format!("etcd may give entry {index} another outcome than Evenkeel; {LET_ETCD_APPLY}").into()

@@ -21,7 +21,7 @@ pub mod messages;
 mod origin;
 pub mod source;
 pub mod translate;
-mod verify;
+pub mod verify;
 pub mod wal;
 
 use std::collections::BTreeMap;

@@ -13,9 +13,9 @@ use crate::release::{self, Release, Version};
 use crate::service::lease::lease_ttl_min_seconds;
 use crate::state::Cluster;
 
-/// The advice for an entry that only etcd can apply.
-pub(super) const LET_ETCD_APPLY: &str =
-    "start etcd again, wait until it serves, stop it with SIGTERM, and repeat the import";
+/// The advice for an entry that only etcd can apply. etcd records its applied index only together with a change.
+pub(super) const LET_ETCD_APPLY: &str = "start etcd again, make any successful write such as `etcdctl lease grant 1`, \
+     stop etcd with SIGTERM, and repeat the import";
 
 /// etcd's database file, or a snapshot file of it.
 pub struct Database {

@@ -144,9 +144,31 @@ pub(super) fn depends_on_release(request: &Request) -> bool {
 }
 
 /// Returns whether etcd may have accepted `request` although Evenkeel rejects it with `error`.
-pub(super) fn may_be_accepted(request: &Request, error: RequestError) -> bool {
+pub(super) fn may_be_accepted(state: &State, request: &Request, error: RequestError) -> bool {
     use RequestError::{Corrupt, KeyNotFound, LeaseNotFound, RoleNotFound, UserEmpty};
-    depends_on_release(request) && ![Corrupt, KeyNotFound, LeaseNotFound, RoleNotFound, UserEmpty].contains(&error)
+    let is_denied_by_all = |txn: &pb::TxnRequest| {
+        let checked = checked_by_all(txn);
+        checked != pb::TxnRequest::default() && state.authorise(&imported::caller(state, request), &checked).is_err()
+    };
+    depends_on_release(request)
+        && ![Corrupt, KeyNotFound, LeaseNotFound, RoleNotFound, UserEmpty].contains(&error)
+        // Older releases only deny more revocations than newer ones.
+        && request.lease_revoke.is_none()
+        && !request.txn.as_ref().is_some_and(is_denied_by_all)
+}
+
+/// Returns the parts of a transaction whose permissions every release of etcd checks.
+fn checked_by_all(txn: &pb::TxnRequest) -> pb::TxnRequest {
+    let checked = |op: &pb::RequestOp| match op.request.clone()? {
+        Op::RequestTxn(_) => None,
+        Op::RequestPut(put) => Some(Op::RequestPut(pb::PutRequest { lease: 0, prev_kv: false, ..put })),
+        // Members without a waiting client drop the ranges before they check the permissions.
+        Op::RequestRange(_) => None,
+        delete @ Op::RequestDeleteRange(_) => Some(delete),
+    };
+    let all =
+        |ops: &[pb::RequestOp]| ops.iter().filter_map(checked).map(|op| pb::RequestOp { request: Some(op) }).collect();
+    pb::TxnRequest { compare: txn.compare.clone(), success: all(&txn.success), failure: all(&txn.failure) }
 }
 
 /// Returns whether the request replaces a permission that etcd may keep, because another one has the same first key.

@@ -1,20 +1,75 @@
-//! Compares the state that an import has reached from a backup with etcd's database file, at the same index.
+//! Verifies that the backup of a prepared import is one of this member's data.
 //!
-//! Reading all keys would take as long as importing them, so only a sample is compared. Everything else is compared
-//! completely. A backup of another cluster differs in nearly every sample, and an entry with a different outcome in
+//! IDs and terms cannot show that, because a cluster that is bootstrapped again with the same flags repeats them. The
+//! preparation therefore compares all versions with the running member's database file ([`compare_with_live`]).
+//!
+//! The import then compares the state that it has reached with that file, at the same index ([`difference`]). It has
+//! time for only a sample of the keys, but compares everything else completely. An entry with a different outcome in
 //! etcd changes the revision, the leases or the users.
+
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use evenkeel_mvcc::{LEASE_TTL_SECONDS_MAX, Revision, Store, VersionKind, VersionRow};
 use evenkeel_storage::value_crc;
 
 use super::source::Database;
+use super::{DATABASE, Files};
 use crate::disk::backup::read::{self, Fault};
 use crate::state::State;
 use crate::state::auth::stored;
 
 /// The number of revisions that are compared, evenly spread over all revisions.
 const SAMPLES: i64 = 128;
+/// The bytes that are compared at once. They must be read before etcd reuses a page, which takes two of its commits.
+const CHUNK_BYTES: usize = 1 << 20;
+/// How often a chunk is read before a difference counts.
+const ATTEMPTS_MAX: usize = 8;
+
+/// Fails if the database file of a running member has a version that `backup` should have, but lacks.
+pub fn compare_with_live(backup: &Database, files: &dyn Files) -> Result<(), String> {
+    let chunk = |file: &super::File, start: &[u8]| {
+        read::rows_from(&**file, start, |_, bytes| CHUNK_BYTES <= bytes).map_err(|fault| fault.to_string())
+    };
+    let differs = |Revision(revision)| format!("the snapshot differs from member/{DATABASE} at revision {revision}");
+    let compacted = backup.contents.compacted.unwrap_or(Revision::NEVER_COMPACTED);
+    // The keys whose last version so far is missing from the backup. A later version must explain its compaction.
+    let (mut start, mut missing) = (Vec::new(), BTreeMap::new());
+    loop {
+        let saved = chunk(&backup.file, &start)?;
+        let attempt = || {
+            let live = chunk(&files.open(DATABASE).map_err(|error| format!("member/{DATABASE}: {error}"))?, &start)?;
+            let Some(end) = saved.last().zip(live.last()).map(|((a, _), (b, _))| a.min(b).clone()) else {
+                return Ok(None);
+            };
+            let mut rows = Vec::new();
+            for (key, value) in live.into_iter().take_while(|(key, _)| *key <= end) {
+                let found = saved.binary_search_by(|(saved, _)| saved.cmp(&key)).ok().map(|at| &saved[at].1);
+                let (row, _) = read::version_of(&key, value.clone()).map_err(|fault| fault.to_string())?;
+                if found.map_or(compacted < row.main, |saved| *saved != value) {
+                    return Err(differs(row.main));
+                }
+                rows.push((row, found.is_some()));
+            }
+            if end < start {
+                Err(format!("the rows of member/{DATABASE} are out of order"))
+            } else {
+                Ok(Some((end, rows)))
+            }
+        };
+        let Some((end, rows)) = (1..ATTEMPTS_MAX).fold(attempt(), |read, _| read.or_else(|_| attempt()))? else {
+            break;
+        };
+        for (row, is_saved) in rows.into_iter().filter(|(row, _)| row.main <= compacted && !row.key.is_empty()) {
+            match row.kind {
+                VersionKind::Put(_) if !is_saved => missing.insert(row.key, row.main),
+                VersionKind::Put(_) | VersionKind::Tombstone => missing.remove(&row.key),
+            };
+        }
+        start = [&end[..], &[0]].concat();
+    }
+    missing.into_values().min().map_or(Ok(()), |revision| Err(differs(revision)))
+}
 
 /// Returns what differs, if anything does.
 pub fn difference(state: &State, database: &Database) -> Result<Option<&'static str>, Fault> {

@@ -20,7 +20,7 @@ pub fn is_imported(request: &pb::InternalRaftRequest) -> bool {
 }
 
 /// Returns a caller whom Evenkeel authorizes exactly if etcd would authorize the request.
-pub(super) fn caller(state: &State, request: &pb::InternalRaftRequest) -> Caller {
+pub(crate) fn caller(state: &State, request: &pb::InternalRaftRequest) -> Caller {
     let user = |proof: fn(u64) -> Proof| match &request.header {
         Some(header) if !header.username.is_empty() => {
             Caller::User(header.username.as_str().into(), proof(header.auth_revision))

@@ -16,7 +16,7 @@ use evenkeel::etcd_data::export::{Export, Output, known_committed};
 use evenkeel::etcd_data::import::{ImportError, Switch, import, prepare, take_over};
 use evenkeel::etcd_data::messages::{self, Record};
 use evenkeel::etcd_data::source::{Database, EtcdDirectory};
-use evenkeel::etcd_data::{DATABASE, wal};
+use evenkeel::etcd_data::{DATABASE, verify, wal};
 use evenkeel::offline::Directory;
 use evenkeel_check::suite::RECOVERY;
 use evenkeel_disk_model::{Crash, Keep, Latencies};
@@ -236,6 +236,7 @@ impl Conversion<'_> {
             let earlier = self.etcd_files(self.draw("backup", oldest, stored)).await?;
             let live =
                 EtcdDirectory::read_live(config, &earlier, Database::read(Arc::new(earlier[DATABASE].clone()))?)?;
+            verify::compare_with_live(&live.database, &files)?;
             prepare(config, &live, &disk.mount()).await.map_err(|error| error.to_string())?;
             disk.crash(Crash::PowerLoss(Keep::Nothing));
             imported = import(config, &source, &disk.mount(), true).await;

@@ -129,7 +129,7 @@ pub async fn read<V: Versions>(file: &dyn Source, versions: &mut V) -> Result<Co
         contents.hash = crc32c::crc32c_append(contents.hash, &bucket.name);
         while let Some((key, value)) = rows.next_row().map_err(Fault::Pages)? {
             contents.hash = crc32c::crc32c_append(crc32c::crc32c_append(contents.hash, &key), &value);
-            let (row, value) = version(&key, value).ok_or_else(|| malformed(schema::KEY, &key))?;
+            let (row, value) = version_of(&key, value)?;
             contents.revision = row.main.0;
             // etcd records a revision bump as a row without a key.
             if !row.key.is_empty() {
@@ -152,15 +152,31 @@ pub fn read_metadata(file: &dyn Source) -> Result<Contents, Fault> {
 
 /// Returns up to `limit` versions with their values, beginning at `revision`.
 pub fn versions_from(file: &dyn Source, revision: Revision, limit: usize) -> Result<Vec<(VersionRow, Bytes)>, Fault> {
+    let rows = rows_from(file, &revision.0.to_be_bytes(), |count, _| limit <= count)?;
+    rows.into_iter().map(|(key, value)| version_of(&key, value)).collect()
+}
+
+/// Returns encoded versions, beginning at the row `start`, until `is_enough` accepts their number and total size.
+pub fn rows_from(
+    file: &dyn Source,
+    start: &[u8],
+    is_enough: impl Fn(usize, usize) -> bool,
+) -> Result<Vec<(Bytes, Bytes)>, Fault> {
     let (mut reader, buckets) = open(file)?;
     let bucket = buckets.iter().find(|bucket| bucket.name == schema::KEY).expect("`open` has checked it");
-    let (mut rows, mut found) = (reader.rows_from(bucket, &revision.0.to_be_bytes())?, Vec::new());
-    while found.len() < limit
+    let (mut rows, mut found, mut bytes) = (reader.rows_from(bucket, start)?, Vec::new(), 0);
+    while !is_enough(found.len(), bytes)
         && let Some((key, value)) = rows.next_row()?
     {
-        found.push(version(&key, value).ok_or_else(|| malformed(schema::KEY, &key))?);
+        bytes += key.len() + value.len();
+        found.push((key, value));
     }
     Ok(found)
+}
+
+/// Decodes a row of [`rows_from`].
+pub fn version_of(key: &Bytes, value: Bytes) -> Result<(VersionRow, Bytes), Fault> {
+    version(key, value).ok_or_else(|| malformed(schema::KEY, key))
 }
 
 fn open(file: &dyn Source) -> Result<(Reader<'_>, Vec<Bucket>), Fault> {

@@ -13,9 +13,11 @@ use std::fs;
 use std::path::Path;
 use std::time::Instant;
 
+use evenkeel::etcd_data::SNAP_DIR;
 use evenkeel::etcd_data::import::{ImportError, Imported, import, take_over};
 use evenkeel::etcd_data::source::EtcdDirectory;
 use evenkeel::release::{Release, Version};
+use evenkeel_storage::wal::WAL_DIR;
 
 use super::flags::Settings;
 use files::EtcdFiles;
@@ -44,6 +46,17 @@ impl Pending {
     pub fn find(settings: &Settings) -> Result<Option<Pending>, String> {
         let layout = layout(settings);
         layout.finish().map_err(|error| unfinished(&layout, &error))?;
+        // Only etcd has a directory of this name.
+        let snap = layout.member.join(SNAP_DIR);
+        if let Err(error) = fs::read_dir(&snap)
+            && error.kind() == std::io::ErrorKind::PermissionDenied
+            && (settings.import_etcd_data || snap.is_dir())
+        {
+            return Err(format!(
+                "cannot read {}: {error}; check its owner and permissions. Nothing was changed",
+                snap.display()
+            ));
+        }
         if !layout.is_etcds() {
             return Ok(None);
         }
@@ -61,6 +74,12 @@ impl Pending {
         let kept = layout.finish().map_err(|error| unfinished(layout, &error))?.unwrap_or_default();
         drop(staging);
         warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        if let Some(target) = fs::read_link(kept.join(WAL_DIR)).ok().filter(|_| layout.wal_dir.is_none()) {
+            tracing::warn!(
+                "etcd's member/wal was a link to {}, but the new WAL is in the data directory; use --wal-dir to put it elsewhere",
+                target.display()
+            );
+        }
         let next = match (source.is_restored, held_version(&source)) {
             (true, _) => "Delete etcd's files when you no longer need them",
             (false, Some(_)) => {

@@ -3,13 +3,16 @@
 //! The files are written without fsync and synced at the end. The marker of a prepared directory is written after
 //! that and removed before any further change, so a directory with the marker is complete.
 
+use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::{fs, io};
 
 use evenkeel::etcd_data::import::{ImportError, Imported};
 use evenkeel_storage::Disk;
-use evenkeel_storage::real::RealDisk;
+use evenkeel_storage::checkpoint::CHECKPOINT_DIR;
+use evenkeel_storage::real::{OpenError, RealDisk};
+use evenkeel_storage::wal::WAL_DIR;
 
 use super::bulk;
 use super::layout::{IMPORT, Layout, names};
@@ -33,7 +36,16 @@ impl<'a> Staging<'a> {
     /// Locks the directory, and empties it unless `keep` is set.
     pub fn open(layout: &'a Layout, keep: bool) -> Result<Staging<'a>, String> {
         let dir = layout.sibling(IMPORT);
-        let mut disk = RealDisk::open(&dir, true).map_err(|error| error.to_string())?;
+        let mut disk = RealDisk::open(&dir, true).map_err(|error| match error {
+            OpenError::Io { path, source } => {
+                format!(
+                    "cannot use {}: {source}; delete {} if it exists, and check the permissions",
+                    path.display(),
+                    dir.display()
+                )
+            }
+            error => error.to_string(),
+        })?;
         let emptied = || {
             remove(&dir.join(PREPARED))?;
             fs::File::open(&dir)?.sync_all()?;
@@ -42,7 +54,15 @@ impl<'a> Staging<'a> {
         };
         let placed = emptied().map_err(|error| format!("cannot empty {}: {error}", dir.display())).and_then(|()| {
             layout.check_exchange(&dir)?;
-            disk.place_log(layout.staged_wal().as_deref()).map_err(|error| error.to_string())
+            disk.place_log(layout.staged_wal().as_deref()).map_err(|error| error.to_string())?;
+            // If root's preparation is interrupted, the member's user must be able to empty all of its directories.
+            let mut builder = fs::DirBuilder::new();
+            let created = [WAL_DIR, CHECKPOINT_DIR]
+                .iter()
+                .try_for_each(|name| builder.recursive(true).mode(0o700).create(dir.join(name)));
+            created
+                .and_then(|()| give_to_owner(layout))
+                .map_err(|error| format!("cannot write {}: {error}", dir.display()))
         });
         let staging = Staging { layout, dir, disk: Arc::new(disk) };
         match placed {
@@ -61,10 +81,7 @@ impl<'a> Staging<'a> {
     ) -> Result<Imported, ImportError> {
         let written = bulk::write(&self.dir, async {
             let imported = work(&self.disk).await?;
-            let mut written = [self.dir.clone()].into_iter().chain(self.layout.staged_wal());
-            written
-                .try_for_each(|dir| self.layout.give_to_owner(&dir))
-                .map_err(|it| ImportError::Disk(it.to_string()))?;
+            give_to_owner(self.layout).map_err(|error| ImportError::Disk(error.to_string()))?;
             Ok(imported)
         });
         written.await.map_err(|error| ImportError::Disk(error.to_string()))?
@@ -81,6 +98,10 @@ impl<'a> Staging<'a> {
     pub fn discard(self) {
         self.layout.staged_wal().into_iter().chain([self.dir]).for_each(|dir| _ = remove(&dir));
     }
+}
+
+fn give_to_owner(layout: &Layout) -> io::Result<()> {
+    [layout.sibling(IMPORT)].into_iter().chain(layout.staged_wal()).try_for_each(|dir| layout.give_to_owner(&dir))
 }
 
 /// Removes a file, a link or a tree, if it exists.

@@ -115,5 +115,15 @@ async fn write(layout: &Layout, export: &Export) -> Result<u64, String> {
     // Only the descriptor that wrote a file is certain to report an error of its writeback.
     files.open.values().try_for_each(File::sync_all).map_err(failed)?;
     fs::File::open(&wal).and_then(|wal| wal.sync_all()).and_then(|()| sync_tree(&member)).map_err(failed)?;
+    // etcd allocates the current WAL file and the next one in full, and cannot start otherwise.
+    let space = rustix::fs::statvfs(&wal).map_err(|error| failed(error.into()))?;
+    let (free, needed) = (space.f_bavail * space.f_frsize, 2 * wal::FILE_BYTES);
+    if free < needed {
+        return Err(format!(
+            "etcd needs {} for its WAL, but only {} would be free; free up space",
+            size(needed),
+            size(free)
+        ));
+    }
     Ok(bytes)
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use evenkeel::config::Config;
 use evenkeel::etcd_data::import::prepare;
 use evenkeel::etcd_data::source::{Database, EtcdDirectory};
+use evenkeel::etcd_data::verify;
 
 use super::status::keys_at;
 use super::tell;
@@ -36,9 +37,11 @@ impl Prepare {
         if !layout.is_etcds() {
             return Err(in_directory("it is not a data directory of etcd".into()));
         }
-        let file = Arc::new(ProgressFile::backup(&self.file, Progress::on_terminal("preparing the import"), 1)?);
+        let file = Arc::new(ProgressFile::backup(&self.file, Progress::on_terminal("preparing the import"), 2)?);
         let backup = Database::read(file.clone()).map_err(in_file)?;
-        let live = EtcdDirectory::read_live(&config, &EtcdFiles::live(&layout), backup);
+        let files = EtcdFiles::live(&layout);
+        let live = EtcdDirectory::read_live(&config, &files, backup);
+        let live = live.and_then(|live| verify::compare_with_live(&live.database, &files).map(|()| live));
         let live = live.map_err(|why| in_directory(format!("it cannot be imported with this snapshot file: {why}")))?;
         let staging = Staging::open(&layout, false)?;
         let prepared =

@@ -5,7 +5,9 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use evenkeel_client::{AlarmAction, AlarmType, Client, LeaseGrantOptions, MemberAddOptions, PutOptions};
+use evenkeel_client::{
+    AlarmAction, AlarmType, Client, ConnectOptions, LeaseGrantOptions, MemberAddOptions, PutOptions, Txn, TxnOp,
+};
 
 use super::{IMPORTED, output, switch_to_etcd, switch_to_evenkeel, tree, util};
 use crate::support::web::metric;
@@ -188,17 +190,20 @@ async fn a_prepared_import_catches_up_and_a_wrong_backup_is_not_used() {
     assert!(output(util("prepare-import", node).arg(&file)).unwrap_err().contains("cannot be imported with"));
 
     // The backup of an earlier cluster with the same IDs has an index and a term that fit this member's WAL.
-    for round in [3, 4] {
+    for secret in ["old", "new"] {
         node.kill();
-        node.wipe();
+        fs::remove_dir_all(node.data().join("member")).unwrap();
         serves(node);
-        fill(node, round).await;
-        if round == 3 {
+        connect(node).await.put("password", secret, None).await.unwrap();
+        fill(node, 3).await;
+        if secret == "old" {
             save(node, &file);
+            output(util("prepare-import", node).arg(&file)).unwrap();
         }
     }
-    fill(node, 5).await;
-    output(util("prepare-import", node).arg(&file)).unwrap();
+    fill(node, 4).await;
+    let rejection = output(util("prepare-import", node).arg(&file)).unwrap_err();
+    assert!(rejection.contains("differs from member/snap/db at revision 2"), "{rejection}");
     let expected = contents(node).await;
     node.terminate();
     switch_to_evenkeel(node);
@@ -206,6 +211,33 @@ async fn a_prepared_import_catches_up_and_a_wrong_backup_is_not_used() {
     assert!(node.logged("the prepared directory cannot be used").contains("differs from etcd's database file"));
     node.logged(READY);
     assert_eq!(contents(node).await, expected);
+}
+
+/// etcd does not record that it has applied a denied request, so the import has to decide its outcome.
+#[tokio::test(flavor = "multi_thread")]
+async fn requests_that_every_etcd_denies_do_not_prevent_the_import() {
+    let Some((mut cluster, _)) = etcd_cluster(1) else { return };
+    cluster.start();
+    let node = &mut cluster.nodes[0];
+    fill(node, 1).await;
+    let client = connect(node).await;
+    for user in ["root", "app"] {
+        client.user_add(user, "secret", None).await.unwrap();
+    }
+    client.user_grant_role("root", "root").await.unwrap();
+    client.auth_enable().await.unwrap();
+    let login = async |node: &Node, user| {
+        Client::connect([&node.endpoint], Some(ConnectOptions::new().with_user(user, "secret"))).await.unwrap()
+    };
+    let app = login(node, "app").await;
+    app.lease_revoke(1).await.unwrap_err();
+    app.txn(Txn::new().and_then([TxnOp::put("denied", "", Some(PutOptions::new().with_lease(1)))])).await.unwrap_err();
+    node.kill();
+    switch_to_evenkeel(node);
+    serves(node);
+    let root = login(node, "root").await;
+    assert!(root.get("denied", None).await.unwrap().kvs().is_empty());
+    assert_eq!(root.leases().await.unwrap().leases().len(), 1);
 }
 
 /// Kills the import and the export before each of their renames and syncs in turn, with a separate WAL directory.
