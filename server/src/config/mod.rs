@@ -111,6 +111,8 @@ pub struct Config {
     pub watch_progress_notify_interval: Duration,
     /// Share listening ports with other processes (SO_REUSEPORT).
     pub socket_reuse_port: bool,
+    /// Send messages over a connection that the peer has opened while this member cannot connect to it.
+    pub peer_indirect_paths: bool,
     /// HTTP/2 streams per client connection.
     pub max_concurrent_streams: u32,
     /// The interval at which the server pings idle clients; zero means two hours.
@@ -252,6 +254,7 @@ impl Default for Config {
             auto_compaction: None,
             watch_progress_notify_interval: Duration::from_secs(600),
             socket_reuse_port: false,
+            peer_indirect_paths: true,
             max_concurrent_streams: u32::MAX,
             grpc_keepalive_interval: Duration::from_secs(7200),
             grpc_keepalive_timeout: Duration::from_secs(20),

@@ -8,10 +8,11 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use evenkeel_http2::Headers;
 use evenkeel_proto::peer::peer_server::{Peer, PeerServer};
-use evenkeel_proto::peer::{Frame, StreamEnd};
+use evenkeel_proto::peer::{Frame, StreamEnd, Subscription};
 use evenkeel_raft::NodeId;
 use futures_core::Stream;
 use futures_core::future::BoxFuture;
+use futures_core::stream::BoxStream;
 use futures_util::{StreamExt, stream};
 use hyper::{Request, Response};
 use prost::Message as _;
@@ -24,18 +25,19 @@ use crate::env::real::clock::RealClock;
 use crate::metrics::{PeerIn, PeerMetrics};
 use crate::ports::http::{Surface, plain};
 use crate::service::inspect::Inspect;
-use crate::transport::call::{Encoded, Piece, Route};
+use crate::transport::call::{Encoded, Piece, Route, Work};
 use crate::transport::connection::{ClientInfo, HttpHandler, ListenerConfig, Router};
 use crate::transport::generated;
 use crate::transport::listen::UnidentifiedPeer;
 use crate::util::poll_on_wake::PollOnWake;
 
 /// The maximum message size. It is well above a batch of entries or one record of the maximum size.
-const FRAME_BYTES_MAX: usize = 512 << 20;
-/// The maximum number of concurrent streams on a peer connection. A member needs only one long-lived stream.
+pub(super) const FRAME_BYTES_MAX: usize = 512 << 20;
+/// The maximum number of concurrent streams on a peer connection. A member needs only two long-lived streams.
 const STREAMS_MAX: u32 = 64;
-/// Silent peers are pinged at this interval, so that dead connections are closed.
-const PING_INTERVAL: Duration = Duration::from_secs(10);
+/// Both ends ping an idle connection, and close it if the ping times out.
+pub(super) const PING_INTERVAL: Duration = Duration::from_secs(2);
+pub(super) const PING_TIMEOUT: Duration = Duration::from_secs(3);
 /// The flow-control window of a peer stream.
 const WINDOW_BYTES: u32 = 4 << 20;
 /// At most one rejected stream is logged per interval.
@@ -53,36 +55,23 @@ struct Address {
 }
 
 /// The identity and inbox of the local member, which are available once it has started.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(super) struct Own {
     pub(super) me: NodeId,
     pub(super) cluster: u64,
     pub(super) inbox: Sender<Inbound>,
     /// Notified when a member opens a stream. It may have just started, so the links stop waiting to reconnect.
     pub(super) arrivals: Arc<Notify>,
+    /// Whether a connection may carry messages in both directions.
+    pub(super) is_two_way: bool,
+    pub(super) metrics: PeerMetrics,
+    pub(super) refusal_logged: Arc<Mutex<Option<Instant>>>,
 }
 
-/// Receives the streams of other members. It responds with `Unavailable` until the member has started. The port must
-/// respond that early because a bootstrapping member queries its peers, which may be bootstrapping too.
-pub(super) struct Receiver {
-    own: Arc<OnceLock<Own>>,
-    metrics: PeerMetrics,
-    stop: watch::Receiver<bool>,
-    refusal_logged: Mutex<Option<Instant>>,
-}
-
-impl Receiver {
-    pub(super) fn new(own: Arc<OnceLock<Own>>, metrics: PeerMetrics, stop: watch::Receiver<bool>) -> Receiver {
-        Receiver { own, metrics, stop, refusal_logged: Mutex::default() }
-    }
-
-    fn own(&self) -> Result<&Own, Status> {
-        self.own.get().ok_or_else(|| Status::unavailable("the member has not started yet"))
-    }
-
+impl Own {
     /// Checks that the envelope is addressed to this cluster and member, and returns its sender.
-    fn check(own: &Own, envelope: &Bytes) -> Result<NodeId, Status> {
-        let Own { me, cluster, .. } = own;
+    fn check(&self, envelope: &Bytes) -> Result<NodeId, Status> {
+        let Own { me, cluster, .. } = self;
         let address = Address::decode(&envelope[..]).map_err(|e| Status::invalid_argument(e.to_string()))?;
         if address.cluster != *cluster {
             return Err(Status::failed_precondition(format!(
@@ -108,22 +97,25 @@ impl Receiver {
         }
     }
 
-    async fn receive(&self, mut frames: impl Stream<Item = Result<Frame, Status>> + Unpin) -> Result<(), Status> {
-        let own = self.own()?;
+    /// Passes the messages of a stream to the member.
+    pub(super) async fn receive(
+        &self,
+        mut frames: impl Stream<Item = Result<Frame, Status>> + Unpin,
+    ) -> Result<(), Status> {
         let mut counters: Option<(NodeId, PeerIn)> = None;
         while let Some(Frame { envelope }) = frames.next().await.transpose()? {
-            let from = Self::check(own, &envelope).inspect_err(|status| self.log_refusal(status))?;
+            let from = self.check(&envelope).inspect_err(|status| self.log_refusal(status))?;
             let (_, counters) = match &mut counters {
                 Some(counters) if counters.0 == from => counters,
                 other => {
                     // Deployment scripts wait for this line to learn that the cluster still accepts the member.
                     tracing::info!(remote_peer_id = %from, "established TCP streaming connection with remote peer");
-                    own.arrivals.notify_waiters();
+                    self.arrivals.notify_waiters();
                     other.insert((from, self.metrics.inbound(from.0)))
                 }
             };
             counters.received_bytes.inc_by(envelope.len() as u64);
-            match own.inbox.try_send(Inbound::Message { from, bytes: envelope }) {
+            match self.inbox.try_send(Inbound::Message { from, bytes: envelope }) {
                 Ok(()) => {}
                 Err(mpsc::error::TrySendError::Full(_)) => counters.failures.inc(),
                 Err(mpsc::error::TrySendError::Closed(_)) => return Err(Status::unavailable("the member has stopped")),
@@ -131,16 +123,41 @@ impl Receiver {
         }
         Ok(())
     }
+}
+
+/// Returns the reverse stream of a member's lane, or `None` if there is no link to that member.
+pub(super) type ReverseStreams = Box<dyn Fn(NodeId, bool) -> Option<BoxStream<'static, Frame>> + Send + Sync>;
+
+/// Receives the streams of other members. It responds with `Unavailable` until the member has started. The port must
+/// respond that early because a bootstrapping member queries its peers, which may be bootstrapping too.
+pub(super) struct Receiver {
+    own: Arc<OnceLock<Own>>,
+    reverse_streams: ReverseStreams,
+    stop: watch::Receiver<bool>,
+}
+
+impl Receiver {
+    pub(super) fn new(
+        own: Arc<OnceLock<Own>>,
+        reverse_streams: ReverseStreams,
+        stop: watch::Receiver<bool>,
+    ) -> Receiver {
+        Receiver { own, reverse_streams, stop }
+    }
+
+    fn own(&self) -> Result<&Own, Status> {
+        self.own.get().ok_or_else(|| Status::unavailable("the member has not started yet"))
+    }
 
     async fn receive_until_stop(
         &self,
         frames: impl Stream<Item = Result<Frame, Status>> + Unpin,
     ) -> Result<(), Status> {
-        let mut stop = self.stop.clone();
+        let (own, mut stop) = (self.own()?, self.stop.clone());
         tokio::select! {
             biased;
             () = PollOnWake::new(async move { _ = stop.wait_for(|stop| *stop).await }) => Ok(()),
-            received = self.receive(frames) => received,
+            received = own.receive(frames) => received,
         }
     }
 
@@ -154,6 +171,20 @@ impl Receiver {
                 received.map_or_else(Piece::Failed, |()| Piece::Last(Encoded::of(&StreamEnd {})))
             }))
         }))
+    }
+
+    /// Handles `Reverse.Receive`.
+    fn reverse(&self, request: &Bytes) -> Result<Work, Status> {
+        let own = self.own()?;
+        if !own.is_two_way {
+            return Err(Status::unimplemented("this member runs with --peer-indirect-paths=false"));
+        }
+        let from = own.check(request)?;
+        let subscription = Subscription::decode(&request[..]).map_err(|it| Status::invalid_argument(it.to_string()))?;
+        let frames = (self.reverse_streams)(from, subscription.is_bulk);
+        let frames = frames.ok_or_else(|| Status::not_found(format!("{from} is not a member of this cluster")))?;
+        let messages = frames.map(|frame| Piece::Message(Encoded::of(&frame)));
+        Ok(Box::pin(stream::iter([Piece::Opened { is_bulk: false }]).chain(messages)))
     }
 }
 
@@ -191,6 +222,7 @@ pub(super) fn listener_config(receiver: Receiver, inspect: Arc<OnceLock<Arc<dyn 
     listener_config.limits.streams = STREAMS_MAX;
     listener_config.limits.stream_window = WINDOW_BYTES;
     listener_config.limits.ping_interval = Some(PING_INTERVAL);
+    listener_config.limits.ping_timeout = PING_TIMEOUT;
     listener_config
 }
 
@@ -212,6 +244,16 @@ impl HttpHandler for PeerHttpHandler {
 
 impl Router for Arc<Receiver> {
     fn route(&self, path: &[u8], headers: &Headers, client_info: &ClientInfo) -> Route {
+        if path == b"/evenkeel.peer.Reverse/Receive" {
+            let receiver = self.clone();
+            // As a streaming call, it may send its headers before the first message.
+            return Route::Stream(Box::new(|requests| {
+                Box::pin(requests.take(1).map(move |request| match request.and_then(|it| receiver.reverse(&it)) {
+                    Ok(work) => Piece::Then(work),
+                    Err(status) => Piece::Failed(status),
+                }))
+            }));
+        }
         match path.strip_prefix(b"/evenkeel.peer.Peer/") {
             Some(b"Stream") => {
                 client_info.known.get().into_iter().for_each(UnidentifiedPeer::mark_as_member);

@@ -6,6 +6,11 @@
 //!
 //! If that first attempt is *refused*, nothing is listening at the address, so the peer's process has exited. The lane
 //! reports this as [`Inbound::Reset`]. An attempt that succeeds or times out allows no such conclusion.
+//!
+//! Each connection also carries the peer's messages while the peer's own connection does not work, so one member of
+//! each pair needs to be able to connect. The lane subscribes to them with `Reverse.Receive`. The response to that call
+//! also confirms that the connection reaches the right member. Until then, the lane prefers the stream that the peer has
+//! offered, because an address may accept connections and then drop their data.
 #![allow(clippy::disallowed_methods, reason = "this is where the real clocks are read")]
 
 use std::convert::Infallible;
@@ -17,27 +22,25 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use evenkeel_proto::health::HealthCheckRequest;
 use evenkeel_proto::health::health_client::HealthClient;
-use evenkeel_proto::peer::Frame;
 use evenkeel_proto::peer::peer_client::PeerClient;
-use tokio::sync::Notify;
+use evenkeel_proto::peer::reverse_client::ReverseClient;
+use evenkeel_proto::peer::{Frame, Subscription};
+use futures_core::Stream;
+use futures_util::StreamExt;
 use tokio::task::JoinHandle;
 use tonic::Code;
 use tonic::transport::{Channel, Endpoint};
 
-use super::inbound::Own;
+use super::inbound::{FRAME_BYTES_MAX, Own, PING_INTERVAL, PING_TIMEOUT};
 use super::lane::{Push, Queue};
 use crate::env::queue::{Limits, Sender};
 use crate::env::{Inbound, MessageKind, Peer};
 use crate::metrics::PeerOut;
-use crate::transport::dial::dial;
+use crate::transport::dial::dial_peer;
 use crate::transport::tls::Tls;
 
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// An idle connection is pinged, and closed if the ping times out.
-const PING_INTERVAL: Duration = Duration::from_secs(2);
-const PING_TIMEOUT: Duration = Duration::from_secs(3);
 const ROUND_TRIP_INTERVAL: Duration = Duration::from_secs(2);
 const WINDOW_BYTES: u32 = 16 << 20;
 
@@ -51,36 +54,44 @@ pub(super) struct Link {
     bulk: Arc<Queue>,
     lanes: [JoinHandle<()>; 2],
     inbox: Sender<Inbound>,
+    activity: Arc<Activity>,
+}
+
+struct Activity {
     counters: PeerOut,
-    /// The number of lanes with an open stream.
-    open: Arc<AtomicUsize>,
+    /// The number of open streams to the peer, including reverse ones.
+    open: AtomicUsize,
 }
 
 impl Link {
     pub(super) fn open(peer: Peer, tls: Option<&Tls>, own: &Own, counters: PeerOut) -> Link {
         let inbox = own.inbox.clone();
         let (urgent, bulk) = (Queue::new(URGENT), Queue::new(BULK));
-        let open = Arc::new(AtomicUsize::new(0));
+        let activity = Arc::new(Activity { counters, open: AtomicUsize::new(0) });
         let lane = |queue: &Arc<Queue>, name| {
             let lane = Lane {
                 name,
                 peer: peer.clone(),
                 tls: tls.cloned(),
                 queue: Arc::clone(queue),
-                inbox: inbox.clone(),
-                arrivals: own.arrivals.clone(),
-                counters: counters.clone(),
-                open: Arc::clone(&open),
+                own: own.clone(),
+                activity: Arc::clone(&activity),
             };
             tokio::spawn(lane.run())
         };
         let lanes = [lane(&urgent, "urgent"), lane(&bulk, "bulk")];
-        Link { peer, urgent, bulk, lanes, inbox, counters, open }
+        Link { peer, urgent, bulk, lanes, inbox, activity }
     }
 
     /// Returns whether at least one lane has an open stream.
     pub(super) fn is_up(&self) -> bool {
-        0 < self.open.load(Ordering::Relaxed)
+        0 < self.activity.open.load(Ordering::Relaxed)
+    }
+
+    /// Returns the stream with which the peer receives a lane's messages on its own connection.
+    pub(super) fn reverse(&self, is_bulk: bool) -> impl Stream<Item = Frame> + use<> {
+        let open = Open::new(&self.activity);
+        if is_bulk { &self.bulk } else { &self.urgent }.reverse().inspect(move |_| _ = &open)
     }
 
     pub(super) fn send(&self, kind: MessageKind, bytes: Bytes) {
@@ -90,9 +101,9 @@ impl Link {
             MessageKind::Append | MessageKind::Propose | MessageKind::Snapshot => &self.bulk,
         };
         match queue.push(bytes) {
-            Push::Queued => self.counters.sent_bytes.inc_by(size),
+            Push::Queued => self.activity.counters.sent_bytes.inc_by(size),
             Push::FirstDropped => {
-                self.counters.failures.inc();
+                self.activity.counters.failures.inc();
                 if kind == MessageKind::Append {
                     // Raft will resend all of these entries, so the queued messages would only delay the resent ones.
                     queue.clear();
@@ -100,7 +111,7 @@ impl Link {
                 // If the inbox is full too, the next drop after the queue has made progress reports the failure.
                 let _ = self.inbox.try_send(Inbound::Down { peer: self.peer.id });
             }
-            Push::Dropped => self.counters.failures.inc(),
+            Push::Dropped => self.activity.counters.failures.inc(),
         }
     }
 }
@@ -110,6 +121,8 @@ impl Drop for Link {
         for lane in &self.lanes {
             lane.abort();
         }
+        self.urgent.end_reverse();
+        self.bulk.end_reverse();
     }
 }
 
@@ -118,11 +131,8 @@ struct Lane {
     peer: Peer,
     tls: Option<Tls>,
     queue: Arc<Queue>,
-    inbox: Sender<Inbound>,
-    arrivals: Arc<Notify>,
-    counters: PeerOut,
-    /// The number of this link's lanes that are up.
-    open: Arc<AtomicUsize>,
+    own: Own,
+    activity: Arc<Activity>,
 }
 
 /// How an attempt to stream ended.
@@ -150,6 +160,7 @@ impl Lane {
         // Log once if the peer is unreachable for another reason, such as a bad certificate, and once if it refuses the
         // connection.
         let mut reported = [false; 2];
+        let mut reported_reverse = false;
         // Whether the connection was up before this attempt.
         let mut was_up = false;
         loop {
@@ -160,20 +171,25 @@ impl Lane {
             let held = !mistaken && lived.is_some_and(|lived| PAUSE_MIN <= lived);
             if held {
                 pause = PAUSE_MIN;
-                reported = [false; 2];
+                (reported, reported_reverse) = ([false; 2], false);
             }
             if !std::mem::replace(&mut reported[usize::from(refused)], true) {
                 tracing::warn!(%peer, url, lane = self.name, %reason, "lost the connection to a peer");
             }
-            self.counters.failures.inc();
-            self.queue.clear();
-            let news = if was_up && refused { Inbound::Reset { peer } } else { Inbound::Down { peer } };
-            if self.inbox.send(news).await.is_err() {
-                return; // the member has stopped
+            self.activity.counters.failures.inc();
+            let (was_direct, has_exited) = (self.queue.set_direct(false), was_up && refused);
+            if was_direct || has_exited || !self.queue.has_reverse() {
+                self.queue.clear();
+                let news = if has_exited { Inbound::Reset { peer } } else { Inbound::Down { peer } };
+                if self.own.inbox.send(news).await.is_err() {
+                    return; // the member has stopped
+                }
+            } else if pause == PAUSE_MAX && !std::mem::replace(&mut reported_reverse, true) {
+                tracing::warn!(%peer, url, lane = self.name, %reason, "cannot connect to a peer; using its connection instead");
             }
             was_up = lived.is_some();
             if !held {
-                let arrival = self.arrivals.notified();
+                let arrival = self.own.arrivals.notified();
                 tokio::time::sleep(PAUSE_MIN).await;
                 _ = tokio::time::timeout(pause - PAUSE_MIN, arrival).await;
                 pause = (pause * 2).min(PAUSE_MAX);
@@ -188,24 +204,23 @@ impl Lane {
     async fn stream(&self, url: &str) -> Broken {
         let tune = |endpoint: Endpoint| {
             endpoint
-                .connect_timeout(CONNECT_TIMEOUT)
-                .tcp_nodelay(true)
                 .initial_stream_window_size(WINDOW_BYTES)
                 .initial_connection_window_size(WINDOW_BYTES)
                 .http2_keep_alive_interval(PING_INTERVAL)
                 .keep_alive_timeout(PING_TIMEOUT)
                 .keep_alive_while_idle(true)
         };
-        let channel = match dial(url, self.tls.as_ref(), tune).await {
+        let channel = match dial_peer(url, self.tls.as_ref(), tune).await {
             Ok(channel) => channel,
             Err(error) => return Broken::unconnected(&error),
         };
         let connected = Instant::now();
-        let _open = Open::new(self);
+        let _open = Open::new(&self.activity);
         let mut client = PeerClient::new(channel.clone()).max_encoding_message_size(usize::MAX);
         let ended = tokio::select! {
             biased;
             ended = client.stream(self.queue.drain()) => ended,
+            never = self.receive(channel.clone()), if self.own.is_two_way => match never {},
             never = self.measure(channel), if self.name == "urgent" => match never {},
         };
         let (mistaken, reason) = match ended {
@@ -216,6 +231,32 @@ impl Lane {
             }
         };
         Broken { lived: Some(connected.elapsed()), refused: false, mistaken, reason }
+    }
+
+    /// Receives the messages that the peer cannot send on its own connection.
+    async fn receive(&self, channel: Channel) -> Infallible {
+        let mut client = ReverseClient::new(channel).max_decoding_message_size(FRAME_BYTES_MAX);
+        let (Own { me, cluster, .. }, mut pause) = (&self.own, PAUSE_MIN);
+        let subscription =
+            Subscription { cluster_id: *cluster, from: me.0, to: self.peer.id.0, is_bulk: self.name == "bulk" };
+        loop {
+            match client.receive(subscription).await.map_err(|status| status.code()) {
+                Ok(frames) => {
+                    self.queue.set_direct(true);
+                    _ = self.own.receive(frames.into_inner()).await;
+                    pause = PAUSE_MIN;
+                }
+                // The peer has not learned of this member yet.
+                Err(Code::NotFound) => _ = self.queue.set_direct(true),
+                Err(Code::Unimplemented) => {
+                    self.queue.set_direct(true);
+                    return std::future::pending().await;
+                }
+                Err(_) => {}
+            }
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(PAUSE_MAX);
+        }
     }
 
     /// Measures round-trip times. The peer port of every release rejects a client RPC immediately, without involving
@@ -230,7 +271,7 @@ impl Lane {
                 .await
                 .is_err_and(|status| status.code() == Code::Unimplemented)
             {
-                self.counters.round_trip.observe(began.elapsed().as_secs_f64());
+                self.activity.counters.round_trip.observe(began.elapsed().as_secs_f64());
             }
         }
     }
@@ -238,27 +279,26 @@ impl Lane {
 
 /// Sends a peer RPC to the member that listens at `url`, on a new connection.
 pub(super) async fn ask(url: &str, tls: Option<&Tls>, bytes: Bytes) -> Result<Bytes, String> {
-    let channel =
-        dial(url, tls, |endpoint| endpoint.connect_timeout(CONNECT_TIMEOUT)).await.map_err(|error| chain(&error))?;
+    let channel = dial_peer(url, tls, |endpoint| endpoint).await.map_err(|error| chain(&error))?;
     let answered = PeerClient::new(channel).ask(Frame { envelope: bytes }).await;
     answered.map(|answer| answer.into_inner().envelope).map_err(|status| said(&status))
 }
 
-/// A guard that marks the peer as active while any lane to it is up, regardless of how the lane ends.
-struct Open<'a>(&'a Lane);
+/// A guard that marks the peer as active while any stream to it is open, regardless of how the stream ends.
+struct Open(Arc<Activity>);
 
-impl Open<'_> {
-    fn new(lane: &Lane) -> Open<'_> {
-        if lane.open.fetch_add(1, Ordering::AcqRel) == 0 {
-            lane.counters.active.set(1);
+impl Open {
+    fn new(activity: &Arc<Activity>) -> Open {
+        if activity.open.fetch_add(1, Ordering::AcqRel) == 0 {
+            activity.counters.active.set(1);
         }
-        Open(lane)
+        Open(Arc::clone(activity))
     }
 }
 
-impl Drop for Open<'_> {
+impl Drop for Open {
     fn drop(&mut self) {
-        let Lane { open, counters, .. } = self.0;
+        let Activity { open, counters } = &*self.0;
         if open.fetch_sub(1, Ordering::AcqRel) == 1 {
             counters.active.set(0);
             counters.disconnected.inc();

@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use bytes::Bytes;
 use evenkeel_raft::NodeId;
+use futures_util::StreamExt;
 use tokio::sync::watch;
 
 use crate::config::Config;
@@ -31,8 +32,9 @@ use link::Link;
 /// The real peer network of a process that runs one member. Its ports are bound on creation, and served from the first
 /// call of [`Network::start`] or [`Network::query`].
 pub struct RealNetwork {
-    state: Mutex<State>,
+    state: Arc<Mutex<State>>,
     tls: Option<Tls>,
+    is_two_way: bool,
     metrics: PeerMetrics,
     inspect: Arc<OnceLock<Arc<dyn Inspect>>>,
     own: Arc<OnceLock<Own>>,
@@ -53,8 +55,9 @@ impl RealNetwork {
         let tls = config.peer_tls.as_ref().map(|tls| Tls::open(tls, urls)).transpose().map_err(BindError::Tls)?;
         let listeners = Port::bind_all(urls, "listen-peer-urls", tls.as_ref(), config.socket_reuse_port)?;
         Ok(RealNetwork {
-            state: Mutex::new(State { listeners, ..State::default() }),
+            state: Arc::new(Mutex::new(State { listeners, ..State::default() })),
             tls,
+            is_two_way: config.peer_indirect_paths,
             metrics: PeerMetrics::new(),
             inspect: Arc::default(),
             own: Arc::default(),
@@ -88,7 +91,11 @@ impl RealNetwork {
         if listeners.is_empty() {
             return;
         }
-        let receiver = Receiver::new(Arc::clone(&self.own), self.metrics.clone(), self.stop.subscribe());
+        let state = Arc::downgrade(&self.state);
+        let reverse_streams = Box::new(move |peer, is_bulk| {
+            Some(state.upgrade()?.lock().expect("not poisoned").links.get(&peer)?.reverse(is_bulk).boxed())
+        });
+        let receiver = Receiver::new(Arc::clone(&self.own), reverse_streams, self.stop.subscribe());
         let listener_config = Arc::new(inbound::listener_config(receiver, Arc::clone(&self.inspect)));
         for listener in listeners {
             tokio::spawn(listen::serve(
@@ -108,7 +115,9 @@ impl RealNetwork {
 
 impl Network for RealNetwork {
     fn start(&self, me: NodeId, cluster: u64, inbox: Sender<Inbound>) {
-        let own = Own { me, cluster, inbox, arrivals: Default::default() };
+        let (is_two_way, metrics, (arrivals, refusal_logged)) =
+            (self.is_two_way, self.metrics.clone(), Default::default());
+        let own = Own { me, cluster, inbox, arrivals, is_two_way, metrics, refusal_logged };
         assert!(self.own.set(own).is_ok(), "one network serves one member");
         self.open();
         self.state().own = Some(me);

@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use evenkeel_proto::peer::{Envelope, Frame};
+use evenkeel_proto::peer::reverse_client::ReverseClient;
+use evenkeel_proto::peer::{Envelope, Frame, Subscription};
 use evenkeel_raft::NodeId;
 use prost::Message as _;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tonic::Code;
 
 use super::RealNetwork;
 use crate::config::Config;
@@ -25,7 +27,12 @@ struct End {
 }
 
 fn end(id: u64, cluster: u64) -> End {
-    let config = Config { listen_peer_urls: vec!["http://127.0.0.1:0".into()], ..Config::default() };
+    end_with(id, cluster, true)
+}
+
+fn end_with(id: u64, cluster: u64, peer_indirect_paths: bool) -> End {
+    let config =
+        Config { listen_peer_urls: vec!["http://127.0.0.1:0".into()], peer_indirect_paths, ..Config::default() };
     let network = RealNetwork::bind(&config).expect("a free port");
     let url = format!("http://{}", network.addresses()[0]);
     let (sender, inbox) = queue(Limits { items: 64, bytes: 256 << 20 });
@@ -98,6 +105,68 @@ async fn a_large_message_passes() {
     let size = bytes.len();
     one.network.send(two.id, MessageKind::Append, bytes.into());
     assert_eq!(two.message().await.1.len(), size);
+}
+
+/// Connects `one` to `two`, while `two` has the address `wrong` for `one`.
+async fn connect_one_way(one: &End, two: &mut End, wrong: String) {
+    two.network.set_peers(vec![Peer { id: one.id, urls: vec![wrong] }]);
+    one.knows(two);
+    one.network.send(two.id, MessageKind::Vote, envelope(CLUSTER, 1, 2));
+    two.message().await;
+}
+
+/// Sends a message until it arrives, as Raft would. Returns false if that has not happened after `attempts` times.
+async fn arrives(from: &End, to: &mut End, kind: MessageKind, attempts: u32) -> bool {
+    for _ in 0..attempts {
+        from.network.send(to.id, kind, envelope(CLUSTER, from.id.0, to.id.0));
+        if tokio::time::timeout(Duration::from_millis(100), to.message()).await.is_ok() {
+            return true;
+        }
+    }
+    false
+}
+
+#[tokio::test]
+async fn a_member_that_cannot_be_called_receives_on_its_own_connections() {
+    let (silent, foreign) = (std::net::TcpListener::bind("127.0.0.1:0").unwrap(), end(1, CLUSTER + 1));
+    let silent = silent.local_addr().unwrap();
+    for wrong in [format!("http://{silent}"), format!("https://{silent}"), foreign.url.clone()] {
+        let (mut one, mut two) = (end(1, CLUSTER), end(2, CLUSTER));
+        connect_one_way(&one, &mut two, wrong.clone()).await;
+        for kind in [MessageKind::Heartbeat, MessageKind::Append] {
+            assert!(arrives(&two, &mut one, kind, 200).await, "{kind:?} with {wrong}");
+        }
+        assert!(two.network.is_connected(one.id));
+        let mut large = envelope(CLUSTER, 2, 1).to_vec();
+        prost::encoding::bytes::encode(100, &vec![7; 20 << 20], &mut large);
+        two.network.send(one.id, MessageKind::Append, large.clone().into());
+        while one.message().await.1.len() != large.len() {}
+    }
+}
+
+#[tokio::test]
+async fn either_member_can_turn_the_reverse_direction_off() {
+    for is_on in [[false, true], [true, false]] {
+        let (mut one, mut two) = (end_with(1, CLUSTER, is_on[0]), end_with(2, CLUSTER, is_on[1]));
+        connect_one_way(&one, &mut two, "https://127.0.0.1:0".into()).await;
+        assert!(!arrives(&two, &mut one, MessageKind::Heartbeat, 5).await);
+        two.knows(&one);
+        assert!(arrives(&two, &mut one, MessageKind::Heartbeat, 200).await);
+    }
+}
+
+#[tokio::test]
+async fn only_a_member_of_the_cluster_can_subscribe() {
+    let (one, two) = (end(1, CLUSTER), end(2, CLUSTER));
+    two.knows(&one);
+    let channel = tonic::transport::Endpoint::from_shared(two.url.clone()).unwrap().connect().await.unwrap();
+    let mismatch = Code::FailedPrecondition;
+    for (cluster_id, from, to, code) in
+        [(CLUSTER + 1, 1, 2, mismatch), (CLUSTER, 1, 3, mismatch), (CLUSTER, 3, 2, Code::NotFound)]
+    {
+        let subscription = Subscription { cluster_id, from, to, is_bulk: true };
+        assert_eq!(ReverseClient::new(channel.clone()).receive(subscription).await.unwrap_err().code(), code);
+    }
 }
 
 #[tokio::test]

@@ -184,6 +184,7 @@ fn config(values: &Values, warnings: &mut Vec<String>) -> Result<Config, ConfigE
         auto_compaction: super::compaction::keep(values, warnings)?,
         watch_progress_notify_interval: interval(values, "watch-progress-notify-interval", warnings)
             .unwrap_or(usual.watch_progress_notify_interval),
+        peer_indirect_paths: values.is_true("peer-indirect-paths"),
         socket_reuse_port: values.is_true("socket-reuse-port"),
         max_concurrent_streams: match values.unsigned("max-concurrent-streams") {
             // In gRPC, 0 means no limit.

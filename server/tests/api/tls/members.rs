@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use evenkeel::config::tls::{KeyFiles, TlsConfig};
 use evenkeel::transport::dial::dial;
 use evenkeel::transport::tls::Tls;
+use evenkeel_client::Client;
 use evenkeel_proto::etcdserverpb as pb;
 use pb::kv_client::KvClient;
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
@@ -21,7 +22,7 @@ use super::reloaded;
 use super::secured;
 use super::served;
 use crate::support::rpc::Rpc;
-use crate::support::{Cluster, Node, READY};
+use crate::support::{Cluster, Node, READY, library, until};
 
 /// A client with the files of a member.
 fn like(node: &Node) -> Tls {
@@ -112,6 +113,50 @@ fn members_meet_on_sockets_in_the_file_system_with_another_certificate_for_calli
         for flag in ["cert", "key"] {
             node.add(&format!("--peer-client-{flag}-file={}", file(node, "both").display()));
         }
+    }
+    // Neither serves without the other.
+    cluster.start();
+}
+
+/// Members without certificates cannot connect to a converted one, so they depend on its connections.
+#[tokio::test(flavor = "multi_thread")]
+async fn members_move_to_peer_tls_one_at_a_time() {
+    let (ca, mut cluster) = (Ca::new("ca"), Cluster::serving(3));
+    for turn in 0..3 {
+        let next = cluster.nodes[(turn + 1) % 3].endpoint.clone();
+        let (client, node) = (Client::connect([next], None).await.unwrap(), &mut cluster.nodes[turn]);
+        let (members, old) = (client.member_list().await.unwrap(), node.peer.clone());
+        let id = members.members().iter().find(|member| member.name() == node.name).unwrap().id();
+        node.rewrite_urls(&old, &old.replace("http:", "https:"));
+        until("the URL is updated", async || client.member_update(id, [node.peer.clone()]).await.is_ok()).await;
+        node.terminate();
+        give(node, &ca.issue(|_| {}));
+        std::fs::write(file(node, "ca"), ca.pem()).unwrap();
+        for (flag, ending) in [("cert", "crt"), ("key", "key"), ("trusted-ca", "ca")] {
+            node.add(&format!("--peer-{flag}-file={}", file(node, ending).display()));
+        }
+        node.start();
+        node.logged(READY);
+        for endpoint in cluster.endpoints() {
+            let client = Client::connect([endpoint], None).await.unwrap();
+            until("each member accepts writes", async || client.put("key", "value", None).await.is_ok()).await;
+        }
+    }
+}
+
+#[test]
+fn members_connect_although_each_name_lookup_takes_seconds() {
+    let mut cluster = Cluster::new(2);
+    let resolver = library("slow_resolver", cluster.directory());
+    let named = |node: &Node| node.peer.replace("http://127.0.0.1", "https://peer.invalid");
+    let members = Vec::from_iter(cluster.nodes.iter().map(|node| format!("{}={}", node.name, named(node)))).join(",");
+    for node in &mut cluster.nodes {
+        let (advertised, listening) = (named(node), node.peer.replace("http:", "https:"));
+        node.environment("LD_PRELOAD", &resolver);
+        node.add("--peer-auto-tls");
+        node.add(&format!("--initial-cluster={members}"));
+        node.add(&format!("--initial-advertise-peer-urls={advertised}"));
+        node.add(&format!("--listen-peer-urls={listening}"));
     }
     // Neither serves without the other.
     cluster.start();
