@@ -79,7 +79,7 @@ const DETECTIONS: &[(Mutant, u64, &str)] = &[
     (Mutant::ImportForgetsVote, 96, "ledger"),
     (Mutant::ImportNotSynced, 189, "ledger"),
     (Mutant::ImportAppliesTail, 96, "recovery"),
-    (Mutant::ImportIgnoresChange, 135, "recovery"),
+    (Mutant::ImportIgnoresChange, 281, "recovery"),
     (Mutant::ImportDatesLeases, 96, "state-hash"),
 ];
 

@@ -213,9 +213,13 @@ impl Conversion<'_> {
     async fn to_etcd(&self, was_shut_down: bool) -> Result<SimDisk, String> {
         let applied = self.entries().find(|entry| was_shut_down && entry.index.0 == self.applied);
         let committed = known_committed(&self.directory, applied.map(|it| Position { index: it.index, term: it.term }));
-        if 1 < self.directory.cluster().members.len() {
-            self.require_committed("the export", committed)?;
-        }
+        let committed = if 1 < self.directory.cluster().members.len() {
+            self.require_committed("the export", committed).map(|()| committed)?
+        } else {
+            // A single member's export takes its entire log for committed. The checkers learn the writes of an entry
+            // only when a running member applies it, so the entries that none has applied stay in the log.
+            committed.min(self.applied)
+        };
         let files = files_of(&Export::of(&self.directory, committed).await?).await?;
         let (config, disk) = (Config { mutants: Mutants::NONE, ..self.config.clone() }, self.staging());
         let source = EtcdDirectory::read(&config, &files, u64::MAX)?;
