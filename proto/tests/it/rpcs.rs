@@ -50,6 +50,7 @@ const RPCS: &str = "\
 /etcdserverpb.Watch/Watch<>
 /evenkeel.peer.Peer/Ask
 /evenkeel.peer.Peer/Stream<
+/evenkeel.peer.Reverse/Receive>
 /grpc.health.v1.Health/Check
 /grpc.health.v1.Health/List
 /grpc.health.v1.Health/Watch>

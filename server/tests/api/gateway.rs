@@ -291,7 +291,7 @@ async fn reflection_lists_the_client_services_with_etcds_field_names() {
         panic!("{responses:?}")
     };
     let has = |name: &str| list.service.iter().any(|service| service.name.contains(name));
-    assert!(has("etcdserverpb.KV") && has("v3lockpb.Lock") && !has("Peer"), "{list:?}");
+    assert!(has("etcdserverpb.KV") && has("v3lockpb.Lock") && !has("evenkeel.peer"), "{list:?}");
     let file = prost_types::FileDescriptorProto::decode(&files.file_descriptor_proto[0][..]).unwrap();
     assert!(file.message_type.iter().flat_map(|message| &message.field).any(|field| field.name() == "peerURLs"));
 }
