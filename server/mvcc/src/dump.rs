@@ -116,16 +116,13 @@ impl Store {
     /// Calls `each` once for every value that [`Store::sweep`] has not freed.
     pub fn each_value(&self, mut each: impl FnMut(ValueRef)) {
         for (_, history) in self.keys.iter() {
-            if let History::Fresh { value, .. } = history {
-                Some(*value).filter(|value| !value.is_empty()).into_iter().for_each(&mut each);
-                continue;
-            }
             let mut before = ValueRef::EMPTY;
-            for value in history.all().map(|stored| stored.version.value()) {
+            history.for_each(|stored| {
+                let value = stored.version.value();
                 if core::mem::replace(&mut before, value) != value && !value.is_empty() {
                     each(value);
                 }
-            }
+            });
         }
     }
 

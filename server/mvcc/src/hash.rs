@@ -83,6 +83,13 @@ pub(crate) fn version(key: &[u8], at: At, version: &Version) -> u128 {
     mixer.finish()
 }
 
+/// Returns the hash of a key, for a hash table.
+pub(crate) fn key(key: &[u8]) -> u32 {
+    let mut mixer = Mixer(SEED);
+    mixer.bytes(key);
+    mixer.finish() as u32
+}
+
 /// Returns the hash of one lease. Attached keys are not covered, because their versions contain the lease ID.
 pub(crate) fn lease(id: LeaseId, ttl_seconds: i64, remaining_seconds: i64, granted_at: u64) -> u128 {
     let mut mixer = Mixer::new(LEASE_TAG);

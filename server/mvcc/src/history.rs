@@ -191,6 +191,15 @@ impl History {
         self.since(At::BEFORE_ALL)
     }
 
+    /// Visits the same versions as [`History::all`], but faster.
+    #[inline]
+    pub fn for_each(&self, mut each: impl FnMut(Stored)) {
+        if let History::Many(versions) = self {
+            versions.for_each_older(&mut each);
+        }
+        each(self.latest());
+    }
+
     /// The versions from position `from` on that a compaction at `floor` keeps.
     #[inline]
     pub fn kept(&self, from: At, floor: i64) -> impl Iterator<Item = Stored> {

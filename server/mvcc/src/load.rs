@@ -1,52 +1,67 @@
 //! Builds a store from versions in revision order, which is the order of etcd's database file.
 //!
-//! Each version goes straight into the key index, so loading needs no more memory than the finished store.
+//! Each version goes straight into the history of its key, so loading needs little more memory than the finished store.
+
+mod keys;
 
 use crate::compaction_tally::{CompactionTally, Page, Tally};
 use crate::dump::{LeaseRecord, RestoreError, VersionRow, checked};
+use crate::hash;
 use crate::history::History;
-use crate::interval::Key;
 use crate::lease::Lease;
 use crate::revision::{LeaseId, Revision};
 use crate::store::Store;
+use crate::tree::FETCHED_KEYS_MAX;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use keys::Keys;
 
 /// A store that is being loaded. Nothing in it is compacted.
 #[derive(Default)]
 pub struct Loader {
     store: Store,
+    keys: Keys,
     /// The pages of the [`CompactionTally`], by page number.
     pages: BTreeMap<i64, Page>,
 }
 
 impl Loader {
-    /// See [`Store::prefetch`].
-    pub fn prefetch(&self, keys: &[&[u8]]) {
-        self.store.prefetch(keys);
+    /// Adds versions as [`Loader::push`] does, but faster.
+    pub fn extend(&mut self, rows: Vec<VersionRow>) -> Result<(), RestoreError> {
+        let (mut rows, mut hashes) = (rows.into_iter(), Vec::new());
+        while !rows.as_slice().is_empty() {
+            hashes.extend(rows.as_slice().iter().take(FETCHED_KEYS_MAX).map(|row| hash::key(&row.key)));
+            self.keys.prefetch(&hashes);
+            hashes.drain(..).zip(&mut rows).try_for_each(|(hash, row)| self.add(row, hash))?;
+        }
+        Ok(())
     }
 
     /// Adds a version, which must be newer than the other versions of its key.
     pub fn push(&mut self, row: VersionRow) -> Result<(), RestoreError> {
+        let hash = hash::key(&row.key);
+        self.add(row, hash)
+    }
+
+    fn add(&mut self, row: VersionRow, hash: u32) -> Result<(), RestoreError> {
         let stored = checked(&row, Revision::MAX)?;
-        let replaced = self.store.keys.upsert(&*row.key, |slot| match slot {
-            None => (Some((Key::clone(&row.key), History::one(stored.at, stored.version))), Ok(None)),
+        let tally = Tally::of(&row.key, &stored);
+        let mut book = |floor, tally: &Tally| self.pages.entry(Page::number_of(floor)).or_default().book(floor, tally);
+        match self.keys.get_mut(&row.key, hash) {
             Some(history) => {
                 let latest = history.latest();
                 if stored.at <= latest.at {
-                    return (None, Err(RestoreError::OutOfOrder));
+                    return Err(RestoreError::OutOfOrder);
                 }
                 history.push(stored.at, stored.version);
-                (None, Ok(Some(latest)))
+                if latest.version.is_live() {
+                    book(latest.dead_at(Some(&stored)), &Tally::of(&row.key, &latest));
+                }
             }
-        })?;
-        let tally = Tally::of(&row.key, &stored);
-        let mut book = |floor, tally: &Tally| self.pages.entry(Page::number_of(floor)).or_default().book(floor, tally);
+            None => self.keys.insert(row.key, hash, History::one(stored.at, stored.version)),
+        }
         if !stored.version.is_live() {
             book(stored.dead_at(None), &tally);
-        }
-        if let Some(replaced) = replaced.filter(|replaced| replaced.version.is_live()) {
-            book(replaced.dead_at(Some(&stored)), &Tally::of(&row.key, &replaced));
         }
         self.store.tally.add(&tally);
         self.store.revision = self.store.revision.max(row.main.0);
@@ -63,7 +78,8 @@ impl Loader {
         if !(self.store.revision()..=Revision::MAX).contains(&revision) {
             return Err(RestoreError::BadHeader);
         }
-        let mut store = Store { revision: revision.0, expiry: CompactionTally::of(self.pages), ..self.store };
+        let (keys, expiry) = (self.keys.into_tree(), CompactionTally::of(self.pages));
+        let mut store = Store { revision: revision.0, keys, expiry, ..self.store };
         let lease = |record: LeaseRecord| Lease::new(record.ttl_seconds, record.remaining_seconds, record.granted_at);
         for record in leases {
             if record.id == LeaseId::NONE || store.lease(record.id).is_some() {

@@ -88,6 +88,15 @@ impl Versions {
         })
     }
 
+    /// Visits all versions but the newest, oldest first.
+    #[inline]
+    pub fn for_each_older(&self, mut each: impl FnMut(Stored)) {
+        if let Some(sealed) = &self.sealed {
+            sealed.iter().for_each(|(_, pack)| unpack(&pack.0).for_each(&mut each));
+        }
+        unpack(&self.open).for_each(each);
+    }
+
     pub fn open_ends(&self) -> [u8; 2] {
         [self.open.first(), self.open.last()].map(|byte| byte.copied().unwrap_or(0))
     }

@@ -1,11 +1,10 @@
 //! Loads etcd's database file in one pass: the values go into a WAL, and the versions into a key index.
 //!
-//! Both halves take about the same time, so a second task indexes each batch while the next one is read and written.
+//! A second task indexes each batch while the next one is read and written.
 
 use bytes::Bytes;
 use evenkeel_mvcc::{
-    Command, FETCHED_KEYS_MAX, LEASE_TTL_SECONDS_MAX, LeaseId, LeaseRecord, Loader, Revision, Store, ValueRef,
-    VersionKind, VersionRow,
+    Command, LEASE_TTL_SECONDS_MAX, LeaseId, LeaseRecord, Loader, Revision, Store, ValueRef, VersionKind, VersionRow,
 };
 use evenkeel_storage::bbolt::Source;
 use evenkeel_storage::{Batch, RECORD_BYTES_MAX, Wal, WalError, value_crc};
@@ -126,8 +125,11 @@ impl Copy<'_> {
                 *at = ValueRef { segment: place.segment, offset: place.offset, ..*at };
             }
         }
-        let versions = self.indexed().await?;
-        self.indexing = tokio::spawn(async move { add(versions, rows) });
+        let mut versions = self.indexed().await?;
+        self.indexing = tokio::spawn(async move {
+            versions.extend(rows).map_err(|error| Fault::Contents(error.to_string()))?;
+            Ok(versions)
+        });
         self.values.clear();
         self.bytes = 0;
         Ok(())
@@ -136,15 +138,4 @@ impl Copy<'_> {
     async fn indexed(&mut self) -> Result<Loader, Fault> {
         (&mut self.indexing).await.expect("indexing does not panic")
     }
-}
-
-fn add(mut versions: Loader, rows: Vec<VersionRow>) -> Result<Loader, Fault> {
-    let mut rows = rows.into_iter();
-    while !rows.as_slice().is_empty() {
-        versions.prefetch(&Vec::from_iter(rows.as_slice().iter().take(FETCHED_KEYS_MAX).map(|row| &*row.key)));
-        for row in rows.by_ref().take(FETCHED_KEYS_MAX) {
-            versions.push(row).map_err(|error| Fault::Contents(error.to_string()))?;
-        }
-    }
-    Ok(versions)
 }

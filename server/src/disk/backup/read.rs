@@ -18,7 +18,8 @@ use crate::state::from_wire;
 const SHA_BYTES: u64 = 32;
 /// The database is a whole number of sectors long, so any remainder is the SHA-256.
 const SECTOR: u64 = 512;
-const HASHED_AT_ONCE: usize = 1 << 20;
+/// Small enough to stay in the CPU's cache between reading and hashing.
+const HASHED_AT_ONCE: usize = 128 << 10;
 
 /// The reason why a snapshot file is invalid.
 #[derive(Debug)]

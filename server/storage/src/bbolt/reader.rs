@@ -11,6 +11,7 @@ const PAGE_SIZES: std::ops::RangeInclusive<u32> = 10..=16;
 /// The maximum size of a page together with its overflow pages.
 const NODE_BYTES_MAX: u64 = 1 << 30;
 const DEPTH_MAX: usize = 64;
+const READ_AHEAD_MAX: u64 = 128 << 10;
 
 /// Random access to the bytes of a file. Reads may block, because a member never uses them while it serves requests.
 pub trait Source: Sync {
@@ -68,6 +69,9 @@ pub struct Reader<'a> {
     source: &'a dyn Source,
     meta: Meta,
     seen: Vec<bool>,
+    /// The bytes of the last read, and their offset in the file.
+    buffer: Bytes,
+    buffer_start: u64,
 }
 
 struct Meta {
@@ -134,7 +138,7 @@ impl<'a> Reader<'a> {
         if has < needs {
             return Err(ReadError::CutShort { has, needs });
         }
-        Ok(Reader { source, seen: vec![false; meta.pages as usize], meta })
+        Ok(Reader { source, seen: vec![false; meta.pages as usize], meta, buffer: Bytes::new(), buffer_start: 0 })
     }
 
     /// Returns the size of all pages in bytes, including free pages.
@@ -179,9 +183,7 @@ impl<'a> Reader<'a> {
         if pages <= page {
             return Err(ReadError::Damaged(parent, "it refers to a page beyond the end of the file"));
         }
-        let read =
-            |count: u64| self.source.read(page * page_bytes, (count * page_bytes) as usize).map_err(ReadError::Io);
-        let first = read(1)?;
+        let first = self.read(page, 1)?;
         let count = u64::from((&first[12..]).get_u32_le()) + 1;
         if (&first[..]).get_u64_le() != page {
             return Err(ReadError::Damaged(page, "its header has the wrong page number"));
@@ -192,7 +194,20 @@ impl<'a> Reader<'a> {
         if self.seen[page as usize..][..count as usize].iter_mut().any(|seen| std::mem::replace(seen, true)) {
             return Err(ReadError::Damaged(page, "it is referenced twice"));
         }
-        Ok(Node { page, bytes: if count == 1 { first } else { read(count)? }, next: 0 })
+        Ok(Node { page, bytes: if count == 1 { first } else { self.read(page, count)? }, next: 0 })
+    }
+
+    /// Reads `count` pages. While the requests are sequential, each system call reads twice as much as the last.
+    fn read(&mut self, page: u64, count: u64) -> Result<Bytes, ReadError> {
+        let (start, len) = (page * self.meta.page_bytes, count * self.meta.page_bytes);
+        let buffered = self.buffer_start..=self.buffer_start + self.buffer.len() as u64;
+        if !buffered.contains(&start) || !buffered.contains(&(start + len)) {
+            let ahead = if buffered.contains(&start) { READ_AHEAD_MAX.min(2 * self.buffer.len() as u64) } else { 0 };
+            let read = self.source.read(start, len.max(ahead).min(self.size() - start) as usize);
+            (self.buffer_start, self.buffer) = (start, read.map_err(ReadError::Io)?);
+        }
+        let at = (start - self.buffer_start) as usize;
+        Ok(self.buffer.slice(at..at + len as usize))
     }
 }
 
