@@ -1,4 +1,4 @@
-"""Starts clusters and kube-apiserver on loopback, for `dependents` and `migration-pause`."""
+"""Starts clusters and kube-apiserver for `dependents`, `migration-pause` and `partial-partitions`."""
 
 import base64
 import contextlib

@@ -39,6 +39,15 @@ def network_cut(cluster):
     cluster.network.is_cut = False
 
 
+@cause("EvenkeelLinkRelayed")
+def link_cut(cluster):
+    pair = cluster.members[1:]
+    ids = [cluster.clients[member]("Status").header.member_id for member in reversed(pair)]
+    cluster.network.cut_senders = {member.peer_port: sender for member, sender in zip(pair, ids)}
+    yield
+    cluster.network.cut_senders = {}
+
+
 @cause("etcdInsufficientMembers", "etcdHighNumberOfFailedProposals", "etcdHighNumberOfFailedGRPCRequests")
 def majority_killed(cluster):
     for member in cluster.members[1:]:

@@ -41,6 +41,16 @@ groups:
           summary: A member cannot reach one of its peers.
           description: "{{ $labels.instance }} cannot send to {{ $labels.To }}. If that peer is running, check the network and the certificates."
 
+      - alert: EvenkeelLinkRelayed
+        expr: evenkeel_peer_relayed == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: A member reaches one of its peers only through other members.
+          description: >-
+            The link from {{ $labels.instance }} to {{ $labels.To }} is broken, so the cluster depends on relaying.
+            Run evenkeel util reachability, and repair the network.
+
       - alert: EvenkeelDiskFull
         expr: evenkeel_disk_full == 1
         for: 1m

@@ -270,9 +270,17 @@ const CASES: &[MutationCase] = &[
     case("space-runs-out-among-faults", Mutant("fsync-retry"), "ledger").seeds(1..2),
     case(
         "outages/half-dead-switch",
-        Replace(&[("[cluster]\n", "[cluster]\npre_vote = false\ncheck_quorum = false\n")]),
+        Replace(&[("[cluster]\n", "[cluster]\npre_vote = false\ncheck_quorum = false\nindirect_paths = false\n")]),
         "the leader stays",
     ),
+    case("topologies-of-three", Mutant("relay-reverses-links"), "n1 serves its clients").cell("cuts=12-23-31"),
+    case("topologies-of-five", Mutant("relay-route-stays"), "resources").cell("cuts=12"),
+    case(
+        "one-way-cuts-of-five",
+        Replace(&[("[cluster]\n", "[cluster]\nindirect_paths = false\n")]),
+        "n1 serves its clients",
+    ),
+    case("hub-with-an-outdated-log", Mutant("relay-counts-as-sender"), "writes resume").cell("indirect_paths=true"),
     case("outages/forty-three-seconds", Mutant("read-without-confirm"), "linearizable").seeds(3..4),
     case("outages/wrong-disk-removed", Mutant("wiped-disk-accepted"), "ledger"),
     case("outages/power-blip", Mutant("ack-before-fsync"), "ledger"),

@@ -259,20 +259,24 @@ mutant_table! {
     ImportAppliesTail, "import-applies-tail", "an import from etcd applies entries beyond the commit index";
     ImportIgnoresChange, "import-ignores-change", "an import from etcd proceeds despite a pending membership change";
     ImportDatesLeases, "import-dates-leases", "an imported lease counts as granted at the index of etcd's database file";
+    RelayAlsoSendsDirectly, "relay-also-sends-directly", "a relayed message is also sent on the direct link";
+    RelayCountsAsSender, "relay-counts-as-sender", "a relayed message counts as a message from the last relay";
+    RelayReversesLinks, "relay-reverses-links", "routes use each link in the opposite of the direction in which it works";
+    RelayRouteStays, "relay-route-stays", "a route stays in use after the direct link has recovered";
 }
 
 /// The set of mutants enabled in one member. Without the `mutants` feature, this type has no size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Mutants {
     #[cfg(feature = "mutants")]
-    set: u128,
+    set: [u64; Mutant::ALL.len().div_ceil(64)],
 }
 
 impl Mutants {
     /// The empty set.
     pub const NONE: Mutants = Mutants {
         #[cfg(feature = "mutants")]
-        set: 0,
+        set: [0; _],
     };
 
     /// Returns whether `mutant` is enabled. Without the `mutants` feature, this is the constant `false`.
@@ -280,7 +284,7 @@ impl Mutants {
     pub const fn has(self, mutant: Mutant) -> bool {
         #[cfg(feature = "mutants")]
         {
-            self.set & (1 << mutant as u8) != 0
+            self.set[mutant as usize / 64] & (1 << (mutant as u8 % 64)) != 0
         }
         #[cfg(not(feature = "mutants"))]
         {
@@ -317,8 +321,8 @@ mod counted {
 
     use super::{Mutant, Mutants};
 
-    static REACHED: [AtomicU64; u128::BITS as usize] = [const { AtomicU64::new(0) }; u128::BITS as usize];
-    static DIVERGED: [AtomicU64; u128::BITS as usize] = [const { AtomicU64::new(0) }; u128::BITS as usize];
+    static REACHED: [AtomicU64; Mutant::ALL.len()] = [const { AtomicU64::new(0) }; _];
+    static DIVERGED: [AtomicU64; Mutant::ALL.len()] = [const { AtomicU64::new(0) }; _];
 
     pub(super) fn count(mutant: Mutant, differs: bool) {
         REACHED[mutant as usize].fetch_add(1, Relaxed);
@@ -328,8 +332,9 @@ mod counted {
     impl Mutants {
         /// Returns this set with `mutant` added.
         #[must_use]
-        pub const fn with(self, mutant: Mutant) -> Mutants {
-            Mutants { set: self.set | 1 << mutant as u8 }
+        pub const fn with(mut self, mutant: Mutant) -> Mutants {
+            self.set[mutant as usize / 64] |= 1 << (mutant as u8 % 64);
+            self
         }
     }
 

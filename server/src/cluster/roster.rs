@@ -126,6 +126,11 @@ impl Roster {
         &self.contacts
     }
 
+    /// The members in the Raft log or the state that have not been removed.
+    pub fn members(&self) -> impl Iterator<Item = NodeId> + Clone {
+        self.known.keys().copied().filter(|id| !self.removed.contains(&id.0))
+    }
+
     /// Recomputes the peers if the applied membership has changed, or if the log's configuration has (`reconfigured`).
     pub fn refresh(&mut self, raft: &Raft, context: &Context, published: &Published, reconfigured: bool) {
         let version = published.membership_version();

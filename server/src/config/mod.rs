@@ -111,7 +111,8 @@ pub struct Config {
     pub watch_progress_notify_interval: Duration,
     /// Share listening ports with other processes (SO_REUSEPORT).
     pub socket_reuse_port: bool,
-    /// Send messages over a connection that the peer has opened while this member cannot connect to it.
+    /// While this member cannot connect to a peer, use a connection that the peer has opened, or relay messages through
+    /// other members.
     pub peer_indirect_paths: bool,
     /// HTTP/2 streams per client connection.
     pub max_concurrent_streams: u32,

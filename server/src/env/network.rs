@@ -19,7 +19,7 @@ use super::queue::{Sender, Weigh};
 pub enum MessageKind {
     /// Votes, pre-votes and their responses.
     Vote,
-    /// Heartbeats and their responses.
+    /// Heartbeats, their responses, and the probes that test links.
     Heartbeat,
     /// Appended entries and their responses.
     Append,

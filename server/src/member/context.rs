@@ -1,8 +1,9 @@
 //! The context that all components of a member share: its IDs, configuration, environment and lifecycle.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use evenkeel_raft::NodeId;
 use futures_core::future::BoxFuture;
 
 use crate::config::Config;
@@ -10,6 +11,7 @@ use crate::env::{Env, Event, Ids};
 use crate::member::budget::Budget;
 use crate::member::corruption::Corruption;
 use crate::member::lifecycle::{Lifecycle, Stopped};
+use crate::member::links::Links;
 use crate::member::resources::Resources;
 use crate::member::space::Space;
 use crate::metrics::Metrics;
@@ -37,6 +39,7 @@ pub struct Context {
     pub(crate) budget: Arc<Budget>,
     /// The inventory of what the member holds.
     pub(crate) resources: Resources,
+    links: Option<Mutex<Links>>,
 }
 
 impl Context {
@@ -49,6 +52,7 @@ impl Context {
         Arc::new(Context {
             budget,
             resources,
+            links: config.peer_indirect_paths.then(|| Mutex::new(Links::new(NodeId(ids.member), &config))),
             ids,
             config,
             env,
@@ -57,6 +61,11 @@ impl Context {
             space: Space::default(),
             damage: Corruption::default(),
         })
+    }
+
+    /// The state of the links between members, or `None` if relaying is switched off.
+    pub(crate) fn links(&self) -> Option<MutexGuard<'_, Links>> {
+        self.links.as_ref().map(|links| links.lock().expect("not poisoned"))
     }
 
     /// Monotonic time.

@@ -211,6 +211,12 @@ families! {
         data_format: IntGauge = gauge("evenkeel_data_format");
     "The number of other members that run etcd and are trying to reach this one."
         etcd_peers: IntGauge = gauge("evenkeel_etcd_peers");
+    "Whether messages to this peer go through other members, because the direct link is broken."
+        peer_relayed: IntGaugeVec = gauges("evenkeel_peer_relayed", &["To"]);
+    "Whether all members have agreed to relay messages for each other."
+        relaying_enabled: IntGauge = gauge("evenkeel_relaying_enabled");
+    "The total number of messages that this member has passed on for other members."
+        relayed_messages: IntCounter = counter("evenkeel_relayed_messages_total");
     "The revision of users and roles." auth_revision: IntGauge = gauge("etcd_debugging_auth_revision");
     "The total number of logins that failed because of a wrong user name or password."
         logins_failed: IntCounter = counter("evenkeel_auth_logins_failed_total");

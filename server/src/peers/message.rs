@@ -35,6 +35,8 @@ pub enum Content {
     Ask(pb::Ask),
     /// A peer RPC response.
     Answer(pb::Answer),
+    /// A message that travels through other members.
+    Relayed(pb::Relayed),
 }
 
 /// The reason why an envelope was rejected.
@@ -89,6 +91,11 @@ pub fn encode_answer(ids: Ids, to: NodeId, answer: pb::Answer) -> Bytes {
     envelope(ids, to, pb::envelope::Body::Answer(answer))
 }
 
+/// Encodes a relayed message for the next member on its route.
+pub fn encode_relayed(ids: Ids, to: NodeId, relayed: pb::Relayed) -> Bytes {
+    envelope(ids, to, pb::envelope::Body::Relayed(relayed))
+}
+
 /// Decodes an envelope that must come from `from`. Returns the sender's peer URLs, if included, and the content.
 pub fn decode(bytes: &Bytes, ids: Ids, from: NodeId) -> Result<(Vec<String>, Content), Refused> {
     let refuse = |reason: String| Err(Refused(reason));
@@ -120,6 +127,7 @@ pub fn decode(bytes: &Bytes, ids: Ids, from: NodeId) -> Result<(Vec<String>, Con
         Some(pb::envelope::Body::SnapshotAck(ack)) => Content::SnapshotAck(ack),
         Some(pb::envelope::Body::Ask(ask)) => Content::Ask(ask),
         Some(pb::envelope::Body::Answer(answer)) => Content::Answer(answer),
+        Some(pb::envelope::Body::Relayed(relayed)) => Content::Relayed(relayed),
         None => return refuse("an empty envelope".into()),
     };
     Ok((envelope.from_urls, content))
@@ -277,7 +285,7 @@ pub fn send_all(context: &Context, published: &Published, messages: Vec<(NodeId,
         let (kind, bytes) = encode_raft(context.ids, &urls, to, message);
         mutant!(context.config.mutants, HeartbeatsBehindEntries, when kind == MessageKind::Heartbeat =>
             let kind = MessageKind::Append);
-        context.env.network.send(to, kind, bytes);
+        super::relay::send(context, to, kind, bytes);
     }
 }
 

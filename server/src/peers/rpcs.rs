@@ -16,7 +16,7 @@ use evenkeel_proto::store::MembershipChange;
 use evenkeel_raft::{NodeId, Term};
 use tokio::sync::oneshot;
 
-use super::message;
+use super::{message, relay};
 use crate::env::MessageKind;
 use crate::error::RequestError;
 use crate::member::Context;
@@ -69,7 +69,7 @@ impl PeerRpcs {
         }
         let _open = Open { peer_rpcs: self, id };
         let bytes = message::encode_ask(context.ids, to, pb::Ask { id, question: Some(question) });
-        context.env.network.send(to, MessageKind::Ask, bytes);
+        relay::send(context, to, MessageKind::Ask, bytes);
         // Shorter than the request timeout, so that there is time to retry after a lost response.
         let timeout = 2 * context.config.election_timeout;
         let answer = tokio::select! {
@@ -192,7 +192,7 @@ pub fn reply(context: &Context, to: NodeId, id: u64, said: Result<Said, RequestE
         Err(error) => (error.to_string(), None),
     };
     let bytes = message::encode_answer(context.ids, to, pb::Answer { id, error, answer });
-    context.env.network.send(to, MessageKind::Ask, bytes);
+    relay::send(context, to, MessageKind::Ask, bytes);
 }
 
 #[cfg(test)]

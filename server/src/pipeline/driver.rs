@@ -32,6 +32,7 @@ use crate::env::{Event, Inbound};
 use crate::error::RequestError;
 use crate::leader::LeaderTasks;
 use crate::member::Context;
+use crate::peers::relay::Prober;
 use crate::peers::rpcs::PeerRpcs;
 use crate::peers::snapshot::receive;
 use crate::peers::snapshot::send::Transfers;
@@ -111,6 +112,7 @@ pub struct Driver {
     applied_term: Term,
     loss: Loss,
     position_report: PositionReport,
+    prober: Prober,
 }
 
 impl Driver {
@@ -139,6 +141,7 @@ impl Driver {
             replication_stall: ReplicationStall::new(parts, &transfers),
             loss: Loss::new(context, raft.missing_entries()),
             position_report: PositionReport::new(parts, locations),
+            prober: Prober::default(),
             first_start: FirstStart::begin(context, shared, consensus, &raft),
             raft,
             context: parts.context.clone(),
@@ -271,6 +274,9 @@ impl Driver {
     }
 
     fn tick(&mut self) {
+        for input in self.prober.tick(&self.context, self.roster.members(), self.raft.soft_state()) {
+            self.raft.step(input);
+        }
         self.tick_core();
         self.roster.tick(&self.raft, &self.context);
         let now = self.context.now();

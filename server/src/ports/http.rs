@@ -1,6 +1,7 @@
 //! The plain HTTP endpoints, independent of the transport: maps a method, a path and a query to a response.
 //!
-//! Paths, bodies and status codes match etcd's, including the quoted `"true"` in `/health`, because probes, load
+//! Apart from `/reachability`, which etcd does not have, paths, bodies and status codes match etcd's,
+//! including the quoted `"true"` in `/health`, because probes, load
 //! balancers and dashboards parse them. One method differs from etcd: the health endpoints accept `HEAD` as well as
 //! `GET`, because load balancers use it.
 
@@ -87,7 +88,7 @@ pub async fn respond(
         (surface, path),
         (Surface::Client | Surface::Peer, "/version")
             | (Surface::Client | Surface::Metrics, "/metrics")
-            | (Surface::Client, "/debug/vars")
+            | (Surface::Client, "/debug/vars" | "/reachability")
             | (Surface::Peer, "/members" | "/downgrade/enabled")
     );
     let of_health = surface != Surface::Peer && (path == "/health" || Checks::find(path).is_some());
@@ -111,6 +112,7 @@ pub async fn respond(
         }
         "/health" => health(inspect, &query).await,
         "/debug/vars" => debug_vars(&inspect.facts()),
+        "/reachability" => Reply::json(&json!(inspect.reachability())),
         "/members" => members(&inspect.facts()),
         "/downgrade/enabled" => Reply::text(200, inspect.facts().downgrade_enabled.to_string()),
         _ => Checks::find(path).expect("the path was checked").run(inspect, &query).await,

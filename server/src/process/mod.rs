@@ -37,6 +37,7 @@ mod discovery;
 #[cfg(feature = "mutants")]
 mod failpoints;
 mod flags;
+mod http_client;
 mod import;
 mod log_lines;
 mod machine;

@@ -8,6 +8,7 @@ use futures_core::future::BoxFuture;
 use super::Dependencies;
 use super::etcd_peers::EtcdPeers;
 use super::maintenance::database_bytes;
+use super::reachability::Reachability;
 use crate::consensus::Consensus;
 use crate::disk::stored::Checkpoints;
 use crate::member::Context;
@@ -30,6 +31,10 @@ pub trait Inspect: Send + Sync + 'static {
     fn draining(&self) -> BoxFuture<'_, ()>;
     /// The record of the members that run etcd, if the implementation keeps one.
     fn etcd_peers(&self) -> Option<&EtcdPeers> {
+        None
+    }
+    /// The state of the links between members, if the implementation knows it.
+    fn reachability(&self) -> Option<Reachability> {
         None
     }
 }
@@ -146,5 +151,9 @@ impl Inspect for Inspector {
 
     fn etcd_peers(&self) -> Option<&EtcdPeers> {
         Some(&self.etcd_peers)
+    }
+
+    fn reachability(&self) -> Option<Reachability> {
+        Some(Reachability::of(&self.context, &self.shared))
     }
 }

@@ -22,6 +22,7 @@ mod maintenance;
 pub mod middleware;
 mod peers;
 mod range_stream;
+pub mod reachability;
 mod resources;
 mod sorted_stream;
 mod watch;

@@ -101,6 +101,7 @@ impl PeerService {
                 }
                 Said::VersionsTold(told)
             }
+            Question::LinkProbe(_) => unreachable!("the Raft driver handles probes"),
             Question::ValuesWanted(wanted) => Said::ValuesGiven(self.integrity.give_values(wanted).await),
             Question::StateWanted(wanted) => Said::StateComes(self.integrity.give_state(from, wanted).await?),
             Question::ChangeMembership(pb::ChangeMembership { change, term, caller }) => {

@@ -110,6 +110,9 @@ section! {
         check_quorum: bool = Some(true),
         /// Whether a member of a multi-member cluster shortens its first election timeout after it starts.
         tick_advance: bool = Some(true),
+        /// Whether members relay messages for each other where a direct link is broken. With `scn = 1`, the default is
+        /// false.
+        indirect_paths: bool = Some(true),
         /// Number of applied entries between checkpoints. The smaller of this value and `checkpoint_every` is used.
         snapshot_count: u64 = Some(10_000),
         /// Number of Raft log entries retained so that slow followers can catch up without a Raft snapshot.

@@ -68,7 +68,7 @@ pub use monitor::Watch;
 pub use monitor::{Monitor, Outcome, Violation, WhenTrigger};
 pub use problem::{Problem, nearest};
 pub use resolve::{Resolved, RunLength};
-pub use scenario::{Scenario, Seeds};
+pub use scenario::{Scenario, Seeds, VERSION};
 pub use section::KeyDoc;
 pub use select::{Link, MessageKind, Messages, Selector};
 pub use step::{Repeat, Step, Trigger};

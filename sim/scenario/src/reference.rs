@@ -18,9 +18,9 @@ This file is generated from the code; do not edit it. For an introduction with e
 
 ## File structure
 
-A scenario is one TOML file. It starts with `scn = 1` (the language version), `name` and an optional `about`. The
+A scenario is one TOML file. It starts with `scn = 2` (the language version), `name` and an optional `about`. The
 optional `opt_out` lists the default expectations and built-in checks to disable. It also accepts a check under the name
-that its failure prints. The sections are:
+that its failure prints. A file with `scn = 1` differs only in that `indirect_paths` is false by default. The sections are:
 
 | Section | Contents |
 |---|---|

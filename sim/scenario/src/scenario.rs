@@ -21,8 +21,8 @@ use crate::verb::{ActionSpec, covers};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// The version of the scenario language.
-pub const VERSION: i64 = 1;
+/// The newest version of the scenario language. Version 1 differs only in that `indirect_paths` is false by default.
+pub const VERSION: i64 = 2;
 /// The range of seeds that a scenario runs in each cell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seeds {
@@ -228,14 +228,14 @@ fn tables<'n>(cx: &mut Cx<'_>, root: &mut Reader<'n>, name: &str) -> &'n [Node] 
 
 fn read(cx: &mut Cx<'_>, node: &Node) -> Option<Scenario> {
     let mut root = Reader::new(cx, node, "the file")?;
-    read_version(cx, &mut root);
+    let version = read_version(cx, &mut root);
     let name = root.need(cx, "name").and_then(|node| cx.text(node, "a name").map(str::to_owned));
     let about = root.get("about").map_or(Some(String::new()), |node| cx.text(node, "a sentence").map(str::to_owned));
     let opt_out = root.get("opt_out").map_or(Some(Vec::new()), |node| read_opt_out(cx, node));
 
     let empty = Node { span: 0..0, tree: Tree::Table(Vec::new()) };
     let cluster_node = root.get("cluster").unwrap_or(&empty);
-    let cluster = read_cluster(cx, cluster_node);
+    let cluster = read_cluster(cx, cluster_node, version);
     let fallback = Cluster::defaults().expect("every key of the cluster has a default").open();
     let base = cluster.clone().unwrap_or(fallback);
     let matrix = root.get("matrix").map_or(Some(Matrix::default()), |node| matrix::read(cx, node, cluster_node, &base));
@@ -303,14 +303,15 @@ fn members_added(source: &Source, step: &Node) -> u64 {
     if changes.iter().any(|(change, _)| change.starts_with("add")) { times } else { 0 }
 }
 
-fn read_version(cx: &mut Cx<'_>, root: &mut Reader<'_>) {
+fn read_version(cx: &mut Cx<'_>, root: &mut Reader<'_>) -> i64 {
     match root.get("scn") {
         None => cx.problem(0..1, format!("a scenario must begin with `scn = {VERSION}`, the version of the language")),
-        Some(Node { tree: Tree::Integer(VERSION), .. }) => {}
+        Some(Node { tree: Tree::Integer(version @ 1..=VERSION), .. }) => return *version,
         Some(node) => {
             cx.problem(node.span.clone(), format!("unsupported version of the language: write `scn = {VERSION}`"))
         }
     }
+    VERSION
 }
 
 fn read_opt_out(cx: &mut Cx<'_>, node: &Node) -> Option<Vec<String>> {
@@ -324,11 +325,14 @@ fn read_opt_out(cx: &mut Cx<'_>, node: &Node) -> Option<Vec<String>> {
     Some(names.into_iter().map(|(name, _)| PROBES.old(name).to_owned()).collect())
 }
 
-fn read_cluster(cx: &mut Cx<'_>, node: &Node) -> Option<ClusterSpec> {
+fn read_cluster(cx: &mut Cx<'_>, node: &Node, version: i64) -> Option<ClusterSpec> {
     // The selectors of mutants are checked against the cluster size later, once the matrix is known.
     cx.names.nodes = cluster::NODES_MAX;
-    let spec = <Cluster as Field>::read(cx, node)?;
+    let mut spec = <Cluster as Field>::read(cx, node)?;
     let mut reader = Reader::new(cx, node, "[cluster]")?;
+    if version == 1 && reader.entry("indirect_paths").is_none() {
+        spec.indirect_paths = Field::open(false);
+    }
     cluster::check_limits(cx, &mut reader, &spec);
     Some(spec)
 }

@@ -76,7 +76,7 @@ fn refer(value: &mut Value, definitions: &[(&str, Value)]) {
 
 fn root() -> Value {
     let mut root = table(vec![
-        ("scn", "The version of the scenario language.", json!({ "const": VERSION })),
+        ("scn", "The version of the scenario language.", json!({ "enum": Vec::from_iter(1..=VERSION) })),
         ("name", "The scenario's name: the file name without `.toml`.", name()),
         ("about", "What the scenario does and checks.", json!({ "type": "string" })),
         ("opt_out", "Default expectations and built-in checks to disable.", {

@@ -310,7 +310,7 @@ fn read_link(cx: &mut Cx<'_>, node: &Node) -> Option<Link> {
 crate::field::words! {
     /// The type of a network message.
     pub enum MessageKind, "message type" {
-        /// Heartbeats and their responses.
+        /// Heartbeats, their responses, and the probes that test links.
         Heartbeat = "raft.heartbeat",
         /// Appended Raft log entries and their acknowledgements.
         Append = "raft.append",

@@ -1,5 +1,5 @@
 //! The mutants that `sim mutants --gate` must detect: every known bug, each mutant that no scenario detects, and those
-//! that test the generated runs with a single fault, a proxy, the Lock service or a migration.
+//! that test the generated runs with a single fault, a proxy, the Lock service, a migration or relaying.
 
 use evenkeel_raft::Mutant;
 
@@ -12,7 +12,7 @@ const DETECTIONS: &[(Mutant, u64, &str)] = &[
     (Mutant::ReadIndexReuse, 0, "linearizable"),
     (Mutant::ReadIndexNoTermCommit, 44, "linearizable"),
     (Mutant::ConfChangeUnapplied, 1591, "raft"),
-    (Mutant::WatchTimeTravel, 86, "watch"),
+    (Mutant::WatchTimeTravel, 129, "watch"),
     (Mutant::WatchStarvedLoss, 11, "watch"),
     (Mutant::ProgressUnsynced, 1321, "watch"),
     (Mutant::CompactDropsTombstone, 71, "state-hash"),
@@ -22,11 +22,11 @@ const DETECTIONS: &[(Mutant, u64, &str)] = &[
     (Mutant::DefragSkipsCi, 33, "state-hash"),
     (Mutant::OldLeaderRevokes, 0, "lease"),
     (Mutant::RenewAfterRevoke, 0, "lease"),
-    (Mutant::FutureWatch, 741, "watch"),
+    (Mutant::FutureWatch, 961, "watch"),
     (Mutant::TruncOnStaleAppend, 48, "raft"),
     (Mutant::AsyncAppendAba, 446, "panic"),
     (Mutant::PreVoteTermEcho, 1, "availability"),
-    (Mutant::FsyncRetry, 40, "ledger"),
+    (Mutant::FsyncRetry, 63, "ledger"),
     (Mutant::MidlogAsTorn, 16, "ledger"),
     (Mutant::SnapWalOrder, 0, "ledger"),
     (Mutant::AuthCacheStale, 0, "access"),
@@ -34,9 +34,9 @@ const DETECTIONS: &[(Mutant, u64, &str)] = &[
     (Mutant::ClientKeepsBlackHole, 0, "no call fails once that could be known"),
     (Mutant::ClientWatchHangs, 0, "no watch waits for the cut to heal"),
     (Mutant::ClientRepeatsWrite, 0, "linearizable"),
-    (Mutant::CheckpointHalfJoint, 644, "state-hash"),
+    (Mutant::CheckpointHalfJoint, 3624, "state-hash"),
     (Mutant::WindowKeepsBytes, 1, "resources"),
-    (Mutant::TokenOutlivesPassword, 100, "access"),
+    (Mutant::TokenOutlivesPassword, 119, "access"),
     (Mutant::AlarmAllowsGrants, 134, "rejections"),
     (Mutant::BacklogTooEarly, 13, "rejections"),
     (Mutant::QuotaReachedEarly, 6, "rejections"),
@@ -72,7 +72,7 @@ const DETECTIONS: &[(Mutant, u64, &str)] = &[
     (Mutant::ParkedRequestStays, 94, "recovery"),
     (Mutant::ApplySkipsRepair, 4, "recovery"),
     (Mutant::WaiterWinsWithoutKey, 63, "locks"),
-    (Mutant::ProxyReadsLocally, 45, "linearizable"),
+    (Mutant::ProxyReadsLocally, 58, "linearizable"),
     (Mutant::ProxyResumeSkipsRevision, 24, "watch"),
     (Mutant::ProxyProgressOvertakes, 24, "watch"),
     (Mutant::ImportDropsTail, 96, "ledger"),
@@ -81,6 +81,10 @@ const DETECTIONS: &[(Mutant, u64, &str)] = &[
     (Mutant::ImportAppliesTail, 96, "recovery"),
     (Mutant::ImportIgnoresChange, 281, "recovery"),
     (Mutant::ImportDatesLeases, 96, "state-hash"),
+    (Mutant::RelayAlsoSendsDirectly, 10, "linearizable"),
+    (Mutant::RelayCountsAsSender, 70, "single fault: n2 serves its clients"),
+    (Mutant::RelayReversesLinks, 10, "single fault: n1 serves its clients"),
+    (Mutant::RelayRouteStays, 10, "resources"),
 ];
 
 /// Returns the first seed to try and the check that must fail, if the gate must detect this mutant.

@@ -122,7 +122,7 @@ impl Draft {
     pub fn text(&self) -> String {
         let mut out = String::new();
         let mut line = |text: &str| writeln!(out, "{text}").expect("writing to a string cannot fail");
-        line("scn = 1");
+        line(&format!("scn = {}", evenkeel_scenario::VERSION));
         line(&format!("name = {}", quote(&self.name)));
         line(&format!("about = {}", quote(&self.about)));
         let seeds = Table::new().with("first", self.seed).with("count", 1);

@@ -7,10 +7,10 @@
 //! Faults are sampled independently. Clustering them around one time and one member detects fewer mutants.
 
 use super::choice::{Choices, ms, ms_range, share};
-use super::corruption;
 use super::draft::{Draft, Table};
 use super::knobs::Frame;
 use super::profile::Family;
+use super::{corruption, partial};
 
 /// The strength, and the typical duration in milliseconds, for profiles that do not sample them.
 const PLAIN: (f64, f64) = (0.15, 500.0);
@@ -46,6 +46,10 @@ pub(super) fn steps(frame: &Frame, swarm: bool, choices: &mut Choices) -> Vec<Ta
             Family::Stalls => stall,
             Family::Corruption => {
                 steps.extend(corruption::steps(frame, choices));
+                continue;
+            }
+            Family::Partial => {
+                steps.extend(partial::steps(frame, choices));
                 continue;
             }
             Family::Membership | Family::Transfer | Family::Maintenance | Family::Releases => continue,

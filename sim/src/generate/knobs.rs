@@ -102,6 +102,10 @@ pub(super) fn cluster(frame: &Frame, swarm: bool, choices: &mut Choices) -> Tabl
     if choices.chance("tick_advance", 0.3) {
         table.set("tick_advance", false);
     }
+    // Raft must also survive the partial partitions that relaying would hide.
+    if !frame.has(Family::Partial) && choices.chance("indirect_paths", 0.3) {
+        table.set("indirect_paths", false);
+    }
     if swarm {
         small_thresholds(&mut table, choices);
         // The intermediate state of a membership change lasts only milliseconds. To capture it, a checkpoint must not

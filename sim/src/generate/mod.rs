@@ -31,6 +31,7 @@ mod locks;
 mod migration;
 mod misbehavior;
 mod operations;
+mod partial;
 pub mod profile;
 mod proxy;
 mod quota;

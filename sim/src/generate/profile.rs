@@ -40,11 +40,13 @@ pub enum Family {
     Clients,
     /// The newest write of one member's WAL is corrupted.
     Corruption,
+    /// Single links fail and recover repeatedly.
+    Partial,
 }
 
 impl Family {
     /// Every family, with the probability that the default profile enables it for a seed.
-    pub const ALL: [(Family, f64); 17] = [
+    pub const ALL: [(Family, f64); 18] = [
         (Family::Cuts, 0.5),
         (Family::Mess, 0.5),
         (Family::Crash, 0.5),
@@ -62,12 +64,14 @@ impl Family {
         (Family::Releases, 0.1),
         (Family::Clients, 0.3),
         (Family::Corruption, 0.25),
+        (Family::Partial, 0.2),
     ];
 
     /// Whether the family applies to a cluster of this size.
     pub fn fits(self, nodes: u64) -> bool {
         match self {
             Family::Cuts | Family::Mess | Family::Transfer => nodes > 1,
+            Family::Partial => nodes > 2,
             _ => true,
         }
     }
@@ -119,7 +123,11 @@ pub(super) const SPECIAL: [&str; 4] = ["power", "membership", "watch", "lease"];
 /// The profiles whose runs come from `single_fault.rs`, which ignores the other fields.
 pub(super) const SINGLE_FAULT: &str = "single-fault";
 pub(super) const RARE: &str = "rare";
+pub(super) const TOPOLOGIES: &str = "topologies";
 pub(super) const OPERATIONS: &str = "operations";
+
+/// The profile for flapping partial partitions.
+pub(super) const PARTIAL: &str = "partial";
 
 /// Enables the common features in every seed. About two thirds of swarm seeds omit at least one of any two common
 /// features, and so miss the bugs that need both.
@@ -142,6 +150,7 @@ pub(super) const PLAIN: Profile = Profile {
         (Family::Points, 1.0),
         (Family::Stalls, 1.0),
         (Family::Releases, 0.0),
+        (Family::Partial, 0.0),
     ],
     swarm: false,
     plain: 0.0,
@@ -218,6 +227,32 @@ pub const PROFILES: &[Profile] = &[
         families: &[(Family::Releases, 1.0), (Family::Membership, 0.1)],
         ..PREFERRING
     },
+    Profile {
+        name: PARTIAL,
+        about: "flapping partial partitions, with few other faults and a light workload",
+        nodes: &[(3, 6.0), (4, 1.0), (5, 3.0), (7, 0.3)],
+        families: &[
+            (Family::Partial, 1.0),
+            (Family::Cuts, 0.2),
+            (Family::Mess, 0.3),
+            (Family::Crash, 0.3),
+            (Family::Power, 0.15),
+            (Family::Pause, 0.2),
+            (Family::SlowDisk, 0.1),
+            (Family::BadDisk, 0.05),
+            (Family::Rot, 0.0),
+            (Family::Clock, 0.2),
+            (Family::Membership, 0.15),
+            (Family::Points, 0.1),
+            (Family::Stalls, 0.1),
+            (Family::Releases, 0.0),
+            (Family::Clients, 0.1),
+            (Family::Corruption, 0.05),
+        ],
+        calm: 0.9,
+        ..PREFERRING
+    },
+    Profile { name: TOPOLOGIES, about: "partial partitions that must not interrupt service for long", ..PREFERRING },
     Profile {
         name: SINGLE_FAULT,
         about: "one fault at a time, with strict limits on its effect on clients",

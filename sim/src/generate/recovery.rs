@@ -25,9 +25,9 @@ const RESTORE_MS: f64 = 10_000.0;
 /// The fraction of the runs with three or more members in which the data of one member is corrupted.
 const DIVERGES: f64 = 0.1;
 /// The families that never end a member's process.
-const KEEP_RUNNING: [Family; 9] = {
+const KEEP_RUNNING: [Family; 10] = {
     use Family::*;
-    [Cuts, Mess, Pause, SlowDisk, Clock, Transfer, Maintenance, Stalls, Clients]
+    [Cuts, Mess, Pause, SlowDisk, Clock, Transfer, Maintenance, Stalls, Clients, Partial]
 };
 
 /// Decides whether one member's data is corrupted, and if so disables the families that end processes.

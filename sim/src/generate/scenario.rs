@@ -6,7 +6,7 @@ use evenkeel_scenario::cluster::MutantList;
 use super::choice::{Choices, ms};
 use super::draft::{Draft, Table};
 use super::knobs::{Frame, cluster};
-use super::profile::{Family, PLAIN, Profile, SPECIAL};
+use super::profile::{Family, PARTIAL, PLAIN, Profile, SPECIAL};
 use super::single_fault;
 use super::{corruption, faults, load, locks, misbehavior, operations, proxy, quota, recovery, users};
 
@@ -71,8 +71,10 @@ pub fn draft(profile: &Profile, seed: u64, planted: &MutantList) -> Draft {
         profile
     };
     let mut frame = Frame::draw(profile, choices);
-    let diverges = recovery::plan_divergence(&mut frame, choices);
-    let stalls = misbehavior::plan_stall(&mut frame, choices);
+    // The other profiles combine partial partitions with all features. This one leaves them out, to make more runs.
+    let has_features = profile.name != PARTIAL;
+    let diverges = has_features && recovery::plan_divergence(&mut frame, choices);
+    let stalls = has_features && misbehavior::plan_stall(&mut frame, choices);
     let mut cluster = cluster(&frame, profile.swarm, choices);
     if let Some(plants) = planted.toml() {
         cluster.set("mutants", plants);
@@ -105,16 +107,20 @@ pub fn draft(profile: &Profile, seed: u64, planted: &MutantList) -> Draft {
         clients,
         steps,
     };
-    users::add(&mut draft, &frame, choices);
-    locks::add(&mut draft, &frame, choices);
-    recovery::add(&mut draft, &frame, diverges, choices);
-    misbehavior::add(&mut draft, &frame, stalls, choices);
-    faults::lose_entries(&mut draft, &frame, choices);
-    quota::add(&mut draft, &frame, choices);
-    proxy::add(&mut draft, choices);
-    super::migration::add(&mut draft, &frame, choices);
+    if has_features {
+        users::add(&mut draft, &frame, choices);
+        locks::add(&mut draft, &frame, choices);
+        recovery::add(&mut draft, &frame, diverges, choices);
+        misbehavior::add(&mut draft, &frame, stalls, choices);
+        faults::lose_entries(&mut draft, &frame, choices);
+        quota::add(&mut draft, &frame, choices);
+        proxy::add(&mut draft, choices);
+        super::migration::add(&mut draft, &frame, choices);
+    }
     reconcile(&mut draft);
-    super::bandwidth::add(&mut draft, &frame, choices);
+    if has_features {
+        super::bandwidth::add(&mut draft, &frame, choices);
+    }
     if draft.run.get("settle").is_none() && !choices.chance("patient/busy", FULL_LOAD_FRACTION) {
         draft.clients.iter_mut().for_each(load::slow_down_after_recovery);
     }
@@ -235,7 +241,7 @@ pub(super) fn timed_verbs(steps: &[Table]) -> Vec<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::generate::profile::{OPERATIONS, PROFILES, RARE, SINGLE_FAULT};
+    use crate::generate::profile::{OPERATIONS, PROFILES, RARE, SINGLE_FAULT, TOPOLOGIES};
     use evenkeel_scenario::Decisions;
 
     /// Enough for every combination of two families to occur.
@@ -304,6 +310,7 @@ mod tests {
         assert!(abouts(SINGLE_FAULT, 0..100).is_subset(&abouts("default", 1_234..1_234 + 105)));
         assert!(abouts(OPERATIONS, 0..100).is_subset(&abouts("default", 1_234..1_234 + 150)));
         assert!(abouts(RARE, 0..100).is_subset(&abouts("default", 1_234..1_234 + 225)));
+        assert!(abouts(TOPOLOGIES, 0..100).is_subset(&abouts("default", 1_234..1_234 + 150)));
     }
 
     #[test]

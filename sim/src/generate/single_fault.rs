@@ -3,7 +3,7 @@
 //! When faults overlap, a checker can only require that the cluster recovers eventually. A broken mechanism that only shortens an
 //! outage, such as fast failover or a leadership transfer, then goes unnoticed. With one fault, the size of the outage is known.
 //!
-//! [`elections`] has the faults that concern campaigns, and [`healthy`] the runs without a fault.
+//! [`elections`] has the faults that concern campaigns, [`partial`] the partial partitions, and [`healthy`] the runs without a fault.
 //!
 //! Times are in election timeouts. The network and the disks are fast compared with that, so an outage of one election timeout is
 //! clearly different from a few round trips.
@@ -11,12 +11,13 @@
 mod elections;
 mod healthy;
 mod operations;
+mod partial;
 mod rare;
 
 use super::choice::{Choices, ms};
 use super::draft::{Draft, Table};
 use super::load;
-use super::profile::{OPERATIONS, Profile, RARE, SINGLE_FAULT};
+use super::profile::{OPERATIONS, Profile, RARE, SINGLE_FAULT, TOPOLOGIES};
 use super::scenario::reconcile;
 
 /// The prefix of the IDs of the strict expectations.
@@ -85,10 +86,11 @@ struct Series {
     situations: &'static [(&'static str, Fault)],
 }
 
-const SERIES: [Series; 3] = [
+const SERIES: [Series; 4] = [
     Series { profile: SINGLE_FAULT, seeds: (5, 2), situations: &FAULTS },
     Series { profile: RARE, seeds: (15, 8), situations: &rare::SITUATIONS },
     Series { profile: OPERATIONS, seeds: (15, 4), situations: &operations::SITUATIONS },
+    Series { profile: TOPOLOGIES, seeds: (30, 10), situations: &partial::SITUATIONS },
 ];
 
 /// Generates the run of a seed that belongs to a series. `draft` has only its name, its seed and its mutants. The seeds of a

@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     const SCRIPT: &str = r#"
-        scn = 1
+        scn = 2
         name = "script"
         about = "A leader is killed, and who knows what else happens."
         [cluster]

@@ -1,6 +1,7 @@
-//! Partial decoding of peer messages. Only the fields that the durability check needs are read.
+//! Partial decoding of peer messages. Only the fields that the checkers need are read.
 
-use evenkeel_proto::peer::{VoteRequest, VoteResponse};
+use bytes::Bytes;
+use evenkeel_proto::peer::{Relayed, VoteRequest, VoteResponse};
 use prost::Message;
 
 /// The part of an `Envelope` that the durability check needs, with the same field numbers. Entries and addresses are
@@ -11,6 +12,28 @@ pub(super) struct EnvelopePeek {
     pub to: u64,
     #[prost(message, optional, tag = "4")]
     pub raft: Option<RaftPeek>,
+}
+
+/// The part of an `Envelope` that shows whether it belongs to relaying.
+#[derive(Clone, PartialEq, Message)]
+struct RelayPeek {
+    #[prost(uint64, tag = "2")]
+    from: u64,
+    #[prost(message, optional, tag = "7")]
+    request: Option<Anything>,
+    #[prost(message, optional, tag = "9")]
+    relayed: Option<Relayed>,
+}
+
+/// Returns the envelope inside a relayed message, if `bytes` is the first hop, which its original sender makes.
+pub(super) fn original_of_first_hop(bytes: &Bytes) -> Option<Bytes> {
+    let RelayPeek { from, relayed, .. } = RelayPeek::decode(bytes.clone()).ok()?;
+    relayed.filter(|relayed| relayed.route.first() == Some(&from)).map(|relayed| relayed.envelope)
+}
+
+/// Whether an envelope holds a relayed message or a request outside Raft, such as a probe.
+pub fn is_request_or_relayed(bytes: &Bytes) -> bool {
+    RelayPeek::decode(bytes.clone()).is_ok_and(|peek| peek.request.is_some() || peek.relayed.is_some())
 }
 
 /// The corresponding part of a `Raft` message. At most one of the optional fields is set.
@@ -49,6 +72,18 @@ mod tests {
     use evenkeel_proto::peer::{
         AppendAccepted, AppendRejected, Envelope, Heartbeat, HeartbeatResponse, Raft, ReadRequest, envelope,
     };
+
+    #[test]
+    fn only_the_first_hop_of_a_relayed_message_shows_its_original() {
+        let hop = |from| {
+            let relayed = Relayed { route: vec![1, 2, 3], kind: 0, envelope: "original".into() };
+            let body = Some(envelope::Body::Relayed(relayed));
+            Bytes::from(Envelope { from, body, ..Envelope::default() }.encode_to_vec())
+        };
+        assert_eq!(original_of_first_hop(&hop(1)), Some("original".into()));
+        assert_eq!(original_of_first_hop(&hop(2)), None);
+        assert!(is_request_or_relayed(&hop(2)) && !is_request_or_relayed(&Bytes::new()));
+    }
 
     #[test]
     fn a_glimpse_sees_what_an_envelope_says() {

@@ -18,7 +18,7 @@ pub mod divergence;
 pub mod event_index;
 pub(crate) mod failpoints;
 #[cfg(any(madsim, test))]
-mod message_peek;
+pub mod message_peek;
 pub mod names;
 pub mod ops_text;
 pub mod run_log;

@@ -6,8 +6,9 @@ use evenkeel_check::OpId;
 use evenkeel_check::history::words::{keys, list};
 use evenkeel_check::history::*;
 use evenkeel_proto::etcdserverpb as pb;
+use evenkeel_proto::peer::ask::Question;
 use evenkeel_proto::peer::raft::Body as Raft;
-use evenkeel_proto::peer::{Envelope, envelope};
+use evenkeel_proto::peer::{Ask, Envelope, envelope};
 use evenkeel_raft::Payload;
 use prost::Message as _;
 use serde_json::{Value as Json, json};
@@ -177,6 +178,21 @@ pub fn message(raw: &Bytes, names: &Names) -> Json {
         }
         Ok(Envelope { body: Some(envelope::Body::SnapshotAck(it)), .. }) => {
             ("snapshot taken", 0, format!("up to byte {} {}", it.received, it.error), Vec::new())
+        }
+        Ok(Envelope { body: Some(envelope::Body::Relayed(it)), .. }) => {
+            let route = Vec::from_iter(it.route.iter().map(|id| format!("n{}", names.number(*id)))).join(" > ");
+            let mut detail = message(&it.envelope, names);
+            detail["text"] = format!("relayed {route} {}", detail["text"].as_str().unwrap_or_default()).trim().into();
+            return detail;
+        }
+        Ok(Envelope {
+            body: Some(envelope::Body::Ask(Ask { question: Some(Question::LinkProbe(it)), .. })), ..
+        }) => {
+            let name = |id: &u64| format!("n{}", names.number(*id));
+            let incomplete = it.reports.iter().filter(|report| report.misses_members).map(|report| {
+                format!("{} hears [{}]", name(&report.member), Vec::from_iter(report.heard.iter().map(name)).join(", "))
+            });
+            ("probe", 0, Vec::from_iter(incomplete).join("; "), Vec::new())
         }
         Ok(Envelope { body: Some(envelope::Body::Ask(_)), .. }) => ("question", 0, String::new(), Vec::new()),
         Ok(Envelope { body: Some(envelope::Body::Answer(it)), .. }) => ("answer", 0, it.error, Vec::new()),

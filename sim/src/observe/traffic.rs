@@ -9,7 +9,7 @@ use evenkeel_scenario::renamed::KEYWORDS;
 use prost::Message;
 use serde_json::json;
 
-use super::message_peek::{Accepted, EnvelopePeek, RaftPeek};
+use super::message_peek::{Accepted, EnvelopePeek, RaftPeek, original_of_first_hop};
 use super::names::Names;
 use super::run_log::{RunLog, SENT};
 use super::trace_text;
@@ -73,6 +73,9 @@ fn promised(run_log: &RunLog, names: &Names, member: MemberId, kind: MessageKind
         return;
     }
     let Ok(EnvelopePeek { to, raft: Some(said) }) = EnvelopePeek::decode(&bytes[..]) else {
+        if let Some(original) = original_of_first_hop(bytes) {
+            promised(run_log, names, member, kind, &original);
+        }
         return;
     };
     let term = Term(said.term);

@@ -28,7 +28,7 @@ use crate::disk::records::Rebuild;
 use crate::env::{Event, MessageKind};
 use crate::member::space::FreeSpace;
 use crate::member::{Context, failpoint};
-use crate::peers::message;
+use crate::peers::{message, relay};
 use crate::release;
 use crate::state::received::ReceivedSnapshot;
 use crate::state::shared::Shared;
@@ -171,7 +171,7 @@ impl Receiver {
 
 fn acknowledge(context: &Context, to: NodeId, ack: pb::SnapshotAck) {
     let bytes = message::encode_ack(context.ids, to, ack);
-    context.env.network.send(to, MessageKind::Snapshot, bytes);
+    relay::send(context, to, MessageKind::Snapshot, bytes);
 }
 
 struct Task {

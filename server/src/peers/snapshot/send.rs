@@ -34,7 +34,7 @@ use crate::consensus::input::Input;
 use crate::disk::records;
 use crate::env::{Event, MessageKind};
 use crate::member::{Context, failpoint};
-use crate::peers::message;
+use crate::peers::{message, relay};
 use crate::state::State;
 use crate::state::shared::Shared;
 use crate::state::values::ValueReader;
@@ -295,7 +295,7 @@ impl Sender {
             last: piece.last,
         };
         let bytes = message::encode_chunk(self.context.ids, self.to, chunk);
-        self.context.env.network.send(self.to, MessageKind::Snapshot, bytes);
+        relay::send(&self.context, self.to, MessageKind::Snapshot, bytes);
         Ok(())
     }
 

@@ -1,28 +1,31 @@
 //! Handles input from the network: records contact with peers, filters their messages, and dispatches them.
 
+use std::fmt::Display;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use evenkeel_raft::NodeId;
+use evenkeel_proto::peer::Ask;
+use evenkeel_proto::peer::ask::Question;
 use evenkeel_raft::message::{Body, Message};
 use evenkeel_raft::ready::Input as RaftInput;
+use evenkeel_raft::{NodeId, mutant};
 
 use super::Driver;
 use crate::cluster::{query, version};
 use crate::env::Inbound;
 use crate::integrity::contradiction;
 use crate::member::space::FreeSpace;
-use crate::peers::message;
+use crate::peers::{message, relay};
 use crate::pipeline::parking::Parked;
 
 impl Driver {
     pub(super) fn inbound(&mut self, inbound: Inbound) {
         match inbound {
+            // This concerns only the direct link.
+            Inbound::Down { peer } if self.context.links().is_some_and(|links| links.routes().contains_key(&peer)) => {}
             Inbound::Down { peer } => self.raft.step(RaftInput::Unreachable { peer }),
             Inbound::Reset { peer } => self.peer_exited(peer),
-            Inbound::Message { from, bytes } => {
-                self.message(from, &bytes);
-            }
+            Inbound::Message { from, bytes } => self.message(from, &bytes, None),
             Inbound::Query { bytes, reply } => {
                 self.loss.note_replacement(&self.raft, &self.roster, &bytes);
                 query::answer(&self.membership, &self.raft, bytes, reply);
@@ -30,20 +33,47 @@ impl Driver {
         }
     }
 
-    fn message(&mut self, from: NodeId, bytes: &Bytes) {
+    fn reject(&mut self, from: NodeId, reason: impl Display) {
+        if self.roster.may_log_refusal(self.context.now()) {
+            tracing::warn!(%reason, peer = %from, "dropped a message from a peer");
+        }
+    }
+
+    /// Handles a message from `from`. `last_relay` is the member that has passed it on, unless it has arrived directly.
+    fn message(&mut self, from: NodeId, bytes: &Bytes, last_relay: Option<NodeId>) {
         let now = self.context.now();
-        let content = match message::decode(bytes, self.context.ids, from) {
-            Ok((urls, content)) if self.roster.admits(&self.context, &self.consensus, from, &urls) => content,
-            refused => {
-                if self.roster.may_log_refusal(now) {
-                    let reason = refused
-                        .err()
-                        .map_or_else(|| "the sender is not a member of this cluster".into(), |e| e.to_string());
-                    tracing::warn!(%reason, peer = %from, "dropped a message from a peer");
+        let (urls, content) = match message::decode(bytes, self.context.ids, from) {
+            Ok(decoded) => decoded,
+            Err(reason) => return self.reject(from, reason),
+        };
+        // Probes and relayed messages say nothing about their carrier's part in Raft, so they do not count as contact.
+        let content = match content {
+            message::Content::Ask(Ask { question: Some(Question::LinkProbe(probe)), .. }) => {
+                if let Some(mut links) = self.context.links().filter(|_| last_relay.is_none()) {
+                    links.received_probe(from, probe);
                 }
                 return;
             }
+            message::Content::Relayed(relayed) if last_relay.is_none() => {
+                return match relay::received(&self.context, from, relayed) {
+                    Ok(Some((sender, bytes))) => self.message(sender, &bytes, Some(from)),
+                    Ok(None) => {}
+                    Err(reason) => self.reject(from, reason),
+                };
+            }
+            content => content,
         };
+        if !self.roster.admits(&self.context, &self.consensus, from, &urls) {
+            return self.reject(from, "the sender is not a member of this cluster");
+        }
+        if let message::Content::Raft(Message { body: Body::Heartbeat { .. } | Body::HeartbeatResponse { .. }, .. }) =
+            content
+            && last_relay.is_none()
+        {
+            relay::received_heartbeat(&self.context, from, bytes);
+        }
+        mutant!(self.context.config.mutants, RelayCountsAsSender, when last_relay.is_some() =>
+            let from = last_relay.unwrap_or(from));
         self.roster.contacts().heard(from, now);
         match content {
             // A new member neither votes nor accepts entries before a quorum has recorded its start.
@@ -77,6 +107,7 @@ impl Driver {
             message::Content::SnapshotAck(ack) => self.transfers.acknowledged(from, ack),
             message::Content::Ask(question) => (self.answer)(from, question),
             message::Content::Answer(answer) => self.peer_rpcs.answered(from, answer),
+            message::Content::Relayed(_) => self.reject(from, "a relayed message inside another one"),
         }
     }
 

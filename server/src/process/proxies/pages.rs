@@ -1,25 +1,16 @@
 //! The plain HTTP endpoints of the gRPC proxy: health checks, its own metrics, and those of a member.
 
-use std::error::Error;
 use std::sync::Arc;
-use std::time::Duration;
 
-use bytes::Bytes;
 use evenkeel::proxy::Proxy;
 use evenkeel::transport::connection::HttpHandler;
-use evenkeel::transport::dial;
 use evenkeel::transport::tls::Tls;
-use evenkeel_proto::url::Url;
 use futures_core::future::BoxFuture;
-use http_body_util::{BodyExt, Empty, Limited};
-use hyper::header::{CONTENT_TYPE, HOST};
+use hyper::header::CONTENT_TYPE;
 use hyper::{Method, Request, Response};
-use hyper_util::rt::TokioIo;
 use serde_json::json;
 
-/// The timeout and the size limit for fetching the metrics of one member.
-const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
-const FETCH_BYTES_MAX: usize = 16 << 20;
+use crate::process::http_client;
 
 const TEXT: &str = "text/plain; charset=utf-8";
 const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -55,32 +46,14 @@ impl Pages {
             "/metrics" => {
                 let mut failures = String::new();
                 for url in self.proxy.endpoints() {
-                    match tokio::time::timeout(FETCH_TIMEOUT, self.fetch_metrics(&url)).await {
-                        Ok(Ok(metrics)) => return (200, METRICS, metrics),
-                        Ok(Err(error)) => failures += &format!("{url}: {error}\n"),
-                        Err(late) => failures += &format!("{url}: {late}\n"),
+                    match http_client::get(&url, "/metrics", &self.tls).await {
+                        Ok(metrics) => return (200, METRICS, metrics),
+                        Err(error) => failures += &format!("{url}: {error}\n"),
                     }
                 }
                 (503, TEXT, format!("cannot fetch the metrics of any member\n{failures}"))
             }
             _ => (404, TEXT, "404 page not found\n".into()),
         }
-    }
-
-    async fn fetch_metrics(&self, url: &str) -> Result<String, Box<dyn Error + Send + Sync>> {
-        let stream = dial::connect(url, Some(&self.tls)).await?;
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-        let request = Request::get("/metrics").header(HOST, Url::of(url).host()).body(Empty::<Bytes>::new())?;
-        let fetching = async move {
-            let response = sender.send_request(request).await?;
-            if !response.status().is_success() {
-                return Err(response.status().to_string().into());
-            }
-            Ok(String::from_utf8(
-                Limited::new(response.into_body(), FETCH_BYTES_MAX).collect().await?.to_bytes().into(),
-            )?)
-        };
-        // The connection ends when the request has, because that drops `sender`.
-        futures_util::future::join(fetching, connection).await.0
     }
 }

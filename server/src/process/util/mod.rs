@@ -1,5 +1,5 @@
-//! `evenkeel util`: offline tools that work on files and need no running member. The commands for snapshot files are
-//! compatible with `etcdutl`.
+//! `evenkeel util`: tools for operators, most of which work on files and need no running member. The commands for
+//! snapshot files are compatible with `etcdutl`.
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
@@ -8,11 +8,13 @@
 
 mod check;
 mod completion;
+mod connection;
 mod directory;
 mod export;
 mod manual;
 mod preflight;
 mod prepare;
+mod reachability;
 mod restore;
 mod status;
 mod table;
@@ -34,7 +36,7 @@ const MIGRATE_INSTEAD: &str =
 const BBOLT_INSTEAD: &str =
     "an Evenkeel data directory has no bbolt file; `etcdctl snapshot save` creates one that etcd's tools can read";
 
-/// Offline tools for snapshot files and the data directories of stopped members.
+/// Tools for snapshot files, the data directories of stopped members, and checks of a running cluster.
 #[derive(Parser)]
 #[command(name = "util", infer_subcommands = true, args_override_self = true)]
 struct Util {
@@ -89,6 +91,9 @@ enum Command {
     PrepareImport(prepare::Prepare),
     /// Convert the data directory of a stopped member, so that etcd starts on it as the same member.
     ExportEtcd(directory::DataDir),
+    /// Print which members of a running cluster reach each other directly, through other members or not at all. Exits
+    /// with status 1 unless all links are direct.
+    Reachability(connection::Connection),
     /// Print the hash of a snapshot file's key-value history, as `etcdctl endpoint hashkv` does for a member. Needs
     /// about as much memory as the size of the file.
     Hashkv {
@@ -189,6 +194,7 @@ async fn run(command: Command, called: &'static str, format: status::Format) -> 
         Command::Preflight(preflight) => preflight.run(format).await,
         Command::PrepareImport(prepare) => prepare.run().await,
         Command::ExportEtcd(dir) => export::run(dir.path()).await,
+        Command::Reachability(connection) => reachability::run(&connection, format).await,
         Command::Hashkv { file, rev } => status::print_hash(&file, rev, format).await,
         Command::Defrag { data_dir } => {
             let shown = data_dir.display();

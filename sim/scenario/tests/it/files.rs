@@ -234,3 +234,23 @@ fn a_name_that_became_a_word_later_still_means_its_member() {
         );
     }
 }
+
+#[test]
+fn relaying_is_off_by_default_only_in_version_1_and_a_resolved_file_keeps_the_setting() {
+    for (version, rest, expected) in [
+        (1, "", false),
+        (1, "[cluster]\nnodes = 5", false),
+        (1, "[cluster]\nindirect_paths = true", true),
+        (1, "[matrix]\nindirect_paths = [true]", true),
+        (2, "", true),
+        (2, "[cluster]\nindirect_paths = false", false),
+    ] {
+        let resolve = |text: &str| {
+            let scenario = load(text, "x.toml");
+            scenario.resolve(&scenario.cells()[0], &mut Decisions::new(0))
+        };
+        let run = resolve(&format!("scn = {version}\nname = 'x'\n{rest}"));
+        assert_eq!(run.cluster.indirect_paths, expected, "{version} {rest}");
+        assert_eq!(resolve(&run.to_toml()).cluster.indirect_paths, expected, "{version} {rest}");
+    }
+}

@@ -41,7 +41,7 @@ fn headers_that_are_incomplete_or_unknown() {
     check(
         "",
         expect![[r#"
-            x.toml:1:1: a scenario must begin with `scn = 1`, the version of the language
+            x.toml:1:1: a scenario must begin with `scn = 2`, the version of the language
              1 | 
                | ^
             x.toml:1:1: the file needs the key `name`
@@ -49,10 +49,10 @@ fn headers_that_are_incomplete_or_unknown() {
                | ^"#]],
     );
     check(
-        "scn = 2\nname = \"x\"",
+        "scn = 3\nname = \"x\"",
         expect![[r#"
-            x.toml:1:7: unsupported version of the language: write `scn = 1`
-             1 | scn = 2
+            x.toml:1:7: unsupported version of the language: write `scn = 2`
+             1 | scn = 3
                |       ^"#]],
     );
     check(

@@ -104,7 +104,7 @@ fn slips_are_refused_where_they_stand() {
     let expect = |rest: &str| format!("[[expect]]\nid = \"e\"\n{rest}\n");
     for (text, place) in [
         ("[clutser]\n".to_owned(), ""),
-        ("scn = 2\n".to_owned(), "/scn"),
+        ("scn = 3\n".to_owned(), "/scn"),
         ("opt_out = [\"linearisable\"]\n".to_owned(), "/opt_out"),
         ("[cluster]\nnodse = 3\n".to_owned(), "/cluster"),
         ("[cluster]\nnodes = \"three\"\n".to_owned(), "/cluster/nodes"),

@@ -40,13 +40,13 @@ pub struct Process {
 
 impl Process {
     /// Starts a program and appends its standard error to the file `log`.
-    pub fn start(program: &Path, arguments: &[String], log: &Path) -> io::Result<Process> {
+    pub fn start(program: &Path, arguments: &[String], variables: &[(&str, &str)], log: &Path) -> io::Result<Process> {
         let file = File::options().append(true).create(true).open(log)?;
         let mut command = Command::new(program);
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("ETCD_")) {
             command.env_remove(name);
         }
-        command.args(arguments).stdin(Stdio::null()).stdout(Stdio::null()).stderr(file);
+        command.args(arguments).envs(variables.iter().copied()).stdin(Stdio::null()).stdout(Stdio::null()).stderr(file);
         dies_with_its_parent(&mut command);
         let child = tokio::process::Command::from(command).spawn()?;
         let pid = child.id().and_then(|id| Pid::from_raw(id as i32)).expect("the child has not been reaped yet");

@@ -171,6 +171,9 @@ impl Cluster for ProcessCluster {
         *machine.incarnation.lock().expect("one thread") = Some(incarnation.clone());
         let before = machine.before.lock().expect("one thread").take();
         let (server, arguments) = (self.env.server.clone(), self.arguments(number));
+        // An older release ignores an unknown variable, but rejects an unknown flag.
+        let variables =
+            Vec::from_iter((!self.settings.indirect_paths).then_some(("ETCD_PEER_INDIRECT_PATHS", "false")));
         let log = self.directory.path().join(format!("{}.log", name(number)));
         let (observer, run_log, port) = (Arc::clone(&machine.observer), self.run_log.clone(), machine.client);
         let connection =
@@ -179,7 +182,7 @@ impl Cluster for ProcessCluster {
             if let Some(before) = before {
                 let _ = before.ended().wait_for(Option::is_some).await;
             }
-            let process = match Process::start(&server, &arguments, &log) {
+            let process = match Process::start(&server, &arguments, &variables, &log) {
                 Ok(process) => Arc::new(process),
                 Err(error) => return observer.refused(&format!("cannot start {}: {error}", server.display())),
             };

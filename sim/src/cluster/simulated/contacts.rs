@@ -8,9 +8,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use bytes::Bytes;
+use evenkeel::env::MessageKind;
 use evenkeel_raft::NodeId;
 
 use crate::env::net::NetEvent;
+use crate::observe::message_peek::is_request_or_relayed;
 
 /// The recent contacts between members, collected from network events.
 #[derive(Clone, Default)]
@@ -33,7 +36,7 @@ impl Contacts {
     pub fn note(&self, event: &NetEvent<'_>, now: impl FnOnce() -> Duration) {
         let mut seen = self.0.lock().expect("one thread");
         match *event {
-            NetEvent::Arrived { at, from, to, kind, taken: true, .. } if kind != evenkeel::env::MessageKind::Ask => {
+            NetEvent::Arrived { at, from, to, kind, bytes, taken: true, .. } if is_contact(kind, bytes) => {
                 seen.arrived.insert((from, to), at);
             }
             NetEvent::Reset { at, member, peer, .. } => _ = seen.reset.insert((peer, member), at),
@@ -52,4 +55,9 @@ impl Contacts {
             && seen.reset.get(&(peer, leader)).is_none_or(|at| *at <= steady_since)
             && seen.arrived.get(&(peer, leader)).is_some_and(|at| heard_since <= *at)
     }
+}
+
+/// Whether a leader must count a message as contact with the member from which it has arrived.
+fn is_contact(kind: MessageKind, bytes: &Bytes) -> bool {
+    kind != MessageKind::Ask && !is_request_or_relayed(bytes)
 }

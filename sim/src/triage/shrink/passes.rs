@@ -165,6 +165,7 @@ impl Shrinker<'_> {
                 mutants: now.mutants.clone(),
                 switches: now.switches.clone(),
                 release: now.release,
+                indirect_paths: now.indirect_paths,
                 ..whole
             };
             if kept == now {

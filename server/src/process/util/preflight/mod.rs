@@ -21,6 +21,7 @@ use evenkeel_storage::real::RealDisk;
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 
+use super::connection::{Connection, setting};
 use super::status::{Format, keys_at, size};
 use super::table::{Align, printable, table};
 use crate::process::import::bulk;
@@ -42,18 +43,8 @@ const NEEDS_LOGIN: [&str; 3] = ["user name is empty", "user name not found", "pe
 /// As with etcdctl, each connection flag can also be given as a variable, such as ETCDCTL_CACERT.
 #[derive(clap::Args)]
 pub struct Preflight {
-    /// Comma-separated client URLs of the cluster. The other members are discovered [default: 127.0.0.1:2379]
-    #[arg(long)]
-    endpoints: Option<String>,
-    /// Path to the CA certificate that verifies the members.
-    #[arg(long)]
-    cacert: Option<String>,
-    /// Path to the client certificate.
-    #[arg(long)]
-    cert: Option<String>,
-    /// Path to the key of the client certificate.
-    #[arg(long)]
-    key: Option<String>,
+    #[command(flatten)]
+    connection: Connection,
     /// A user with the root role, as NAME:PASSWORD or as NAME with --password.
     #[arg(long)]
     user: Option<String>,
@@ -173,15 +164,10 @@ impl Preflight {
     }
 
     async fn connect(&self) -> Result<Client, String> {
-        let setting = |flag: &Option<String>, name: &str| {
-            flag.clone().or_else(|| std::env::var(format!("ETCDCTL_{name}")).ok()).filter(|value| !value.is_empty())
-        };
         let mut options = ConnectOptions::new().with_timeout(TIMEOUT);
-        let mut tls = setting(&self.cacert, "CACERT").map(|path| TlsOptions::new().ca_file(path));
-        match (setting(&self.cert, "CERT"), setting(&self.key, "KEY")) {
-            (Some(certificate), Some(key)) => tls = Some(tls.unwrap_or_default().identity_files(certificate, key)),
-            (None, None) => {}
-            _ => return Err("--cert and --key must be set together".into()),
+        let mut tls = self.connection.ca_file().map(|path| TlsOptions::new().ca_file(path));
+        if let Some(identity) = self.connection.identity()? {
+            tls = Some(tls.unwrap_or_default().identity_files(identity.cert, identity.key));
         }
         options = tls.into_iter().fold(options, ConnectOptions::with_tls);
         if let Some(user) = setting(&self.user, "USER") {
@@ -190,9 +176,9 @@ impl Preflight {
             let (name, password) = login.ok_or("--user needs a password: write NAME:PASSWORD, or set --password")?;
             options = options.with_user(name, password);
         }
-        let endpoints = setting(&self.endpoints, "ENDPOINTS").unwrap_or_else(|| "127.0.0.1:2379".into());
-        let client = Client::connect(Vec::from_iter(endpoints.split(',').map(str::trim)), Some(options)).await;
-        client.map_err(|error| format!("cannot connect to {endpoints}: {error}"))
+        let endpoints = self.connection.endpoints();
+        let client = Client::connect(&endpoints, Some(options)).await;
+        client.map_err(|error| format!("cannot connect to {}: {error}", endpoints.join(",")))
     }
 }
 

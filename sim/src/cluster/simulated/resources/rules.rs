@@ -79,6 +79,7 @@ const GAUGES: Exceptions = &[
             "evenkeel_data_format",
             "evenkeel_etcd_peers",
             "evenkeel_limit",
+            "evenkeel_relaying_enabled",
         ],
         "the member's identity or configuration",
     ),

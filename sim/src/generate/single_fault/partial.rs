@@ -1,0 +1,99 @@
+//! Partial partitions, in which a quorum stays connected only through other members.
+
+use super::{BRIEF_REQUEST, Fault, Run, START, strict};
+use crate::generate::choice::Choices;
+use crate::generate::draft::Table;
+
+pub(super) const SITUATIONS: [(&str, Fault); 5] = [
+    ("only a ring of one-way links works", only_a_ring_works),
+    ("a link to the leader flaps", link_flaps),
+    ("only a member with an outdated log reaches a quorum", outdated_member_is_the_hub),
+    ("only a tree of links works", only_a_tree_works),
+    ("the leader can send but not receive", leader_receives_nothing),
+];
+
+/// The time for routes to form, and for two elections if that has taken too long.
+const RECOVERY: f64 = 5.0;
+
+impl Run {
+    /// From `at` on, cuts each directed link for which `works` is false.
+    fn keep_links(&mut self, at: f64, mut works: impl FnMut(u64, u64) -> bool) {
+        for from in 1..=self.nodes() {
+            let cut = (1..=self.nodes()).filter(|to| *to != from && !works(from, *to));
+            let cut = Vec::from_iter(cut.map(|to| format!("n{to}")));
+            if !cut.is_empty() {
+                self.add(self.step(at, "cut").text("link", format!("n{from} -> {}", cut.join(", "))));
+            }
+        }
+    }
+
+    /// Gives each of these members its own clients, and expects that they are served again after a fault at `at`.
+    fn expect_each_served(&mut self, members: impl Iterator<Item = u64>, at: f64) {
+        self.period = (at + RECOVERY, at + RECOVERY + 2.0);
+        let clients = self.draft.clients.remove(0).text("timeout", self.time(1.0)).with("count", 1);
+        let rate = (8_000.0 / self.election_ms).round();
+        for member in members {
+            let id = format!("c{member}");
+            let group = clients.clone().text("id", &id).text("on", format!("n{member}")).with("rate", rate);
+            self.draft.clients.push(group.with("mix", "{ put = 3, get = 2, txn_cas = 1, watch = 0.2, lease = 0.2 }"));
+            self.expect(&format!("n{member} serves its clients"), &format!("acks({id})"), ">= 1");
+            self.expect(&format!("no request to n{member} fails"), &format!("errors({id})"), "subset ['invalid']");
+        }
+    }
+}
+
+/// Some other links work too. A request and its response take different routes.
+fn only_a_ring_works(run: &mut Run, choices: &mut Choices) {
+    let nodes = run.variant(&[3, 5, 4]);
+    run.draft.cluster.set("nodes", nodes);
+    let share = if nodes == 3 { 0.0 } else { choices.unit("single/links") / 2.0 };
+    run.keep_links(START, |from, to| to == from % nodes + 1 || choices.chance(&format!("single/{from}>{to}"), share));
+    run.expect_each_served(1..=nodes, START);
+}
+
+/// The tree is anything from a star to a chain, and the leader is anywhere in it.
+fn only_a_tree_works(run: &mut Run, choices: &mut Choices) {
+    let nodes = run.variant(&[5, 3, 5, 4]);
+    run.draft.cluster.set("nodes", nodes);
+    let links =
+        Vec::from_iter((2..=nodes).map(|child| (choices.range(&format!("single/{child}"), 1, child - 1), child)));
+    run.keep_links(START, |from, to| links.contains(&(from.min(to), from.max(to))));
+    run.expect_each_served(1..=nodes, START);
+}
+
+/// n2 misses some entries. Then the leader is isolated, and the others reach only n2, which cannot be elected.
+fn outdated_member_is_the_hub(run: &mut Run, choices: &mut Choices) {
+    let nodes = run.variant(&[5, 7]);
+    run.draft.cluster.set("nodes", nodes);
+    run.add(run.step(START - 0.5, "transfer").text("to", "n1"));
+    let away = choices.log("single/away", 0.5, 3.0);
+    run.add(run.step(START, "cut").text("link", "n2 -/- others").text("for", run.time(away)));
+    run.keep_links(START + away, |from, to| from.min(to) == 2);
+    run.expect_each_served(2..=nodes, START + away);
+}
+
+/// The route changes back and forth while a follower forwards many writes. The leader keeps its quorum throughout.
+fn link_flaps(run: &mut Run, _: &mut Choices) {
+    run.period.1 = START + 9.0;
+    run.lead_from_n1("n1");
+    let forwarded = Table::new().text("id", "forwarded").text("on", "n2").with("mix", "{ put = 3, get = 1 }");
+    let rate = run.draft.clients[0].get("rate").expect("the group has a rate").to_owned();
+    run.draft.clients.push(forwarded.with("rate", rate).with("count", 4).text("timeout", run.time(0.3)));
+    run.draft.clients[0].set("rate", 10);
+    let link = run.variant(&["n1 -/- n2", "n2 -> n1", "n1 -> n2"]);
+    run.repeat(run.step(START, "cut").text("link", link).text("for", run.range(1.0, 1.5)), 2.2, 4);
+    run.expect_leader_stays();
+    run.expect_served_within(BRIEF_REQUEST);
+    run.expect("the follower's outage is brief", "max_unavail(forwarded)", &format!("< {}", run.time(2.0)));
+}
+
+/// The leader steps down within two election timeouts. Its followers learn that from its probes, and do not wait for a third.
+fn leader_receives_nothing(run: &mut Run, _: &mut Choices) {
+    run.period.1 = START + 6.0;
+    run.lead_from_n1("n2, n3");
+    run.add(run.step(START, "cut").text("link", "others -> n1"));
+    let votes = strict("an election follows the step-down at once")
+        .text("after", "step_down on n1")
+        .text("within", run.time(0.8));
+    run.draft.expects.push(votes.text("that", "net.sent('raft.vote')"));
+}
