@@ -288,6 +288,7 @@ impl Roster {
             matched: raft.progress().map(|(id, progress)| (id, progress.matched)).collect(),
             awaits_responses: is_new_leader && self.connected.keys().any(is_awaited),
             heard_for,
+            links: context.links().filter(|links| links.is_agreed()).map(|links| links.heard()).unwrap_or_default(),
             mutants: config.mutants,
         }
     }

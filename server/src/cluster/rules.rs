@@ -14,6 +14,7 @@ use super::Change;
 use crate::consensus::input::Health;
 use crate::error::RequestError;
 use crate::member::address;
+use crate::member::links::connects_quorum;
 use crate::state::Cluster;
 
 /// A learner is ready when its match index reaches this percentage of the leader's last durable index.
@@ -175,6 +176,12 @@ pub fn has_quorum_without(cluster: &Cluster, id: u64) -> bool {
 }
 
 fn may_remove(cluster: &Cluster, seen: (&Health, Limits), id: u64) -> Result<(), RequestError> {
+    // In a partial partition, the remaining voters may reach each other only through this member.
+    let voters = Vec::from_iter(cluster.voters().map(|(voter, _)| NodeId(voter)).filter(|voter| voter.0 != id));
+    let links = &seen.0.links;
+    if connects_quorum(links, &voters, |_| true) && !connects_quorum(links, &voters, |relay| relay.0 != id) {
+        return Err(RequestError::Unhealthy);
+    }
     if cluster.is_learner(id) {
         return Ok(());
     }

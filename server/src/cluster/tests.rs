@@ -185,6 +185,24 @@ fn a_successor_must_have_the_role_of_the_member_that_it_replaces() {
 }
 
 #[test]
+fn a_member_through_which_the_quorum_is_connected_cannot_be_removed() {
+    let removable = |members: &[(u64, char)], links: &[(u64, u64)]| {
+        let mut health = health(&[(2, 5, 100), (3, 5, 100), (4, 5, 100)]);
+        for (from, to) in links.iter().flat_map(|&(one, other)| [(one, other), (other, one)]) {
+            health.links.entry(NodeId(to)).or_default().insert(NodeId(from));
+        }
+        let may_remove = |id: &u64| check(&cluster(members), &health, STRICT, &Change::Remove(*id)).is_ok();
+        Vec::from_iter(members.iter().map(|(id, _)| *id).filter(may_remove))
+    };
+    assert_eq!(removable(&THREE, &[(1, 2), (2, 3), (1, 3)]), [1, 2, 3]);
+    assert_eq!(removable(&THREE, &[(1, 2), (2, 3)]), [1, 3]);
+    assert_eq!(removable(&THREE, &[(1, 2), (1, 3)]), [2, 3], "the leader connects the others");
+    let with_learner = [(1, 'V'), (2, 'V'), (3, 'V'), (4, 'L')];
+    assert_eq!(removable(&with_learner, &[(1, 4), (2, 4), (3, 4)]), [1, 2, 3]);
+    assert_eq!(removable(&with_learner, &[(1, 4), (3, 4), (1, 2)]), [2, 3, 4]);
+}
+
+#[test]
 fn nobody_makes_a_voter_of_a_learner_that_has_died() {
     let there = health(&[(4, 0, 90), (5, 9, 89)]);
     assert_eq!([4, 5, 6].map(|id| rules::may_auto_promote(&there, id)), [true, false, false]);

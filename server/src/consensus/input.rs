@@ -8,6 +8,7 @@ use tokio::sync::oneshot;
 
 use super::readers::Readers;
 use crate::env::queue::Weigh;
+use crate::member::links::Heard;
 use crate::state::received::ReceivedSnapshot;
 
 /// A message to the Raft driver.
@@ -105,6 +106,8 @@ pub struct Health {
     pub heard_for: BTreeMap<NodeId, Duration>,
     /// This member has just become the leader, and a connected voter has not responded to it yet.
     pub awaits_responses: bool,
+    /// The members that each member hears directly. It is empty unless relaying is enabled.
+    pub links: Heard,
     /// The mutants that are enabled on this member.
     pub mutants: Mutants,
 }

@@ -269,6 +269,18 @@ pub fn routes_from(from: NodeId, heard: &Heard, may_relay: impl Fn(NodeId) -> bo
     found
 }
 
+/// Whether a majority of `voters` can exchange messages with one of them, through the members for which `may_relay` is
+/// true.
+pub fn connects_quorum(heard: &Heard, voters: &[NodeId], may_relay: impl Fn(NodeId) -> bool) -> bool {
+    let reaches = |from: NodeId, to: NodeId| {
+        let is_direct = from == to || heard.get(&to).is_some_and(|senders| senders.contains(&from));
+        is_direct || routes_from(from, heard, &may_relay).contains_key(&to)
+    };
+    let connected =
+        |one: &NodeId| voters.iter().filter(|other| reaches(*one, **other) && reaches(**other, *one)).count();
+    voters.iter().any(|one| voters.len() / 2 < connected(one))
+}
+
 #[cfg(feature = "mutants")]
 fn reversed(heard: &Heard) -> Heard {
     let receivers = |id| heard.iter().filter(move |(_, senders)| senders.contains(id)).map(|(receiver, _)| *receiver);

@@ -152,7 +152,11 @@ impl Prober {
     fn log(&mut self, context: &Context) {
         for (peer, since) in self.unlogged_since.extract_if(.., |peer, _| !self.routes.contains_key(peer)) {
             if since.is_none() {
-                tracing::info!(%peer, "no longer relaying messages to a peer through other members");
+                let heard = context.links().and_then(|links| links.heard().remove(&peer));
+                match heard.is_some_and(|senders| senders.contains(&NodeId(context.ids.member))) {
+                    true => tracing::info!(%peer, "the link to a peer works again"),
+                    false => tracing::warn!(%peer, "messages to a peer can no longer be relayed"),
+                }
             }
         }
         for (peer, relays) in &self.routes {

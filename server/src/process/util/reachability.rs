@@ -42,7 +42,9 @@ pub async fn run(connection: &Connection, format: Format) -> Result<(), String> 
     let with_scheme = |url: String| if url.contains("://") { url } else { format!("{scheme}://{url}") };
     let endpoints = Vec::from_iter(connection.endpoints().into_iter().map(with_scheme));
     let (mut pages, mut failures) = fetch(&endpoints, &tls).await;
-    let first = pages.first().cloned().ok_or_else(|| format!("cannot query any member: {}", failures.join("; ")))?;
+    let hint = "check that --endpoints has hosts and ports, and that --cacert, --cert and --key match the members' TLS";
+    let first =
+        pages.first().cloned().ok_or_else(|| format!("cannot query any member: {}; {hint}", failures.join("; ")))?;
     if pages.iter().any(|page| page.cluster_id != first.cluster_id) {
         return Err("the endpoints belong to different clusters; check --endpoints".into());
     }
@@ -140,14 +142,17 @@ fn render(cluster: &Reachability, links: &[Link]) -> String {
         Vec::from_iter([name(from), printable(from.as_bytes())].into_iter().chain(ids.iter().map(|to| cell(from, to))))
     };
     let matrix = table(&Vec::from_iter(heads), &Vec::from_iter(ids.iter().map(row)), Align::Left);
-    let lacking = Vec::from_iter(ids.iter().filter(|id| cluster.members[**id].lacks_support).map(|id| name(id)));
-    match (cluster.relaying_enabled, lacking.join(", ")) {
-        (true, _) => matrix,
-        (false, names) if names.is_empty() => {
-            format!("{matrix}\nRelaying is off until every member has been reached once.")
-        }
-        (false, names) => format!(
-            "{matrix}\nRelaying is off, because these members run an older release or with --peer-indirect-paths=false: {names}."
-        ),
+    let names = |is_named: fn(&Member) -> bool| {
+        Vec::from_iter(ids.iter().filter(|id| is_named(&cluster.members[**id])).map(|id| name(id))).join(", ")
+    };
+    let (lacking, silent) = (names(|it| it.lacks_support), names(|it| !it.lacks_support && it.hears.is_none()));
+    let mut lines = vec![matrix];
+    if !silent.is_empty() {
+        lines.push(format!("These members are down, isolated or still starting: {silent}."));
     }
+    if !lacking.is_empty() {
+        lines.push(format!("These members run an older release or with --peer-indirect-paths=false: {lacking}."));
+    }
+    lines.extend((!cluster.relaying_enabled).then(|| "Relaying is off until all members have agreed to it.".into()));
+    lines.join("\n")
 }

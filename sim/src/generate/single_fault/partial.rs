@@ -2,14 +2,15 @@
 
 use super::{BRIEF_REQUEST, Fault, Run, START, strict};
 use crate::generate::choice::Choices;
-use crate::generate::draft::Table;
+use crate::generate::draft::{Draft, Table};
 
-pub(super) const SITUATIONS: [(&str, Fault); 5] = [
+pub(super) const SITUATIONS: [(&str, Fault); 6] = [
     ("only a ring of one-way links works", only_a_ring_works),
     ("a link to the leader flaps", link_flaps),
     ("only a member with an outdated log reaches a quorum", outdated_member_is_the_hub),
     ("only a tree of links works", only_a_tree_works),
     ("the leader can send but not receive", leader_receives_nothing),
+    ("an operator tries to remove the only relay", relay_is_not_removed),
 ];
 
 /// The time for routes to form, and for two elections if that has taken too long.
@@ -96,4 +97,16 @@ fn leader_receives_nothing(run: &mut Run, _: &mut Choices) {
         .text("after", "step_down on n1")
         .text("within", run.time(0.8));
     run.draft.expects.push(votes.text("that", "net.sent('raft.vote')"));
+}
+
+/// Without n2, the other two voters could not reach each other.
+fn relay_is_not_removed(run: &mut Run, _: &mut Choices) {
+    run.draft.cluster.set("nodes", 3);
+    run.period.1 = START + 5.0;
+    Draft::set_limit(&mut run.draft.cluster, "healthy_for", 1);
+    run.lead_from_n1("n1");
+    run.add(run.step(START, "cut").text("link", run.variant(&["n1 -/- n3", "n3 -> n1"])));
+    run.add(run.step(START + 2.0, "member").text("id", "removal").text("change", "remove").text("node", "n2"));
+    run.expect("the removal is rejected", "count(removal.rejected('etcdserver: unhealthy cluster'))", "== 1");
+    run.expect_served_within(BRIEF_REQUEST);
 }
