@@ -155,7 +155,7 @@ const CASES: &[MutationCase] = &[
     case("snapshot-under-compaction", Mutant("snapshot-no-retention"), "availability"),
     case("half-snapshots-are-stored-once", Mutant("snapshot-values-stored-twice"), "disk use is bounded"),
     case("half-dead-segments", Mutant("no-garbage-collection"), "disk use is bounded"),
-    case("half-dead-segments", Mutant("collect-without-checkpoint"), "trust").seeds(37..38),
+    case("half-dead-segments", Mutant("collect-without-checkpoint"), "trust").seeds(0..10),
     case(
         "healthy-cluster-is-quiet",
         Replace(&[("at = \"14s\"", "at = \"9s\""), ("at = \"15s\"", "at = \"10s\"")]),
@@ -173,17 +173,17 @@ const CASES: &[MutationCase] = &[
     ),
     case("lease-storm", Mutant("lease-no-grace"), "lease"),
     case("old-leader-wakes", Mutant("old-leader-revokes"), "lease"),
-    case("revocation-waits-for-transfer", Mutant("parked-forgets-term"), "lease").seeds(22..23),
+    case("revocation-waits-for-transfer", Mutant("parked-forgets-term"), "lease").seeds(0..10),
     case("keep-alive-against-expiry", Mutant("renew-after-revoke"), "lease"),
     case("watchers-behind-a-snapshot", Mutant("watch-time-travel"), "watch"),
     case("watchers-behind-a-snapshot", Mutant("future-watch"), "watch"),
-    case("stale-leader-reads", Mutant("read-without-confirm"), "linearizable").seeds(3..4),
+    case("stale-leader-reads", Mutant("read-without-confirm"), "linearizable").seeds(10..20),
     case("clean-restart-hands-over", Mutant("no-leadership-transfer"), "writing goes on at once"),
     case("rolling-restart", Mutant("no-leadership-transfer"), "reads are answered throughout"),
     case("killed-leader-loses-no-request", Mutant("retry-in-doubt"), "linearizable"),
-    case("everything-at-once", Mutant("readindex-no-term-commit"), "linearizable").seeds(23..24),
+    case("everything-at-once", Mutant("readindex-no-term-commit"), "linearizable").seeds(10..20),
     case("everything-at-once", Mutant("trunc-on-stale-append"), "ledger"),
-    case("everything-at-once", Mutant("async-append-aba"), "panic").seeds(20..21),
+    case("everything-at-once", Mutant("async-append-aba"), "panic").seeds(120..130),
     case("everything-at-once", Mutant("prevote-term-echo"), "availability"),
     case("power-loss-after-failed-sync", Mutant("snap-wal-order"), "ledger"),
     case("handovers-among-faults", Mutant("fsync-retry"), "ledger").seeds(5..6),
@@ -221,7 +221,7 @@ const CASES: &[MutationCase] = &[
         Replace(&[("[cluster]\n", "[cluster]\ncheck_quorum = false\n")]),
         "nobody else is elected",
     )
-    .seeds(126..127)
+    .seeds(30..40)
     .cell("seems=gone"),
     case("steady-load", Mutant("ack-before-fsync"), "ledger"),
     case("failing-disk", Mutant("ack-before-fsync"), "ledger"),
@@ -288,7 +288,13 @@ const CASES: &[MutationCase] = &[
     case("outages/leap-second", Mutant("lease-by-wall-clock"), "lease"),
     case("outages/everything-rebooted", Mutant("rev-decrease"), "state-hash").seeds(1..2),
     case("outages/network-gone-everywhere", Mutant("lease-no-grace"), "lease"),
-    case("outages/stalled-members", Mutant("no-fast-failover"), "there is a leader soon").seeds(4..5),
+    case(
+        "outages/stalled-members",
+        // The probes of the restarted leader would also show that it no longer leads.
+        Replace(&[("[cluster]\n", "[cluster]\nswitches = [\"no-fast-failover\"]\nindirect_paths = false\n")]),
+        "there is a leader soon",
+    )
+    .seeds(4..5),
     case("outages/coordinator-overrun", Mutant("leases-all-at-once"), "not all at once"),
     case(
         "outages/poison-packets",

@@ -104,7 +104,7 @@ fn relay_is_not_removed(run: &mut Run, _: &mut Choices) {
     run.draft.cluster.set("nodes", 3);
     run.period.1 = START + 5.0;
     Draft::set_limit(&mut run.draft.cluster, "healthy_for", 1);
-    run.lead_from_n1("n1");
+    run.lead_from_n1("leader");
     run.add(run.step(START, "cut").text("link", run.variant(&["n1 -/- n3", "n3 -> n1"])));
     run.add(run.step(START + 2.0, "member").text("id", "removal").text("change", "remove").text("node", "n2"));
     run.expect("the removal is rejected", "count(removal.rejected('etcdserver: unhealthy cluster'))", "== 1");
