@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::{BAD_TOKEN, cluster, logged_in, password, refusal, with_users};
 use crate::support::rpc::Rpc;
-use crate::support::run;
+use crate::support::{run, until};
 
 const FAILED: &str = "InvalidArgument: etcdserver: authentication failed, invalid user ID or password";
 
@@ -26,8 +26,11 @@ async fn no_password_and_no_token_is_in_any_file_or_log() {
     nobody.with("token", &token).script(more).await;
     log_in(&nobody, "root", "the secret, mistyped").await.unwrap_err();
     let node = &mut cluster.nodes[0];
-    std::fs::write(node.data().join("log"), node.killed()).unwrap();
-    let is_there = |text| run(Command::new("grep").args(["-rqF", text]).arg(node.data())).status.success();
+    let data = node.data().to_owned();
+    let is_there = |text| run(Command::new("grep").args(["-rqF", text]).arg(&data)).status.success();
+    // Checkpoints are written in the background. The WAL holds the hashes only in base64.
+    until("a checkpoint contains a password hash", async || is_there("$2a$04$")).await;
+    std::fs::write(data.join("log"), node.killed()).unwrap();
     assert_eq!(["$2a$04$", "added a user", "the secret", &token].map(is_there), [true, true, false, false]);
 
     std::fs::set_permissions(node.data().join("member"), PermissionsExt::from_mode(0o755)).unwrap();
