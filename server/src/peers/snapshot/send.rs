@@ -237,6 +237,8 @@ impl Sender {
                 self.pause = SILENCE_PAUSE;
                 return Err(format!("the receiver acknowledged nothing new for {} s", STALL_MAX.as_secs()));
             }
+            let relays = self.context.links().and_then(|links| links.routes().get(&self.to).cloned());
+            self.window.set_route(relays.unwrap_or_default());
             match self.leader_term()? {
                 None => self.wait(None).await?,
                 Some(term) => match self.window.next(now) {

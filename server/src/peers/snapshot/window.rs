@@ -9,12 +9,16 @@
 //! link, so the timeout adapts to the pace of the acknowledgments, and the acknowledgment of a retransmitted chunk does
 //! not prove that a large window was lost.
 //!
+//! A chunk that overtakes others on a new route would make them look lost. After a route change, new chunks therefore
+//! wait until the earlier ones are acknowledged.
+//!
 //! This is pure logic: the caller supplies the time and does the sending.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
+use evenkeel_raft::NodeId;
 
 /// The initial estimate of the round-trip time.
 const ROUND_TRIP_GUESS: Duration = Duration::from_millis(150);
@@ -83,6 +87,10 @@ pub struct Window {
     tries: u32,
     /// The last two waits for progress. The shorter one estimates the time per chunk, because one may span an outage.
     waits: [Option<Duration>; 2],
+    /// The members that relay the chunks.
+    relays: Vec<NodeId>,
+    /// The end of the last chunk that was sent before the route changed.
+    rerouted_at: u64,
 }
 
 impl Window {
@@ -97,6 +105,8 @@ impl Window {
             waiting: None,
             tries: 0,
             waits: [None; 2],
+            relays: Vec::new(),
+            rerouted_at: 0,
         }
     }
 
@@ -113,6 +123,14 @@ impl Window {
         self.under_way.push_back(InFlight { piece, due: true, sent: 0, sent_at: Duration::ZERO, held: false });
     }
 
+    /// Sets the members through which the next chunks are sent.
+    pub fn set_route(&mut self, relays: Vec<NodeId>) {
+        if self.relays != relays {
+            self.relays = relays;
+            self.rerouted_at = self.under_way.iter().rfind(|open| 0 < open.sent).map_or(0, |last| last.piece.end());
+        }
+    }
+
     /// Returns the action that is due at `now`. A returned chunk counts as sent.
     pub fn next(&mut self, now: Duration) -> Next {
         let timeout = (3 * self.round_trip).max(RESEND_TIMEOUT_MIN) * (1 << self.tries.min(3));
@@ -125,7 +143,9 @@ impl Window {
             oldest.due = true;
             self.tries += 1;
         }
-        let Some(open) = self.under_way.iter_mut().find(|open| open.due) else { return Next::Wait(overdue_at) };
+        let may_advance = self.rerouted_at <= self.acknowledged;
+        let due = self.under_way.iter_mut().find(|open| open.due && (may_advance || 0 < open.sent));
+        let Some(open) = due else { return Next::Wait(overdue_at) };
         (open.due, open.sent, open.sent_at) = (false, open.sent + 1, now);
         self.waiting.get_or_insert(now);
         Next::Send { piece: open.piece.clone(), again: 1 < open.sent }
@@ -147,6 +167,7 @@ impl Window {
             self.acknowledged = taken.piece.end();
             news = true;
         }
+        let has_advanced = news;
         let newest_held = held.iter().copied().max().unwrap_or(0);
         for open in self.under_way.iter_mut().filter(|open| 0 < open.sent && !open.held) {
             if held.contains(&open.piece.offset) {
@@ -154,7 +175,8 @@ impl Window {
                 newest = newest.max(open.sent_at);
                 news = true;
             } else if open.piece.offset < newest_held && open.sent_at + self.round_trip <= now {
-                open.due = true;
+                // While the gap shrinks, a retransmission is probably still queued behind the chunks that fill it.
+                open.due |= open.sent == 1 || !has_advanced;
             }
         }
         // A chunk sent well before one that has arrived is considered lost. A broken connection loses the whole window,
@@ -252,6 +274,30 @@ mod tests {
         assert!(window.acknowledged(10, &[], now));
         assert_eq!(due(&mut window, now), [10, 20], "the rest of the lost window");
         assert_eq!(window.next(now), Next::Wait(now + at(450)), "the timeout starts again");
+    }
+
+    #[test]
+    fn new_chunks_wait_until_those_on_the_previous_route_are_acknowledged() {
+        let mut window = window(2);
+        assert_eq!(due(&mut window, at(0)), [0, 10]);
+        window.push(Chunk { offset: 20, data: vec![2; 10].into(), last: true });
+        window.set_route(vec![NodeId(2)]);
+        assert!(due(&mut window, at(10)).is_empty());
+        assert_eq!(due(&mut window, at(500)), [0], "retransmissions use the new route");
+        assert!(window.acknowledged(20, &[], at(510)));
+        assert_eq!(due(&mut window, at(510)), [20]);
+    }
+
+    #[test]
+    fn chunks_that_were_overtaken_are_retransmitted_only_once() {
+        let mut window = window(8);
+        assert_eq!(due(&mut window, at(0)).len(), 8);
+        assert!(window.acknowledged(10, &[70], at(200)));
+        assert_eq!(due(&mut window, at(200)), [10, 20, 30, 40, 50, 60]);
+        for arrived in 2..7 {
+            assert!(window.acknowledged(arrived * 10, &[70], at(arrived * 200)));
+            assert!(due(&mut window, at(arrived * 200)).is_empty());
+        }
     }
 
     #[test]
