@@ -120,8 +120,8 @@ pub async fn restore(
         let auth = auth.apply(&evenkeel_auth::Change::Disable).unwrap_or(auth));
     guard::install(&**disk).await.map_err(unwritten)?;
     // The cluster ID depends on all rows, so the WAL gets it at the end.
-    let mut wal = Wal::create(disk.clone(), boot::options(config, founder)).await.map_err(unwritten)?;
-    let (contents, versions) = load::copy(file, &mut wal, config.wal_segment_bytes).await?;
+    let wal = Wal::create(disk.clone(), boot::options(config, founder)).await.map_err(unwritten)?;
+    let (contents, versions, mut wal) = load::copy(file, wal, config.wal_segment_bytes).await?;
     mutant!(config.mutants, RestoreForgetsTtl => let contents = read::Contents {
         leases: contents.leases.iter().map(|(id, _)| (*id, 5)).collect(),
         ..contents
@@ -154,5 +154,8 @@ pub async fn restore(
     let hard_state = Some(HardState { term: ENTRY.1, ..HardState::default() });
     wal.commit(Batch { hard_state, snapshot: Some(ENTRY), ..Batch::default() }).await.map_err(unwritten)?;
     wal.sync_end_file().await.map_err(unwritten)?;
-    Ok(Restored { ids, revision, keys: state.store.key_count(), warnings })
+    let keys = state.store.key_count();
+    // Freeing a large index takes a second, during which the caller can sync the files.
+    tokio::spawn(async move { drop(state) });
+    Ok(Restored { ids, revision, keys, warnings })
 }

@@ -153,8 +153,8 @@ impl Base {
         let invalid = |why: &dyn fmt::Display| ImportError::Rejected(format!("the database file: {why}"));
         let position = source.database.position(&source.log)?;
         guard::install(&**disk).await.map_err(unwritten)?;
-        let mut wal = Wal::create(disk.clone(), boot::options(config, source.log.ids)).await.map_err(unwritten)?;
-        let (contents, versions) = match load::copy(&*source.database.file, &mut wal, config.wal_segment_bytes).await {
+        let wal = Wal::create(disk.clone(), boot::options(config, source.log.ids)).await.map_err(unwritten)?;
+        let (contents, versions, wal) = match load::copy(&*source.database.file, wal, config.wal_segment_bytes).await {
             Ok(loaded) => loaded,
             Err(LoadError::File(fault)) => return Err(invalid(&fault)),
             Err(LoadError::Wal(error)) => return Err(unwritten(error)),

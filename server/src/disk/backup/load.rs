@@ -1,6 +1,8 @@
 //! Loads etcd's database file in one pass: the values go into a WAL, and the versions into a key index.
 //!
-//! A second task indexes each batch while the next one is read and written.
+//! Three stages run concurrently: while one batch is read, the previous one is written and the one before it is indexed.
+
+use std::mem::take;
 
 use bytes::Bytes;
 use evenkeel_mvcc::{
@@ -36,13 +38,18 @@ pub fn batch_bytes(segment_bytes: u32) -> usize {
 }
 
 /// Validates all rows of `file`, and copies the values into `wal`.
-pub async fn copy(file: &dyn Source, wal: &mut Wal, segment_bytes: u32) -> Result<(Contents, Loader), LoadError> {
+pub async fn copy(file: &dyn Source, wal: Wal, segment_bytes: u32) -> Result<(Contents, Loader, Wal), LoadError> {
     let (rows, values) = Default::default();
     let indexing = tokio::spawn(async { Ok(Loader::default()) });
-    let mut copy = Copy { wal, indexing, rows, values, bytes: 0, batch_max: batch_bytes(segment_bytes) };
-    let contents = read::read(file, &mut copy).await?;
-    copy.flush().await?;
-    Ok((contents, copy.indexed().await?))
+    let writing = Some(tokio::spawn(async { Ok(Writer { wal, indexing }) }));
+    let mut copy = Copy { writing, rows, values, bytes: 0, batch_max: batch_bytes(segment_bytes) };
+    let contents = read::read(file, &mut copy).await;
+    // After an error, the caller removes the files, so no write may remain in flight.
+    let Some(writing) = copy.writing else { return Err(contents.err().expect("a failed write ends the reading")) };
+    let writer = joined(writing).await?;
+    let contents = contents?;
+    let Writer { wal, indexing } = writer.write(copy.rows, copy.values).await?;
+    Ok((contents, joined(indexing).await?, wal))
 }
 
 /// Builds the store with this revision and compact revision, as of the entry `applied`. Leases have their full TTL.
@@ -82,10 +89,9 @@ pub fn index(
 }
 
 /// Copies values into the WAL in batches.
-struct Copy<'a> {
-    wal: &'a mut Wal,
-    /// The task that adds the previous batch to the key index.
-    indexing: JoinHandle<Result<Loader, Fault>>,
+struct Copy {
+    /// The task that writes the previous batch, or `None` after a write has failed.
+    writing: Option<JoinHandle<Result<Writer, LoadError>>>,
     /// The versions of the next batch, and those of their values that are not empty.
     rows: Vec<VersionRow>,
     values: Vec<Bytes>,
@@ -93,7 +99,7 @@ struct Copy<'a> {
     batch_max: usize,
 }
 
-impl Versions for Copy<'_> {
+impl Versions for Copy {
     type Error = LoadError;
 
     async fn take(&mut self, mut row: VersionRow, value: Bytes) -> Result<(), LoadError> {
@@ -108,15 +114,26 @@ impl Versions for Copy<'_> {
             self.values.push(value);
         }
         self.rows.push(row);
-        if self.batch_max <= self.bytes { self.flush().await } else { Ok(()) }
+        if self.batch_max <= self.bytes {
+            let writer = joined(self.writing.take().expect("no write has failed")).await?;
+            self.writing = Some(tokio::spawn(writer.write(take(&mut self.rows), take(&mut self.values))));
+            self.bytes = 0;
+        }
+        Ok(())
     }
 }
 
-impl Copy<'_> {
-    async fn flush(&mut self) -> Result<(), LoadError> {
-        let written = self.wal.commit(Batch { carries: &self.values, ..Batch::default() }).await;
+struct Writer {
+    wal: Wal,
+    /// The task that adds the previous batch to the key index.
+    indexing: JoinHandle<Result<Loader, Fault>>,
+}
+
+impl Writer {
+    async fn write(self, mut rows: Vec<VersionRow>, values: Vec<Bytes>) -> Result<Writer, LoadError> {
+        let Writer { mut wal, indexing } = self;
+        let written = wal.commit(Batch { carries: &values, ..Batch::default() }).await;
         let mut places = written.map_err(LoadError::Wal)?.carry_places.into_iter();
-        let mut rows = std::mem::take(&mut self.rows);
         for row in &mut rows {
             if let VersionKind::Put(at) = &mut row.kind
                 && !at.is_empty()
@@ -125,17 +142,15 @@ impl Copy<'_> {
                 *at = ValueRef { segment: place.segment, offset: place.offset, ..*at };
             }
         }
-        let mut versions = self.indexed().await?;
-        self.indexing = tokio::spawn(async move {
+        let mut versions = joined(indexing).await?;
+        let indexing = tokio::spawn(async move {
             versions.extend(rows).map_err(|error| Fault::Contents(error.to_string()))?;
             Ok(versions)
         });
-        self.values.clear();
-        self.bytes = 0;
-        Ok(())
+        Ok(Writer { wal, indexing })
     }
+}
 
-    async fn indexed(&mut self) -> Result<Loader, Fault> {
-        (&mut self.indexing).await.expect("indexing does not panic")
-    }
+async fn joined<T>(task: JoinHandle<T>) -> T {
+    task.await.expect("loading does not panic")
 }
