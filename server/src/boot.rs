@@ -165,11 +165,7 @@ async fn recover(config: &Config, env: &Env, ids: Ids, found: checkpoint::Loaded
     failpoint!(env, "boot.before_wal");
     let (mut wal, mut recovered, missing) = open_wal(config, env, ids, &found).await?;
     failpoint!(env, "boot.wal_read");
-    // The batch with the term can be lost while the checkpoint survives, for example if it is the last write of a
-    // restore. The checkpoint proves the term. The vote is unknown, so the member must not cast another one.
-    if recovered.hard_state.term < found.start.term {
-        recovered.hard_state = HardState { term: found.start.term, vote: Some(evenkeel_raft::NodeId(ids.member)) };
-    }
+    recovered.hard_state = proven_hard_state(recovered.hard_state, found.start.term, ids);
     if config.force_new_cluster {
         force_new::begin(ids, config, &found.state, &mut wal, &mut recovered).await?;
         contradiction::resolve(&*env.disk).await.map_err(|e| bad_data(config, e))?;
@@ -343,6 +339,13 @@ fn core_config(config: &Config, ids: Ids, seed: u64) -> evenkeel_raft::Config {
         seed,
         mutants: config.mutants,
     }
+}
+
+/// Combines the WAL's hard state with the term of the checkpoint. The batch with the term can be lost while the
+/// checkpoint survives, for example if it is the last write of a restore. The vote is then unknown, so the member must
+/// not cast another one in that term.
+pub(crate) fn proven_hard_state(stored: HardState, term: Term, ids: Ids) -> HardState {
+    if stored.term < term { HardState { term, vote: Some(evenkeel_raft::NodeId(ids.member)) } } else { stored }
 }
 
 impl Booted {

@@ -17,6 +17,7 @@ use prost::Message;
 use super::messages::{self, HardState, Record, SnapshotRecord};
 use super::wal::{Encoder, FIRST_FILE};
 use super::{DATABASE, members, origin, translate};
+use crate::boot;
 use crate::cluster::apply;
 use crate::disk::backup::schema;
 use crate::env::Ids;
@@ -153,7 +154,8 @@ impl Export {
             release = release.max(state.cluster().level());
         }
         check(&exported, directory.ids)?;
-        let evenkeel_raft::HardState { term, vote } = survey.hard_state();
+        let evenkeel_raft::HardState { term, vote } =
+            boot::proven_hard_state(survey.hard_state(), directory.checkpoint.start.term, directory.ids);
         let hard_state =
             HardState { term: term.0, vote: vote.map_or(0, |id| id.0), commit: exported.store.applied().0 };
         Ok(Export { ids: directory.ids, hard_state, state: exported, entries: translated, release, start, values })
