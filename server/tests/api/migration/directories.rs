@@ -1,7 +1,7 @@
 //! Tests of single data directories: which are imported, what a crash leaves, and the commands around the import.
 
 use std::fs::{self, OpenOptions};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -214,6 +214,32 @@ async fn a_prepared_import_catches_up_and_a_wrong_backup_is_not_used() {
 }
 
 /// etcd does not record that it has applied a denied request, so the import has to decide its outcome.
+#[tokio::test(flavor = "multi_thread")]
+async fn files_that_root_creates_belong_to_the_owner_of_the_directory() {
+    const OWNER: u32 = 4_242;
+    let Some((mut cluster, etcd)) = etcd_cluster(1) else { return };
+    let file = cluster.directory().join("backup.db");
+    cluster.start();
+    let node = &mut cluster.nodes[0];
+    fill(node, 1).await;
+    save(node, &file);
+    let give_away = |dir: &Path| output(Command::new("chown").args(["-R", &OWNER.to_string()]).arg(dir));
+    let others = |dir: &Path| Vec::from_iter(tree(dir).into_keys().filter(|it| it.metadata().unwrap().uid() != OWNER));
+    if give_away(node.data()).is_err() {
+        // Only root can create files in another user's directory, so the case does not exist for this user.
+        return;
+    }
+    output(util("prepare-import", node).arg(&file)).unwrap();
+    assert_eq!(others(node.data()), [""; 0].map(PathBuf::from));
+    node.terminate();
+    switch_to_evenkeel(node);
+    serves(node);
+    node.terminate();
+    give_away(node.data()).unwrap();
+    switch_to_etcd(node, &etcd);
+    assert_eq!(others(node.data()), [""; 0].map(PathBuf::from));
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_that_every_etcd_denies_do_not_prevent_the_import() {
     let Some((mut cluster, _)) = etcd_cluster(1) else { return };
