@@ -13,8 +13,9 @@
 //! 3. **A message cannot loop.** Its route is complete from the start, names no member twice and has a limited length.
 //!    A relay accepts it only from the member before it, and sends it directly to the member after it.
 //!
-//! An outdated route therefore costs only messages. A member with an outdated log that is the only one to reach a
-//! quorum needs no special rule either: the other members elect one of themselves through it.
+//! An outdated route therefore costs only messages; the Raft model's scope `routes` explores what a route change does
+//! to them. A member with an outdated log that is the only one to reach a quorum needs no special rule either: the
+//! other members elect one of themselves through it.
 //!
 //! A relayed message waits in the same bounded queues as any other, and only members may pass one on. Like Raft itself,
 //! relaying trusts every member that the peer port has authenticated.

@@ -161,7 +161,8 @@ impl Scope {
     /// Returns whether n2 and n3 are interchangeable.
     pub fn is_symmetric(&self) -> bool {
         let is_slow = |id| self.slow_disks.contains(&id);
-        self.voters == 3 && self.changes.is_empty() && is_slow(2) == is_slow(3)
+        let has_relay = self.mutants.has(Mutant::RelayCountsAsSender);
+        self.voters == 3 && self.changes.is_empty() && is_slow(2) == is_slow(3) && !has_relay
     }
 
     /// Returns the configuration that a member starts with, which is empty for a joining member.

@@ -24,6 +24,7 @@ pub fn all() -> Vec<Scope> {
     let snapshot: &[_] = &[(Campaign, 1), (Propose, 1), (Compact, 1), (Unreachable, 1)];
     let pre_votes: &[_] = &[(Campaign, 3), (Lapse, 1)];
     let suspicion: &[_] = &[(Campaign, 2), (Suspect, 2), (Propose, 1)];
+    let routes: &[_] = &[(Campaign, 1), (Propose, 1), (Overtake, 1), (Unreachable, 1), (Suspect, 1)];
     let transfer: &[_] = &[(Campaign, 1), (Propose, 1), (Transfer, 1)];
     let single: &[_] = &[(Campaign, 1), (Change, 2)];
     let promotion: &[_] = &[(Campaign, 1), (Change, 2), (Crash, 1)];
@@ -62,6 +63,11 @@ pub fn all() -> Vec<Scope> {
             check_quorum: true,
             link_max: 1,
             ..led("suspicion", "true and false leader-down hints at any time", suspicion)
+        },
+        Scope {
+            pre_vote: true,
+            check_quorum: true,
+            ..led("routes", "a route change reorders and loses messages, and a step-down is reported", routes)
         },
         led("transfer", "leadership transfer while other members campaign", transfer),
         Scope {
@@ -131,6 +137,7 @@ pub const MUTANT_CASES: &[MutantCase] = &[
     prey("trunc-on-stale-append", Mutant::TruncOnStaleAppend, "appends", &[(Propose, 2), (Campaign, 0)]),
     prey("async-append-aba", Mutant::AsyncAppendAba, "overwrite", &[]),
     prey("prevote-term-echo", Mutant::PreVoteTermEcho, "pre-votes", &[]).of_liveness(),
+    prey("relay-counts-as-sender", Mutant::RelayCountsAsSender, "routes", &[]),
 ];
 
 const fn prey(

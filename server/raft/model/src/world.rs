@@ -262,7 +262,13 @@ impl World {
                 }
                 let receiver = Arc::make_mut(&mut self.members[at(packet.to)]);
                 let message = packet.message.clone();
-                step.input(packet.to, receiver, Input::Message { from: packet.from, message });
+                // Relaying preserves the sender, so only the mutant needs a route. After the initial election, n2
+                // relays from n3 to n1 until the route changes.
+                let is_relayed =
+                    (packet.from, packet.to) == (NodeId(3), NodeId(1)) && 0 < self.budget.left(EventKind::Unreachable);
+                let is_misattributed = is_relayed && scope.mutants.has(Mutant::RelayCountsAsSender);
+                let from = if is_misattributed { NodeId(2) } else { packet.from };
+                step.input(packet.to, receiver, Input::Message { from, message });
                 if is_snapshot(&packet) {
                     let sender = Arc::make_mut(&mut self.members[at(packet.from)]);
                     step.input(packet.from, sender, Input::SnapshotDone { peer: packet.to });
