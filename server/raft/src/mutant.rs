@@ -263,6 +263,9 @@ mutant_table! {
     RelayCountsAsSender, "relay-counts-as-sender", "a relayed message counts as a message from the last relay";
     RelayReversesLinks, "relay-reverses-links", "routes use each link in the opposite of the direction in which it works";
     RelayRouteStays, "relay-route-stays", "a route stays in use after the direct link has recovered";
+    RelayWithoutAgreement, "relay-without-agreement", "routes are used although a member does not support relaying";
+    RelayHidesStepDown, "relay-hides-step-down", "followers ignore a leader's report that it has stepped down";
+    RelayIsRemoved, "relay-is-removed", "a member can be removed although the quorum needs it as a relay";
 }
 
 /// The set of mutants enabled in one member. Without the `mutants` feature, this type has no size.

@@ -179,7 +179,10 @@ fn may_remove(cluster: &Cluster, seen: (&Health, Limits), id: u64) -> Result<(),
     // In a partial partition, the remaining voters may reach each other only through this member.
     let voters = Vec::from_iter(cluster.voters().map(|(voter, _)| NodeId(voter)).filter(|voter| voter.0 != id));
     let links = &seen.0.links;
-    if connects_quorum(links, &voters, |_| true) && !connects_quorum(links, &voters, |relay| relay.0 != id) {
+    let is_needed =
+        connects_quorum(links, &voters, |_| true) && !connects_quorum(links, &voters, |relay| relay.0 != id);
+    mutant!(seen.0.mutants, RelayIsRemoved, when is_needed => let is_needed = false);
+    if is_needed {
         return Err(RequestError::Unhealthy);
     }
     if cluster.is_learner(id) {

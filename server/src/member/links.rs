@@ -141,6 +141,7 @@ impl Links {
 
     /// Whether `leader` reports that it no longer leads in `term`.
     pub fn has_stepped_down(&self, leader: NodeId, term: Term) -> bool {
+        mutant!(self.mutants, RelayHidesStepDown => return false);
         self.is_agreed && self.reports.get(&leader).is_some_and(|report| report.follower_term == term.0)
     }
 
@@ -199,6 +200,7 @@ impl Links {
             true => REPORT_INTERVALS * self.probe_ticks,
             false => self.sharing_ticks.saturating_sub(1),
         };
+        mutant!(self.mutants, RelayWithoutAgreement, when !objectors.is_empty() => self.is_agreed = true);
         self.update_routes();
         self.probes(&objectors)
     }

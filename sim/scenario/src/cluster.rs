@@ -113,6 +113,8 @@ section! {
         /// Whether members relay messages for each other where a direct link is broken. With `scn = 1`, the default is
         /// false.
         indirect_paths: bool = Some(true),
+        /// The number of one member that runs with `indirect_paths = false`, like a build without relaying. 0 means none.
+        direct_only: u64 = Some(0),
         /// Number of applied entries between checkpoints. The smaller of this value and `checkpoint_every` is used.
         snapshot_count: u64 = Some(10_000),
         /// Number of Raft log entries retained so that slow followers can catch up without a Raft snapshot.

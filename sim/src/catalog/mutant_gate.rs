@@ -85,6 +85,9 @@ const DETECTIONS: &[(Mutant, u64, &str)] = &[
     (Mutant::RelayCountsAsSender, 70, "single fault: n2 serves its clients"),
     (Mutant::RelayReversesLinks, 10, "single fault: n1 serves its clients"),
     (Mutant::RelayRouteStays, 10, "resources"),
+    (Mutant::RelayWithoutAgreement, 190, "single fault: no message is relayed"),
+    (Mutant::RelayHidesStepDown, 130, "single fault: an election follows the step-down at once"),
+    (Mutant::RelayIsRemoved, 160, "single fault: the removal is rejected"),
 ];
 
 /// Returns the first seed to try and the check that must fail, if the gate must detect this mutant.

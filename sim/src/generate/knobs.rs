@@ -106,6 +106,9 @@ pub(super) fn cluster(frame: &Frame, swarm: bool, choices: &mut Choices) -> Tabl
     if !frame.has(Family::Partial) && choices.chance("indirect_paths", 0.3) {
         table.set("indirect_paths", false);
     }
+    if frame.has(Family::Partial) && choices.chance("mixed_relaying", 0.05) {
+        table.set("direct_only", choices.range("direct_only", 1, frame.nodes));
+    }
     if swarm {
         small_thresholds(&mut table, choices);
         // The intermediate state of a membership change lasts only milliseconds. To capture it, a checkpoint must not

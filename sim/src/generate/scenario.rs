@@ -310,7 +310,7 @@ mod tests {
         assert!(abouts(SINGLE_FAULT, 0..100).is_subset(&abouts("default", 1_234..1_234 + 105)));
         assert!(abouts(OPERATIONS, 0..100).is_subset(&abouts("default", 1_234..1_234 + 150)));
         assert!(abouts(RARE, 0..100).is_subset(&abouts("default", 1_234..1_234 + 225)));
-        assert!(abouts(TOPOLOGIES, 0..100).is_subset(&abouts("default", 1_234..1_234 + 180)));
+        assert!(abouts(TOPOLOGIES, 0..100).is_subset(&abouts("default", 1_234..1_234 + 210)));
     }
 
     #[test]

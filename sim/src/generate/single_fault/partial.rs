@@ -4,13 +4,14 @@ use super::{BRIEF_REQUEST, Fault, Run, START, strict};
 use crate::generate::choice::Choices;
 use crate::generate::draft::{Draft, Table};
 
-pub(super) const SITUATIONS: [(&str, Fault); 6] = [
+pub(super) const SITUATIONS: [(&str, Fault); 7] = [
     ("only a ring of one-way links works", only_a_ring_works),
     ("a link to the leader flaps", link_flaps),
     ("only a member with an outdated log reaches a quorum", outdated_member_is_the_hub),
     ("only a tree of links works", only_a_tree_works),
     ("the leader can send but not receive", leader_receives_nothing),
     ("an operator tries to remove the only relay", relay_is_not_removed),
+    ("one member does not support relaying", relaying_is_not_agreed),
 ];
 
 /// The time for routes to form, and for two elections if that has taken too long.
@@ -108,5 +109,18 @@ fn relay_is_not_removed(run: &mut Run, _: &mut Choices) {
     run.add(run.step(START, "cut").text("link", run.variant(&["n1 -/- n3", "n3 -> n1"])));
     run.add(run.step(START + 2.0, "member").text("id", "removal").text("change", "remove").text("node", "n2"));
     run.expect("the removal is rejected", "count(removal.rejected('etcdserver: unhealthy cluster'))", "== 1");
+    run.expect_served_within(BRIEF_REQUEST);
+}
+
+/// n3 could relay between n1 and n2, but n4 has not agreed to relaying.
+fn relaying_is_not_agreed(run: &mut Run, _: &mut Choices) {
+    run.draft.cluster.set("nodes", run.variant(&[4, 5]));
+    run.draft.cluster.set("direct_only", 4);
+    run.period = (START + 0.5, START + 5.0);
+    run.lead_from_n1("n1");
+    let cut_off = Table::new().text("id", "cut_off").text("on", "n2").with("mix", "{ put = 1 }");
+    run.draft.clients.push(cut_off.with("rate", 10).text("timeout", run.time(0.5)));
+    run.add(run.step(START, "cut").text("link", "n1 -/- n2"));
+    run.expect("no message is relayed", "acks(cut_off)", "== 0");
     run.expect_served_within(BRIEF_REQUEST);
 }
