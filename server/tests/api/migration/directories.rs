@@ -213,7 +213,6 @@ async fn a_prepared_import_catches_up_and_a_wrong_backup_is_not_used() {
     assert_eq!(contents(node).await, expected);
 }
 
-/// etcd does not record that it has applied a denied request, so the import has to decide its outcome.
 #[tokio::test(flavor = "multi_thread")]
 async fn files_that_root_creates_belong_to_the_owner_of_the_directory() {
     const OWNER: u32 = 4_242;
@@ -240,6 +239,7 @@ async fn files_that_root_creates_belong_to_the_owner_of_the_directory() {
     assert_eq!(others(node.data()), [""; 0].map(PathBuf::from));
 }
 
+/// etcd does not record that it has applied a denied request, so the import has to decide its outcome.
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_that_every_etcd_denies_do_not_prevent_the_import() {
     let Some((mut cluster, _)) = etcd_cluster(1) else { return };
