@@ -131,7 +131,12 @@ impl InFlight {
 
     /// Returns whether a large request of this size may be admitted. One is always admitted if there is no other.
     pub(super) fn takes_large(&self, bytes: usize) -> bool {
-        self.large_bytes == 0 || self.large_bytes + bytes <= self.bytes_max() / LARGE_PART
+        self.large_bytes == 0 || self.large_bytes + bytes <= self.large_bytes_max()
+    }
+
+    /// Returns the total size of the large requests that may be admitted at the same time.
+    pub(super) fn large_bytes_max(&self) -> usize {
+        self.bytes_max() / LARGE_PART
     }
 
     /// Whether the client reads enough of its small responses for more calls to begin. Large ones have limits of their own.

@@ -3,6 +3,10 @@
 //! A request that is larger than the window waits one round trip for its admission. That is cheap for a nearby client,
 //! and it lets the member reserve the memory first. For a distant client it doubles the latency, so the window grows to
 //! the size of that client's requests. It returns to its configured size as soon as memory could become short.
+//!
+//! Requests that fit into the window bypass admission. The window therefore also shrinks when the connection holds more
+//! request bytes than admission would allow. Otherwise a burst would fill the connection's share, and its other calls
+//! would fail instead of waiting.
 
 use std::time::Duration;
 
@@ -20,21 +24,23 @@ impl Calls {
     pub(super) fn grow_window(&mut self, request_bytes: usize) {
         let wanted = request_bytes.next_power_of_two().min(WINDOW_BYTES_MAX);
         let is_far = self.http2.first_round_trip().is_some_and(|time| FAR_ROUND_TRIP <= time);
-        // The margin keeps a steady load from changing the window back and forth.
-        if is_far && self.http2.stream_window() < wanted && self.can_afford(wanted + wanted / 2) {
+        // The margins keep a steady load from changing the window back and forth.
+        let is_affordable = self.can_afford(wanted + wanted / 2, 2 * self.in_flight.held_bytes);
+        if is_far && self.http2.stream_window() < wanted && is_affordable {
             self.set_window(wanted);
         }
     }
 
     pub(super) fn shrink_window_if_short(&mut self) {
         let (configured, window) = (self.listener.limits.stream_window as usize, self.http2.stream_window());
-        if configured < window && !self.can_afford(window) {
+        if configured < window && !self.can_afford(window, self.in_flight.held_bytes) {
             self.set_window(configured);
         }
     }
 
-    fn can_afford(&self, window: usize) -> bool {
-        self.in_flight.held_bytes + SPARE_WINDOWS * window <= self.in_flight.bytes_max()
+    fn can_afford(&self, window: usize, held_bytes: usize) -> bool {
+        held_bytes <= self.in_flight.large_bytes_max()
+            && held_bytes + SPARE_WINDOWS * window <= self.in_flight.bytes_max()
     }
 
     fn set_window(&mut self, bytes: usize) {

@@ -13,7 +13,7 @@ use super::frames::{self, DATA, END_STREAM, HEADERS, frame, message};
 use super::misbehavior::{self, MISBEHAVIORS, Misbehavior, all, sorted, txn};
 use super::pages::once;
 use super::pressure::{comes_to_rest, peak_mebibytes};
-use super::raw::{Client, GO_AWAY, Socket, path, put, request};
+use super::raw::{Client, Frame, GO_AWAY, Socket, path, put, request};
 use super::{ours, tcp};
 use crate::support::{Cluster, TIMEOUT, library, reference};
 
@@ -412,28 +412,53 @@ fn memory_returns_after_a_burst_on_a_large_machine_also_when_it_is_locked() {
     until("it has returned", || status_figure(&cluster, "RssAnon:") < before + KEPT_KIB_MAX);
 }
 
+/// Returns the initial stream window that a frame announces.
+fn announced_window(frame: &Frame) -> Option<u32> {
+    const INITIAL_WINDOW_SIZE: [u8; 2] = [0, 4];
+    let mut settings = frame.payload.chunks(6).filter(|_| frame.kind == frames::SETTINGS);
+    let value = settings.find_map(|setting| setting.strip_prefix(&INITIAL_WINDOW_SIZE))?;
+    Some(u32::from_be_bytes(value.try_into().unwrap()))
+}
+
+/// Connects with a long round trip and puts a value of this size. Returns the window that the member then announces.
+fn put_from_afar(cluster: &Cluster, bytes: usize) -> (Socket, Option<u32>) {
+    let mut socket = Socket(tcp(&cluster.nodes[0].endpoint));
+    socket.send(&frames::preface(frames::WIDE));
+    socket.until(frames::SETTINGS);
+    // The member takes the time until this acknowledgment as the round trip.
+    std::thread::sleep(Duration::from_millis(50));
+    socket.send(&frame(frames::SETTINGS, frames::ACK, 0, &[]));
+    let request = put(bytes);
+    let (first, rest) = request.split_at(frames::FRAME_BYTES);
+    socket.begin(1, "KV/Put");
+    socket.send(&frame(DATA, 0, 1, first));
+    until("the request is admitted", || request.len() <= metric(cluster, "evenkeel_limit_used"));
+    rest.chunks(frames::FRAME_BYTES).for_each(|chunk| socket.send(&frame(DATA, 0, 1, chunk)));
+    socket.send(&frame(DATA, END_STREAM, 1, &[]));
+    let until_response = socket.by_ref().take_while(|next| next.kind != DATA);
+    let window = until_response.filter_map(|next| announced_window(&next)).last();
+    (socket, window)
+}
+
 #[test]
 fn the_window_of_a_distant_client_grows_only_if_the_budget_can_afford_it() {
-    const INITIAL_WINDOW_SIZE: [u8; 2] = [0, 4];
     for (flags, expected) in [("", Some(128 << 10)), ("--max-bytes-in-flight=16777216", None)] {
-        let cluster = ours(flags);
-        let mut socket = Socket(tcp(&cluster.nodes[0].endpoint));
-        socket.send(&frames::preface(frames::WIDE));
-        socket.until(frames::SETTINGS);
-        // The member takes the time until this acknowledgment as the round trip.
-        std::thread::sleep(Duration::from_millis(50));
-        socket.send(&frame(frames::SETTINGS, frames::ACK, 0, &[]));
-        let (request, mut announced) = (put(100_000), None);
-        let (first, rest) = request.split_at(frames::FRAME_BYTES);
-        socket.begin(1, "KV/Put");
-        socket.send(&frame(DATA, 0, 1, first));
-        until("the request is admitted", || request.len() <= metric(&cluster, "evenkeel_limit_used"));
-        rest.chunks(frames::FRAME_BYTES).for_each(|chunk| socket.send(&frame(DATA, 0, 1, chunk)));
-        socket.send(&frame(DATA, END_STREAM, 1, &[]));
-        for next in socket.take_while(|next| next.kind != DATA).filter(|next| next.kind == frames::SETTINGS) {
-            let value = next.payload.chunks(6).find_map(|setting| setting.strip_prefix(&INITIAL_WINDOW_SIZE));
-            announced = value.map(|value| u32::from_be_bytes(value.try_into().unwrap())).or(announced);
-        }
-        assert_eq!(announced, expected, "{flags}");
+        assert_eq!(put_from_afar(&ours(flags), 100_000).1, expected, "{flags}");
     }
+}
+
+#[test]
+fn the_window_of_a_distant_client_shrinks_before_a_burst_fills_its_connection() {
+    let cluster = ours("");
+    let (mut socket, window) = put_from_afar(&cluster, 1_000_000);
+    assert_eq!(window, Some(1 << 20));
+    socket.send(&frame(frames::SETTINGS, frames::ACK, 0, &[]));
+    // These requests lack their last byte, so the member keeps all of them: 20 MB, where admission allows 16 MiB.
+    let request = put(1_000_000);
+    for stream in (3..).step_by(2).take(20) {
+        socket.begin(stream, "KV/Put");
+        let incomplete = request[..request.len() - 1].chunks(frames::FRAME_BYTES);
+        incomplete.for_each(|chunk| socket.send(&frame(DATA, 0, stream, chunk)));
+    }
+    assert_eq!(socket.find_map(|next| announced_window(&next)), Some(64 << 10));
 }
