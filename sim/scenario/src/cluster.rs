@@ -176,6 +176,13 @@ section! {
     }
 }
 
+impl Cluster {
+    /// Returns whether the member with this number uses indirect paths.
+    pub fn has_indirect_paths(&self, number: u64) -> bool {
+        self.indirect_paths && self.direct_only != number
+    }
+}
+
 /// One mutant or switch, and the members in which it is enabled.
 #[derive(Clone, Debug)]
 pub struct MutantSelection {
@@ -320,6 +327,16 @@ pub(crate) fn check_limits(cx: &mut Cx<'_>, reader: &mut Reader<'_>, spec: &Clus
     }
 }
 
+/// Reports a `direct_only` that names a member which exists in no run. The cluster sizes must be known.
+pub(crate) fn check_direct_only(cx: &mut Cx<'_>, cluster: &Node, spec: &ClusterSpec) {
+    let (Tree::Table(entries), last) = (&cluster.tree, cx.names.nodes_max) else { return };
+    if let Some(entry) = entries.iter().find(|entry| entry.key == "direct_only")
+        && let Some(number) = spec.direct_only.extremes().into_iter().find(|number| last < **number)
+    {
+        cx.problem(entry.value.span.clone(), format!("there is no member n{number}: the last member is n{last}"));
+    }
+}
+
 /// Reports a bandwidth that can be zero as a problem of `key`.
 pub(crate) fn check_bandwidth(cx: &mut Cx<'_>, reader: &mut Reader<'_>, key: &str, bandwidth: Option<&Setting<Bytes>>) {
     if bandwidth.is_some_and(|bandwidth| bandwidth.extremes().contains(&&Bytes(0)))
@@ -349,6 +366,15 @@ mod tests {
         ] {
             let problems = Scenario::parse(&format!("scn = 1\nname = 'f'\nabout = 'a'\n{text}"), "f").unwrap_err();
             assert!(problems[0].message.contains(expected), "{text}: {}", problems[0].message);
+        }
+    }
+
+    #[test]
+    fn direct_only_must_name_a_member() {
+        let parse = |rest| Scenario::parse(&format!("scn = 2\nname = 'f'\n[cluster]\ndirect_only = 4\n{rest}"), "f");
+        assert_eq!(parse("").unwrap_err()[0].message, "there is no member n4: the last member is n3");
+        for rest in ["nodes = 4", "[matrix]\nnodes = [3, 5]", "[[step]]\nat = '1s'\ndo = 'member'\nchange = 'add'"] {
+            parse(rest).expect(rest);
         }
     }
 }

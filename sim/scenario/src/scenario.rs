@@ -263,6 +263,7 @@ fn read(cx: &mut Cx<'_>, node: &Node) -> Option<Scenario> {
     check_ids(cx, clients, steps, expects);
     check_users(cx, clients, steps);
     check_planted_selectors(cx, cluster_node);
+    cluster::check_direct_only(cx, cluster_node, &base);
 
     let seeds = root.get("seeds").map_or(Some(SEEDS_DEFAULT), |node| read_seeds(cx, node));
     let run = root.get("run").map_or(Some((None, None)), |node| read_run(cx, node));

@@ -172,7 +172,7 @@ impl Cluster for ProcessCluster {
         let before = machine.before.lock().expect("one thread").take();
         let (server, arguments) = (self.env.server.clone(), self.arguments(number));
         // An older release ignores an unknown variable, but rejects an unknown flag.
-        let is_direct_only = !self.settings.indirect_paths || self.settings.direct_only == number;
+        let is_direct_only = !self.settings.has_indirect_paths(number);
         let variables = Vec::from_iter(is_direct_only.then_some(("ETCD_PEER_INDIRECT_PATHS", "false")));
         let log = self.directory.path().join(format!("{}.log", name(number)));
         let (observer, run_log, port) = (Arc::clone(&machine.observer), self.run_log.clone(), machine.client);

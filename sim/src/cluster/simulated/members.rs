@@ -619,7 +619,7 @@ fn base_config(number: u64, settings: &Settings) -> Config {
         pre_vote: settings.pre_vote,
         check_quorum: settings.check_quorum,
         initial_election_tick_advance: settings.tick_advance,
-        peer_indirect_paths: settings.indirect_paths && settings.direct_only != number,
+        peer_indirect_paths: settings.has_indirect_paths(number),
         snapshot_count: settings.snapshot_count.min(settings.checkpoint_every),
         snapshot_catchup_entries: settings.snapshot_catchup,
         snapshot_transfer_rate: settings.snapshot_rate.0,
