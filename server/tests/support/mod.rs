@@ -26,7 +26,13 @@ pub mod rpc;
 pub mod small_disk;
 pub mod web;
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_evenkeel");
+/// The server that Cargo built together with this test. In a workspace build it has failpoints.
+pub const TEST_BUILD: &str = env!("CARGO_BIN_EXE_evenkeel");
+
+/// Returns the server under test: the one that `EVENKEEL_TEST_SERVER` names, or else [`TEST_BUILD`].
+pub fn server() -> PathBuf {
+    std::env::var_os("EVENKEEL_TEST_SERVER").map_or_else(|| TEST_BUILD.into(), PathBuf::from)
+}
 
 /// Time for anything that happens at once on an idle machine.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
@@ -56,10 +62,11 @@ pub fn free_port() -> u16 {
 
 /// The server's program with these arguments and no `ETCD_…` environment.
 pub fn evenkeel<A: AsRef<std::ffi::OsStr>>(arguments: impl IntoIterator<Item = A>) -> Command {
-    program(Path::new(PROGRAM), arguments)
+    program(&server(), arguments)
 }
 
-fn program<A: AsRef<std::ffi::OsStr>>(path: &Path, arguments: impl IntoIterator<Item = A>) -> Command {
+/// The program at `path` with these arguments and no `ETCD_…` environment.
+pub fn program<A: AsRef<std::ffi::OsStr>>(path: &Path, arguments: impl IntoIterator<Item = A>) -> Command {
     let mut command = Command::new(path);
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("ETCD_")) {
         command.env_remove(name);
@@ -212,7 +219,7 @@ impl Node {
             name: name.to_owned(),
             endpoint,
             peer,
-            program: PROGRAM.into(),
+            program: server(),
             arguments,
             data,
             environment: Vec::new(),

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::support::{Cluster, Node, READY, TIMEOUT, evenkeel, run};
+use crate::support::{Cluster, Node, READY, TIMEOUT, evenkeel, program, run};
 
 /// Exit code, standard output and standard error of `evenkeel ARGUMENTS`, which must end by itself.
 fn ends(arguments: &[&str]) -> (Option<i32>, String, String) {
@@ -150,7 +150,7 @@ struct Server {
 
 impl Server {
     fn start(node: &Node, prepare: impl FnOnce(&mut Command)) -> Server {
-        let mut command = evenkeel(node.arguments());
+        let mut command = program(&node.program, node.arguments());
         command.stdout(Stdio::null()).stderr(Stdio::null());
         prepare(&mut command);
         Server { child: command.spawn().expect("the server starts"), endpoint: node.endpoint.clone() }
@@ -384,6 +384,14 @@ fn a_watchdog_that_waits_for_another_process_hears_nothing() {
     assert!(!rest.contains("WATCHDOG=1"), "{rest}");
 }
 
+/// Returns a single member whose server has failpoints, which a release build lacks.
+#[cfg(feature = "mutants")]
+fn with_failpoints() -> Cluster {
+    let mut cluster = Cluster::new(1);
+    cluster.nodes[0].program = crate::support::TEST_BUILD.into();
+    cluster
+}
+
 /// Three writes one after the other. The first may stop a task, and the others wait for it.
 #[cfg(feature = "mutants")]
 fn write(endpoint: &str) {
@@ -400,7 +408,7 @@ fn write(endpoint: &str) {
 #[cfg(feature = "mutants")]
 #[test]
 fn the_last_words_before_a_crash_wait_for_a_reader() {
-    let cluster = Cluster::new(1);
+    let cluster = with_failpoints();
     let place = cluster.directory().join("place");
     let (log, writer) = pipe().expect("a pipe");
     let mut server = Server::start(&cluster.nodes[0], |command| {
@@ -422,7 +430,7 @@ fn the_last_words_before_a_crash_wait_for_a_reader() {
 #[test]
 fn a_member_with_a_stuck_task_gives_no_sign_of_life() {
     let stuck = |(point, how, task): (&str, &str, &str)| {
-        let cluster = Cluster::new(1);
+        let cluster = with_failpoints();
         let (manager, place) = (Manager::new(&cluster, "manager"), cluster.directory().join("place"));
         let server = Server::start(&cluster.nodes[0], |command| {
             manager.supervise(command, 100_000);

@@ -11,7 +11,7 @@ use evenkeel_client::{
 
 use super::{IMPORTED, output, switch_to_etcd, switch_to_evenkeel, tree, util};
 use crate::support::web::metric;
-use crate::support::{Cluster, Node, READY, evenkeel, library, page, reference, until};
+use crate::support::{Cluster, Node, READY, evenkeel, library, page, reference, skip, until};
 
 const FIRST_WAL: &str = "member/wal/0000000000000000-0000000000000000.wal";
 
@@ -96,7 +96,7 @@ async fn unusable_directories_are_rejected_and_left_untouched() {
     assert!(second.contains("stop etcd first"), "{second}");
     node.terminate();
     foreign.terminate();
-    node.program = env!("CARGO_BIN_EXE_evenkeel").into();
+    node.program = crate::support::server();
     is_rejected(node, "--import-etcd-data");
     switch_to_evenkeel(node);
 
@@ -225,8 +225,7 @@ async fn files_that_root_creates_belong_to_the_owner_of_the_directory() {
     let give_away = |dir: &Path| output(Command::new("chown").args(["-R", &OWNER.to_string()]).arg(dir));
     let others = |dir: &Path| Vec::from_iter(tree(dir).into_keys().filter(|it| it.metadata().unwrap().uid() != OWNER));
     if give_away(node.data()).is_err() {
-        // Only root can create files in another user's directory, so the case does not exist for this user.
-        return;
+        return skip("only root can create files in another user's directory");
     }
     output(util("prepare-import", node).arg(&file)).unwrap();
     assert_eq!(others(node.data()), [""; 0].map(PathBuf::from));
@@ -237,6 +236,29 @@ async fn files_that_root_creates_belong_to_the_owner_of_the_directory() {
     give_away(node.data()).unwrap();
     switch_to_etcd(node, &etcd);
     assert_eq!(others(node.data()), [""; 0].map(PathBuf::from));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_export_that_leaves_no_space_for_etcds_wal_changes_nothing() {
+    // This file system has enough space for the exported files, but not for the two WAL files that etcd allocates.
+    const ON_A_SMALL_DISK: &str = r#"
+        mount -t tmpfs -o "size=$(($(du -sm --apparent-size "$1" | cut -f1) + 32))m" tmpfs "$2"
+        cp -a --sparse=never "$1/." "$2"
+        "$0" util export-etcd --data-dir "$2" 2>&1 || echo "exit code $?"
+        diff -r "$1" "$2""#;
+    if std::env::var_os("EVENKEEL_TEST_NO_NAMESPACES").is_some() {
+        return skip("EVENKEEL_TEST_NO_NAMESPACES is set");
+    }
+    let (mut cluster, small) = (Cluster::serving(1), tempfile::tempdir().unwrap());
+    let node = &mut cluster.nodes[0];
+    fill(node, 1).await;
+    node.terminate();
+    let mut export = Command::new("unshare");
+    export.args(["-rm", "sh", "-ec", ON_A_SMALL_DISK]).args([&node.program, node.data(), small.path()]);
+    let printed = output(&mut export).unwrap();
+    for expected in ["has not been changed: etcd needs", "free up space", "exit code 1"] {
+        assert!(printed.contains(expected), "{printed}");
+    }
 }
 
 /// etcd does not record that it has applied a denied request, so the import has to decide its outcome.
@@ -301,7 +323,7 @@ async fn a_crash_at_any_step_leaves_one_complete_directory() {
         }
     }
     assert!(states.contains(&true) && 8 < states.len(), "{states:?}");
-    node.program = env!("CARGO_BIN_EXE_evenkeel").into();
+    node.program = crate::support::server();
     serves(node);
     assert_eq!(contents(node).await, expected);
     fill(node, 2).await;

@@ -27,7 +27,7 @@ fn util(command: &str, node: &Node) -> Command {
 
 /// Makes Evenkeel the program of the next start. etcd only warns about the variable, so it can stay.
 fn switch_to_evenkeel(node: &mut Node) {
-    node.program = env!("CARGO_BIN_EXE_evenkeel").into();
+    node.program = crate::support::server();
     node.environment("ETCD_IMPORT_ETCD_DATA", Path::new("true"));
 }
 

@@ -139,7 +139,7 @@ impl Limited {
     fn start(files: u32, arguments: &[String]) -> Limited {
         let limit = format!("ulimit -n {files}; exec \"$0\" \"$@\"");
         let mut command = Command::new("sh");
-        command.args(["-c", &limit, env!("CARGO_BIN_EXE_evenkeel")]).args(arguments);
+        command.args(["-c", &limit]).arg(crate::support::server()).args(arguments);
         let mut child = command.stdin(Stdio::null()).stderr(Stdio::piped()).spawn().expect("it starts");
         let lines = BufReader::new(child.stderr.take().expect("piped")).lines();
         let (sender, log) = mpsc::channel();

@@ -13,7 +13,7 @@ fn get(url: &str, header: &str) -> String {
 
 /// One after the other, serving.
 fn ours_and_etcd(flags: &str) -> impl Iterator<Item = Cluster> {
-    [env!("CARGO_BIN_EXE_evenkeel").into()].into_iter().chain(reference("etcd")).map(move |program| {
+    [crate::support::server()].into_iter().chain(reference("etcd")).map(move |program| {
         let mut cluster = super::cluster(1, flags);
         cluster.nodes[0].program = program;
         cluster.start();

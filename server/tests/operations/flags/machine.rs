@@ -12,7 +12,7 @@ async fn who_listens_everywhere_advertises_the_address_of_the_default_route_as_e
     shell("ip address add 192.0.2.7/24 dev lo; ip route add default dev lo src 192.0.2.7");
     let flags = "--listen-client-urls=http://0.0.0.0:7001 --listen-peer-urls=http://0.0.0.0:7002
         --advertise-client-urls=http://localhost:2379 --initial-advertise-peer-urls=http://localhost:2380";
-    let ours = (env!("CARGO_BIN_EXE_evenkeel").into(), "");
+    let ours = (crate::support::server(), "");
     for (program, unset) in
         [ours].into_iter().chain(reference("etcd").map(|etcd| (etcd, "default=http://localhost:2380")))
     {
