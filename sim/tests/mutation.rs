@@ -3,7 +3,7 @@
 #![allow(clippy::disallowed_methods, reason = "scenarios are files")]
 #![cfg(madsim)]
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -358,7 +358,8 @@ fn every_scenario_fails_when_its_mechanism_is_off() {
     });
 }
 
-/// Returns a range of seeds in which the expected check detects the change.
+/// Returns the seed in which the expected check detects the change, or a range of seeds if that check is an
+/// expectation over many runs.
 fn detecting_seeds(case: &MutationCase, source: &str) -> Range<u64> {
     let edits = match case.change {
         Mutant(name) => vec![("[cluster]\n", format!("[cluster]\nmutants = [\"{name}\"]\n"))],
@@ -370,33 +371,36 @@ fn detecting_seeds(case: &MutationCase, source: &str) -> Range<u64> {
         changed = changed.replace(from, &to);
     }
     let batches = (0..SEEDS_MAX).step_by(SEEDS_STEP as usize).map(|from| from..from + SEEDS_STEP);
-    let mut failed = BTreeSet::new();
+    let mut failed = BTreeMap::new();
     for seeds in std::iter::once(case.seeds.clone()).chain(batches) {
         failed.extend(failed_checks(case, &changed, &seeds));
-        if failed.contains(case.check) {
+        if let Some(seeds) = failed.remove(case.check) {
             return seeds;
         }
     }
     panic!("{}: {:?} did not fail in {SEEDS_MAX} seeds; the failed checks are {failed:?}", case.scenario, case.check)
 }
 
-/// Runs a scenario in the case's cells, and returns the checkers and expectations that failed.
-fn failed_checks(case: &MutationCase, scenario: &str, seeds: &Range<u64>) -> BTreeSet<String> {
-    let seeds = format!("{}..{}", seeds.start, seeds.end);
-    let mut options = vec!["--format", "json", "--seeds", &seeds];
+/// Runs a scenario in the case's cells, and returns the checkers and expectations that failed, each with seeds that
+/// suffice to make it fail.
+fn failed_checks(case: &MutationCase, scenario: &str, seeds: &Range<u64>) -> BTreeMap<String, Range<u64>> {
+    let range = format!("{}..{}", seeds.start, seeds.end);
+    let mut options = vec!["--format", "json", "--seeds", &range];
     options.extend(case.cell.into_iter().flat_map(|cell| ["--cell", cell]));
     let output = played(scenario, &options);
-    let mut failed = BTreeSet::new();
+    let mut failed = BTreeMap::new();
     for line in String::from_utf8_lossy(&output.stdout).lines() {
         let record: Value = serde_json::from_str(line).expect("a line of JSON");
         let verdict = &record["verdict"];
         if let Some(kind) = verdict["kind"].as_str().filter(|kind| *kind != "pass") {
-            failed.insert(verdict["what"].as_str().unwrap_or(kind).to_owned());
+            let seed = record["seed"].as_u64().expect("a run has a seed");
+            failed.entry(verdict["what"].as_str().unwrap_or(kind).to_owned()).or_insert(seed..seed + 1);
         }
         // An expectation over many runs fails only in the summary.
         for expect in record["scenarios"][0]["expects"].as_array().into_iter().flatten() {
             if expect["holds"] == false {
-                failed.insert(expect["expect"].as_str().expect("the name of an expectation").to_owned());
+                let name = expect["expect"].as_str().expect("the name of an expectation");
+                failed.entry(name.to_owned()).or_insert(seeds.clone());
             }
         }
     }
