@@ -35,6 +35,12 @@ jobs:
           rustup component add clippy rustfmt
           apt-get -qq update
           apt-get -qq install --no-install-recommends python3-venv npm procps
+      - uses: actions/cache@v4
+        with:
+          # See scripts/build-cache.
+          path: ~/.cache/evenkeel
+          key: dependencies-${{ hashFiles('Cargo.lock', '**/Cargo.toml') }}
+          restore-keys: dependencies-
       - run: .ci/run
       - if: failure()
         uses: actions/upload-artifact@v4
