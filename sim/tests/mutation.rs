@@ -3,7 +3,7 @@
 #![allow(clippy::disallowed_methods, reason = "scenarios are files")]
 #![cfg(madsim)]
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -68,7 +68,7 @@ const CASES: &[MutationCase] = &[
     case("restore-under-load", Mutant("restore-forgets-ttl"), "backup"),
     case("restore-under-load", Mutant("restore-disables-auth"), "backup"),
     case("corruption-is-detected", Mutant("leader-trusts-own-hash"), "detection").cell("what=write"),
-    case("corruption-is-detected", Mutant("scrub-skips-periodic"), "detection").cell("what=value").seeds(1..2),
+    case("corruption-is-detected", Mutant("scrub-skips-periodic"), "detection").cell("what=value"),
     case("corruption-is-detected", Mutant("repair-not-durable"), "converged").cell("what=value"),
     case("locks-with-paused-clients", Mutant("lock-skips-recheck"), "locks"),
     case("locks-with-paused-clients", Mutant("session-ignores-pause"), "locks"),
@@ -155,7 +155,7 @@ const CASES: &[MutationCase] = &[
     case("snapshot-under-compaction", Mutant("snapshot-no-retention"), "availability"),
     case("half-snapshots-are-stored-once", Mutant("snapshot-values-stored-twice"), "disk use is bounded"),
     case("half-dead-segments", Mutant("no-garbage-collection"), "disk use is bounded"),
-    case("half-dead-segments", Mutant("collect-without-checkpoint"), "trust").seeds(2..3),
+    case("half-dead-segments", Mutant("collect-without-checkpoint"), "trust").seeds(0..10),
     case(
         "healthy-cluster-is-quiet",
         Replace(&[("at = \"14s\"", "at = \"9s\""), ("at = \"15s\"", "at = \"10s\"")]),
@@ -173,22 +173,22 @@ const CASES: &[MutationCase] = &[
     ),
     case("lease-storm", Mutant("lease-no-grace"), "lease"),
     case("old-leader-wakes", Mutant("old-leader-revokes"), "lease"),
-    case("revocation-waits-for-transfer", Mutant("parked-forgets-term"), "lease").seeds(3..4),
+    case("revocation-waits-for-transfer", Mutant("parked-forgets-term"), "lease").seeds(0..10),
     case("keep-alive-against-expiry", Mutant("renew-after-revoke"), "lease"),
     case("watchers-behind-a-snapshot", Mutant("watch-time-travel"), "watch"),
     case("watchers-behind-a-snapshot", Mutant("future-watch"), "watch"),
-    case("stale-leader-reads", Mutant("read-without-confirm"), "linearizable").seeds(15..16),
+    case("stale-leader-reads", Mutant("read-without-confirm"), "linearizable").seeds(10..20),
     case("clean-restart-hands-over", Mutant("no-leadership-transfer"), "writing goes on at once"),
     case("rolling-restart", Mutant("no-leadership-transfer"), "reads are answered throughout"),
     case("killed-leader-loses-no-request", Mutant("retry-in-doubt"), "linearizable"),
-    case("everything-at-once", Mutant("readindex-no-term-commit"), "linearizable").seeds(14..15),
+    case("everything-at-once", Mutant("readindex-no-term-commit"), "linearizable").seeds(10..20),
     case("everything-at-once", Mutant("trunc-on-stale-append"), "ledger"),
-    case("everything-at-once", Mutant("async-append-aba"), "panic").seeds(129..130),
+    case("everything-at-once", Mutant("async-append-aba"), "panic").seeds(120..130),
     case("everything-at-once", Mutant("prevote-term-echo"), "availability"),
     case("power-loss-after-failed-sync", Mutant("snap-wal-order"), "ledger"),
-    case("handovers-among-faults", Mutant("fsync-retry"), "ledger").seeds(2..3),
+    case("handovers-among-faults", Mutant("fsync-retry"), "ledger").seeds(5..6),
     case("leaders-come-and-go", Mutant("commit-old-term"), "raft"),
-    case("everything-at-once", Mutant("commit-old-term"), "raft").seeds(3..4),
+    case("everything-at-once", Mutant("commit-old-term"), "raft").seeds(1..2),
     case("old-rounds-confirm-nothing", Mutant("readindex-reuse"), "linearizable"),
     case("changes-at-elections", Mutant("confchange-unapplied"), "raft"),
     case("learner-does-not-vote", Mutant("learner-counts"), "writes go on").cell("gone=learner-and-voter"),
@@ -198,7 +198,7 @@ const CASES: &[MutationCase] = &[
     case("downgrade-cancelled", Mutant("downgrade-unchecked"), "two levels at once are refused"),
     case("everything-at-once", Mutant("vote-not-durable"), "ledger"),
     case("everything-at-once", Mutant("ack-before-fsync"), "ledger"),
-    case("everything-at-once", Mutant("read-without-confirm"), "linearizable").seeds(3..4),
+    case("everything-at-once", Mutant("read-without-confirm"), "linearizable"),
     case("large-values-on-thin-links", Mutant("heartbeats-behind-entries"), "the leader stays"),
     case("snapshot-over-thin-link", Replace(&[("\"256KiB\"", "\"100KiB\"")]), "the snapshot arrives"),
     case("large-values-on-thin-links", Mutant("probe-repeats-entries"), "the value is sent once"),
@@ -214,14 +214,14 @@ const CASES: &[MutationCase] = &[
         Replace(&[("[cluster]\n", "[cluster]\npre_vote = false\n")]),
         "nobody else is elected",
     )
-    .seeds(1..2)
+    .seeds(2..3)
     .cell("seems=mended"),
     case(
         "resets-and-slow-networks",
         Replace(&[("[cluster]\n", "[cluster]\ncheck_quorum = false\n")]),
         "nobody else is elected",
     )
-    .seeds(34..35)
+    .seeds(30..40)
     .cell("seems=gone"),
     case("steady-load", Mutant("ack-before-fsync"), "ledger"),
     case("failing-disk", Mutant("ack-before-fsync"), "ledger"),
@@ -358,8 +358,7 @@ fn every_scenario_fails_when_its_mechanism_is_off() {
     });
 }
 
-/// Returns the seed in which the expected check detects the change, or a range of seeds if that check is an
-/// expectation over many runs.
+/// Returns a range of seeds in which the expected check detects the change.
 fn detecting_seeds(case: &MutationCase, source: &str) -> Range<u64> {
     let edits = match case.change {
         Mutant(name) => vec![("[cluster]\n", format!("[cluster]\nmutants = [\"{name}\"]\n"))],
@@ -371,36 +370,33 @@ fn detecting_seeds(case: &MutationCase, source: &str) -> Range<u64> {
         changed = changed.replace(from, &to);
     }
     let batches = (0..SEEDS_MAX).step_by(SEEDS_STEP as usize).map(|from| from..from + SEEDS_STEP);
-    let mut failed = BTreeMap::new();
+    let mut failed = BTreeSet::new();
     for seeds in std::iter::once(case.seeds.clone()).chain(batches) {
         failed.extend(failed_checks(case, &changed, &seeds));
-        if let Some(seeds) = failed.remove(case.check) {
+        if failed.contains(case.check) {
             return seeds;
         }
     }
     panic!("{}: {:?} did not fail in {SEEDS_MAX} seeds; the failed checks are {failed:?}", case.scenario, case.check)
 }
 
-/// Runs a scenario in the case's cells, and returns the checkers and expectations that failed, each with seeds that
-/// suffice to make it fail.
-fn failed_checks(case: &MutationCase, scenario: &str, seeds: &Range<u64>) -> BTreeMap<String, Range<u64>> {
-    let range = format!("{}..{}", seeds.start, seeds.end);
-    let mut options = vec!["--format", "json", "--seeds", &range];
+/// Runs a scenario in the case's cells, and returns the checkers and expectations that failed.
+fn failed_checks(case: &MutationCase, scenario: &str, seeds: &Range<u64>) -> BTreeSet<String> {
+    let seeds = format!("{}..{}", seeds.start, seeds.end);
+    let mut options = vec!["--format", "json", "--seeds", &seeds];
     options.extend(case.cell.into_iter().flat_map(|cell| ["--cell", cell]));
     let output = played(scenario, &options);
-    let mut failed = BTreeMap::new();
+    let mut failed = BTreeSet::new();
     for line in String::from_utf8_lossy(&output.stdout).lines() {
         let record: Value = serde_json::from_str(line).expect("a line of JSON");
         let verdict = &record["verdict"];
         if let Some(kind) = verdict["kind"].as_str().filter(|kind| *kind != "pass") {
-            let seed = record["seed"].as_u64().expect("a run has a seed");
-            failed.entry(verdict["what"].as_str().unwrap_or(kind).to_owned()).or_insert(seed..seed + 1);
+            failed.insert(verdict["what"].as_str().unwrap_or(kind).to_owned());
         }
         // An expectation over many runs fails only in the summary.
         for expect in record["scenarios"][0]["expects"].as_array().into_iter().flatten() {
             if expect["holds"] == false {
-                let name = expect["expect"].as_str().expect("the name of an expectation");
-                failed.entry(name.to_owned()).or_insert(seeds.clone());
+                failed.insert(expect["expect"].as_str().expect("the name of an expectation").to_owned());
             }
         }
     }
