@@ -24,6 +24,7 @@ mod headers;
 mod hpack;
 mod limits;
 mod output;
+pub mod passive;
 mod queue;
 mod streams;
 

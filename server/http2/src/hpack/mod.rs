@@ -154,6 +154,13 @@ impl Encoder {
     }
 }
 
+/// Returns a header block that neither uses nor changes the dynamic table.
+pub(crate) fn encode_without_table(fields: &[(&[u8], &[u8])]) -> Vec<u8> {
+    let mut block = Vec::new();
+    fields.iter().for_each(|(name, value)| put_literal(NOT_TO_INDEX, 4, name, value, &mut block));
+    block
+}
+
 fn put_number(mark: u8, bits: u32, number: usize, out: &mut Vec<u8>) {
     let full = (1 << bits) - 1;
     out.push(mark | number.min(full) as u8);

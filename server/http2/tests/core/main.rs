@@ -5,5 +5,6 @@ mod costs;
 mod floods;
 mod grpc;
 mod other_end;
+mod passive;
 mod scripts;
 mod wire;
