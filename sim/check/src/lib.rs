@@ -27,6 +27,8 @@
 //! | [`durability`] | A member sends a vote, acknowledgement or response only after the state behind it is durable. |
 //! | [`availability`] | The cluster serves requests again within a bounded time after all faults are healed. |
 //!
+//! [`program`] checks a user's program instead of the cluster, from the recorded history of a run.
+//!
 //! [`configurations`] tracks cluster membership for the checkers that need it. [`wgl`] is a general linearizability
 //! checker against which the tests cross-check [`linearizable`].
 
@@ -44,6 +46,7 @@ pub mod linearizable;
 pub mod locks;
 pub mod model;
 pub mod observation;
+pub mod program;
 pub mod raft;
 pub mod rejections;
 pub mod state_hash;

@@ -241,6 +241,11 @@ impl Checkers {
         &self.config
     }
 
+    /// Returns the newest revision that has been observed anywhere.
+    pub fn newest_seen(&self) -> Revision {
+        self.linearizable.newest_seen()
+    }
+
     /// Returns the revision below which the history may have been compacted.
     pub fn possibly_compacted(&self) -> Revision {
         self.linearizable.possibly_compacted()

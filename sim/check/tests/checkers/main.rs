@@ -11,6 +11,7 @@ mod headers;
 mod lease;
 mod linearizable;
 mod locks;
+mod program;
 mod raft;
 mod rejections;
 mod suite;
