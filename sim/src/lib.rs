@@ -9,7 +9,8 @@
 //! 4. [`triage`] handles one failure: it replays, shrinks and explains it.
 //! 5. [`runner`] loads scenarios and repro files, and executes each run in a child process.
 //! 6. [`run`] drives one run from boot to verdict, and [`generate`] turns a seed into a scenario.
-//! 7. [`nemesis`] injects faults. Below it, [`workload`] runs the clients, and below that, [`cluster`] runs the members.
+//! 7. [`nemesis`] injects faults. Below it, [`workload`] runs the clients and [`program`] runs a user's program in their
+//!    place. Below those, [`cluster`] runs the members.
 //! 8. [`observe`] collects what happens in a run and passes it to the checkers.
 //! 9. [`env`](mod@env) simulates networks, disks and clocks, and [`catalog`] lists the mutants and the limits.
 //! 10. [`record`] defines the data that a run produces. At the bottom are [`os`], for the real process, and [`error`].
@@ -27,6 +28,7 @@ pub mod generate;
 pub mod nemesis;
 pub mod observe;
 pub mod os;
+pub mod program;
 pub mod record;
 pub mod report;
 pub mod run;

@@ -36,10 +36,10 @@ const STORIES: &[Story] = &[
     story("watch-survives-leader-change", 300, 2),
     story("downgrade-cancelled", 800, 2),
     story("reads-write-nothing", 500, 1),
-    Story { left_out: &["cut1"], ..story("replaced-under-load", 1500, 1) },
+    story("replaced-under-load", 1500, 1),
     Story { left_out: &["disk1"], ..story("keep-alive-against-expiry", 300, 2) },
     Story {
-        left_out: &["restart1", "cut1"],
+        left_out: &["restart1"],
         unjudged: &["we did test what we think we tested"],
         ..story("rolling-upgrade-downgrade-crash", 1000, 2)
     },

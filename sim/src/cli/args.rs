@@ -100,6 +100,9 @@ pub enum Command {
     /// Internal: run the scenario given on standard input against real servers
     #[command(hide = true)]
     Play,
+    /// Internal: test the Rust program that standard input describes, for the crate evenkeel-test
+    #[command(hide = true)]
+    TestProgram,
 }
 
 /// The output format.

@@ -7,7 +7,7 @@
 
 pub mod args;
 pub mod commands;
-mod output;
+pub mod output;
 
 use std::io::{self, Write};
 use std::process::ExitCode;
@@ -78,6 +78,7 @@ fn dispatch(command: Command, world: &World, out: &mut dyn Write) -> Result<bool
         Command::Points => lint::points(world, out),
         Command::Limits => lint::limits(world, out),
         Command::Worker => worker::work(world, out),
+        Command::TestProgram => commands::program::test(world, out),
         Command::Play => play::play(world, out),
     }
 }

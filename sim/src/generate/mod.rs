@@ -13,6 +13,7 @@
 //! - [`profile`] defines the fault families and cluster sizes that a fuzzing run favors.
 //! - [`corpus`] keeps the scenarios that reached new coverage, and mutates them.
 //! - [`guide`] runs a coverage-guided search whose results do not depend on the degree of parallelism.
+//! - [`program`] generates the faults for a program under test.
 //! - `swarm` adds random faults to a written scenario, as its `[swarm]` section requests.
 //! - `single_fault` generates runs with at most one fault and strict expectations.
 //! - `knobs`, `load`, `bandwidth`, `faults`, `corruption`, `operations`, `users`, `locks`, `quota` and `recovery` generate the
@@ -33,6 +34,7 @@ mod misbehavior;
 mod operations;
 mod partial;
 pub mod profile;
+pub mod program;
 mod proxy;
 mod quota;
 mod recovery;

@@ -317,7 +317,16 @@ mod tests {
     fn the_default_profile_generates_every_step_and_every_operation() {
         use evenkeel_scenario::Word;
         let drafts: Vec<Draft> = (0..SEEDS).map(|seed| draft(&Profile::default(), seed, &nothing())).collect();
-        let steps = || drafts.iter().flat_map(|draft| &draft.steps);
+        // The steps that need a program under test can only be part of the default faults for programs.
+        let programs = (0..SEEDS).flat_map(|seed| crate::generate::program::random(seed, Default::default()).steps);
+        let needs_program = |step: &Table| {
+            let alone = Draft { name: "one".into(), steps: vec![step.clone()], ..Draft::default() };
+            let scenario = parse(&alone);
+            let resolved = scenario.resolve(&scenario.cells()[0], &mut evenkeel_scenario::Decisions::new(0));
+            resolved.steps[0].action.instance().is_some()
+        };
+        let of_programs: Vec<Table> = programs.filter(needs_program).collect();
+        let steps = || drafts.iter().flat_map(|draft| &draft.steps).chain(&of_programs);
         let mixes = || drafts.iter().flat_map(|draft| &draft.clients).filter_map(|client| client.get("mix"));
         let verbs =
             evenkeel_scenario::verb::names().filter(|verb| steps().all(|step| step.get_text("do") != Some(verb)));

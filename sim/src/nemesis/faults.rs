@@ -1,75 +1,23 @@
-//! Steps that require a simulated cluster, mainly network, disk and clock faults.
+//! Steps that require a simulated cluster, mainly disk and clock faults.
 
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_check::rejections::Condition;
 use evenkeel_check::{MemberId, Observation};
 use evenkeel_disk_model::Crash;
-use evenkeel_scenario::verb::{Action, DiskError, Stall, Swizzle, TailFault, Way};
-use evenkeel_scenario::{Bytes, Link, Messages, Nanos, Selector, Spread, Word};
+use evenkeel_scenario::verb::{Action, DiskError, Stall, TailFault};
 use serde_json::json;
 
 use super::steps::{DRIFT_TOLERATED, Nemesis};
 use crate::cluster::{Cluster, Host};
-use crate::env::net::{ClientFault, Effect, Kinds, Rule, RuleId, Side};
-
-/// Returns the sides of a connection that write in the direction `way`.
-fn sides(way: Way) -> impl Iterator<Item = Side> {
-    let all = [(Way::Requests, Side::Client), (Way::Answers, Side::Member)];
-    all.into_iter().filter(move |(own, _)| way == Way::Both || way == *own).map(|(_, side)| side)
-}
-
-/// Returns the latency that a step adds, or `None` if the step only limits the bandwidth.
-fn delay(add: &Spread<Nanos>, bandwidth: Option<Bytes>) -> Option<Range<Duration>> {
-    (bandwidth.is_none() || Nanos::ZERO < add.high).then(|| add.low.to_std()..add.high.to_std())
-}
+use crate::env::net::RuleId;
 
 impl Nemesis {
     /// Executes a step that requires a simulated cluster.
     pub(crate) async fn fault(self: &Arc<Self>, action: &Action, id: &str) {
         let hold = action.hold().map(|hold| hold.to_std());
         match action {
-            Action::Cut(cut) => self.network(&cut.link, cut.matching.as_ref(), &[Effect::Cut], hold, id).await,
-            Action::Slow(slow) => {
-                let delay = delay(&slow.add, slow.bandwidth).map(Effect::Slow);
-                let throttle = slow.bandwidth.map(|bytes| Effect::Throttle(bytes.0));
-                let effects: Vec<Effect> = delay.into_iter().chain(throttle).collect();
-                self.network(&slow.link, slow.matching.as_ref(), &effects, hold, id).await;
-            }
-            Action::Drop(drop) => {
-                let effect = Effect::Drop(drop.share.0);
-                self.network(&drop.link, drop.matching.as_ref(), &[effect], hold, id).await;
-            }
-            Action::Dup(dup) => {
-                let effect = Effect::Duplicate(dup.share.0);
-                self.network(&dup.link, dup.matching.as_ref(), &[effect], hold, id).await;
-            }
-            Action::Reorder(reorder) => {
-                let effect = Effect::Reorder(reorder.share.0, reorder.by.low.to_std()..reorder.by.high.to_std());
-                self.network(&reorder.link, reorder.matching.as_ref(), &[effect], hold, id).await;
-            }
-            Action::Reset(reset) => {
-                let links = self.links(&reset.link, id);
-                self.hits(id, !links.is_empty());
-                for (from, to) in links {
-                    let (from, to) = (self.cluster.station(from), self.cluster.station(to));
-                    self.cluster.net.break_connection(from, to);
-                    if reset.refused {
-                        self.cluster.net.refuse_connection(from, to);
-                    }
-                }
-            }
-            Action::CutClients(cut) => self.clients(action, sides(cut.way).map(ClientFault::Cut).collect(), id).await,
-            Action::SlowClients(slow) => {
-                let slowed = |side| {
-                    let delay = delay(&slow.add, slow.bandwidth).map(|add| ClientFault::Slow(side, add));
-                    delay.into_iter().chain(slow.bandwidth.map(|bytes| ClientFault::Throttle(side, bytes.0)))
-                };
-                self.clients(action, sides(slow.way).flat_map(slowed).collect(), id).await;
-            }
-            Action::ResetClients(_) => self.clients(action, vec![ClientFault::Lost], id).await,
             Action::DiskStep(disk) => {
                 self.before_disk_step(disk);
                 let fills = disk.error == Some(DiskError::Enospc);
@@ -111,7 +59,6 @@ impl Nemesis {
                 }
             }
             Action::Stall(stall) => self.stall(stall, hold, id).await,
-            Action::Swizzle(step) => self.swizzle(step, id).await,
             Action::Users(step) => Box::pin(self.users(step, id)).await,
             Action::Backup(step) => Box::pin(self.backup(step, id)).await,
             Action::Permit(step) => Box::pin(self.permit(step, id)).await,
@@ -129,33 +76,8 @@ impl Nemesis {
                 self.cluster.pause_clients(group, false);
                 self.fault_ended();
             }
-            other => unreachable!("the step {} is handled by `Nemesis::act`", other.verb()),
+            other => self.network_fault(other, id).await,
         }
-    }
-
-    /// Starts faults between members and their clients, and ends them after the step's duration.
-    async fn clients(&self, action: &Action, troubles: Vec<ClientFault>, id: &str) {
-        let (members, streams) = (self.members(action.selectors()[0], id, &[]), self.cluster.net.streams());
-        self.fault_started();
-        let mut begun = Vec::new();
-        for number in &members {
-            self.run_log.aside("clients_trouble", || json!({"node": number, "what": action.verb()}));
-            begun.extend(
-                troubles.iter().map(|trouble| streams.start_fault(self.cluster.station(*number), trouble.clone())),
-            );
-        }
-        if let Some(hold) = action.hold() {
-            self.run_log.time().sleep(hold.to_std()).await;
-        }
-        if action.lasts_until_quiesce() || self.is_quiesced() {
-            return;
-        }
-        for number in &members {
-            streams.end_faults(self.cluster.station(*number), |trouble| begun.contains(&trouble));
-            self.run_log.aside("clients_relief", || json!({"node": number, "what": action.verb()}));
-        }
-        self.fault_ended();
-        self.run_log.happened("heal", None);
     }
 
     /// Delays members at a failpoint for the step's duration.
@@ -191,73 +113,7 @@ impl Nemesis {
             machine.disk.set_faults(|faults| *faults = Default::default());
             self.run_log.aside("disk_relief", || json!({"node": machine.number}));
             machine.clock.set_drift(0);
-            if self.cluster.net.streams().end_faults(self.cluster.station(machine.number), |_| true) {
-                self.run_log.aside("clients_relief", || json!({"node": machine.number}));
-            }
-        }
-    }
-
-    fn links(&self, link: &Link, label: &str) -> Vec<(u64, u64)> {
-        let (from, to) = if link.from == Selector::Others {
-            let to = self.members(&link.to, label, &[]);
-            (self.members(&link.from, label, &to), to)
-        } else {
-            let from = self.members(&link.from, label, &[]);
-            let to = self.members(&link.to, label, &from);
-            (from, to)
-        };
-        let mut links = Vec::new();
-        for a in &from {
-            for b in to.iter().filter(|b| *b != a) {
-                links.push((*a, *b));
-                if link.both {
-                    links.push((*b, *a));
-                }
-            }
-        }
-        links.sort_unstable();
-        links.dedup();
-        links
-    }
-
-    /// Starts a fault on the selected links and ends it after `hold`.
-    async fn network(
-        &self,
-        link: &Link,
-        matching: Option<&Messages>,
-        effects: &[Effect],
-        hold: Option<Duration>,
-        label: &str,
-    ) {
-        let kinds = match matching {
-            None => Kinds::ALL,
-            Some(Messages(kinds)) => {
-                let names = kinds.iter().map(|kind| kind.name()).filter(|name| *name != "client");
-                Kinds::named(names).expect("scenarios and the network use the same message kinds")
-            }
-        };
-        let rules: Vec<RuleId> = self
-            .links(link, label)
-            .into_iter()
-            .flat_map(|(from, to)| {
-                let (from, to) = (self.cluster.station(from), self.cluster.station(to));
-                effects.iter().map(move |effect| Rule { from, to, kinds, effect: effect.clone() })
-            })
-            .map(|rule| self.cluster.net.add_rule(rule))
-            .collect();
-        self.hits(label, !rules.is_empty());
-        self.fault_started();
-        self.remember(&rules);
-        if let Some(hold) = hold {
-            self.run_log.time().sleep(hold).await;
-            if self.is_quiesced() {
-                return;
-            }
-            for rule in rules {
-                self.cluster.net.remove_rule(rule);
-            }
-            self.fault_ended();
-            self.run_log.happened("heal", None);
+            self.heal_clients(machine.number);
         }
     }
 
@@ -365,50 +221,5 @@ impl Nemesis {
     /// Returns true with the probability `share`.
     pub(crate) fn chance(&self, label: &str, share: f64) -> bool {
         self.draws.chance(self.draws.label(label), share)
-    }
-
-    fn shuffled(&self, mut from: Vec<u64>, label: &str) -> Vec<u64> {
-        let label = self.draws.label(label);
-        let mut order = Vec::with_capacity(from.len());
-        while !from.is_empty() {
-            order.push(from.remove(self.draws.below(label, from.len() as u64) as usize));
-        }
-        order
-    }
-
-    /// Isolates members one at a time, and then reconnects them one at a time in another random order.
-    pub(super) async fn swizzle(&self, step: &Swizzle, id: &str) {
-        let members = self.members(&step.node, id, &[]);
-        self.fault_started();
-        let mut cuts: Vec<(u64, Vec<RuleId>)> = Vec::new();
-        for (place, number) in self.shuffled(members.clone(), &format!("step/{id}/out")).into_iter().enumerate() {
-            if place > 0 {
-                self.run_log.time().sleep(self.gap(id, &step.gap)).await;
-            }
-            if self.is_quiesced() {
-                return;
-            }
-            let me = self.cluster.station(number);
-            let others =
-                self.cluster.numbers().filter(|other| *other != number).map(|other| self.cluster.station(other));
-            let both = others.flat_map(|other| [(me, other), (other, me)]);
-            let cut = |(from, to)| self.cluster.net.add_rule(Rule { from, to, kinds: Kinds::ALL, effect: Effect::Cut });
-            let rules: Vec<RuleId> = both.map(cut).collect();
-            self.remember(&rules);
-            cuts.push((number, rules));
-        }
-        let Some(hold) = step.hold else { return };
-        self.run_log.time().sleep(hold.to_std()).await;
-        for number in self.shuffled(members, &format!("step/{id}/back")) {
-            if self.is_quiesced() {
-                return;
-            }
-            for (_, rules) in cuts.iter().filter(|(cut, _)| *cut == number) {
-                rules.iter().for_each(|rule| _ = self.cluster.net.remove_rule(*rule));
-            }
-            self.run_log.time().sleep(self.gap(id, &step.gap)).await;
-        }
-        self.fault_ended();
-        self.run_log.happened("heal", None);
     }
 }

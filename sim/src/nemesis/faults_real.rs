@@ -1,17 +1,20 @@
-//! Stubs for the steps that require a simulated cluster. [`crate::run::real_support`] removes those steps from runs on
-//! real servers.
+//! The faults that can be injected into real servers, which are those of the network. [`crate::run::real_support`]
+//! removes the other ones from a scenario.
 
 use evenkeel_scenario::verb::Action;
 
 use super::steps::Nemesis;
+use crate::cluster::Cluster;
 use crate::env::net::RuleId;
 
 impl Nemesis {
-    /// Never called, because these steps were removed from the scenario.
     pub(crate) async fn fault(&self, action: &Action, id: &str) {
-        unreachable!("step {id}: {} is not supported on real servers", action.verb());
+        self.network_fault(action, id).await;
     }
 
-    /// Does nothing, because real servers have no such faults to heal.
-    pub(crate) fn heal_all(&self, _: Vec<RuleId>) {}
+    /// Ends all network faults.
+    pub(crate) fn heal_all(&self, rules: Vec<RuleId>) {
+        rules.into_iter().for_each(|rule| _ = self.cluster.net.remove_rule(rule));
+        self.cluster.machines().iter().for_each(|machine| self.heal_clients(machine.number));
+    }
 }

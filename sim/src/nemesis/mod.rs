@@ -1,7 +1,8 @@
 //! Executes the steps of a scenario: injected faults and administrative operations.
 //!
 //! - [`steps`] waits for the trigger of each step and then executes it. [`probes`] supplies the values for expressions.
-//! - `faults` injects network, disk and clock faults, and `faults_real` replaces it when the servers are real.
+//! - `network` injects network faults. `faults` injects disk and clock faults, and `faults_real` replaces it when the
+//!   servers are real. `program` passes steps on to a program under test.
 //! - `attrition` restarts members repeatedly.
 //! - [`admin`] changes the membership, transfers leadership and performs rolling upgrades.
 //! - `auth_admin` changes users and roles, and `backup` takes a snapshot and restores it into a second cluster.
@@ -30,7 +31,9 @@ mod membership_errors;
 mod migrate;
 #[cfg(madsim)]
 mod misbehave;
+mod network;
 pub mod probes;
+mod program;
 #[cfg(madsim)]
 mod recover;
 #[cfg(madsim)]

@@ -3,7 +3,7 @@
 //! The steps that require a simulated cluster are in `faults`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use evenkeel_check::observation::Observation;
@@ -22,6 +22,7 @@ use crate::env::net::RuleId;
 use crate::env::rng::Draws;
 use crate::observe::failpoints::{self, Arrived};
 use crate::observe::run_log::{GOES_ON, RunLog};
+use crate::program::Programs;
 use crate::record::trace::Value;
 use crate::workload::client::{Bound, Shared};
 
@@ -82,6 +83,10 @@ pub struct Nemesis {
     pub(super) leaving: Mutex<BTreeMap<u64, Duration>>,
     /// The machine that is being added, until the outcome is known.
     pub(super) joining: Mutex<Option<u64>>,
+    /// The programs under test, if the run has any.
+    pub(super) programs: OnceLock<Arc<Programs>>,
+    /// The time from which the times of steps count, if it is not the start of the run.
+    pub(super) origin: OnceLock<Duration>,
 }
 
 /// What a power loss does.
@@ -127,6 +132,8 @@ impl Nemesis {
             operator: tokio::sync::Mutex::default(),
             leaving: Mutex::default(),
             joining: Mutex::default(),
+            programs: OnceLock::new(),
+            origin: OnceLock::new(),
         }
     }
 
@@ -169,7 +176,6 @@ impl Nemesis {
     }
 
     /// Registers network rules for `quiesce` to remove.
-    #[cfg(madsim)]
     pub(super) fn remember(&self, rules: &[RuleId]) {
         self.troubles.lock().expect("one thread").rules.extend(rules);
     }
@@ -256,6 +262,7 @@ impl Nemesis {
             std::mem::take(&mut troubles.rules)
         };
         self.heal_all(rules);
+        self.programs.get().into_iter().for_each(|programs| programs.heal());
         self.run_log.healed();
         let acting = self.acting.lock().expect("one thread").clone();
         for (places, _) in acting.into_values().filter(|(_, is_fault)| *is_fault) {
@@ -276,6 +283,12 @@ impl Nemesis {
             }
         }
         self.run_log.observe(Observation::Calm);
+    }
+
+    /// Ends all faults like [`Nemesis::quiesce`], but allows new steps afterwards.
+    pub fn heal(&self) {
+        self.quiesce();
+        *self.troubles.lock().expect("one thread") = ActiveFaults::default();
     }
 
     /// Restarts a member that is down or that cannot finish its startup, as an operator would.
@@ -470,6 +483,7 @@ impl Nemesis {
             Action::Disarm(step) => self.disarm(step, id).await,
             Action::Defrag(step) => self.defrag(step, id).await,
             Action::Attrition(step) => self.attrition(step, id).await,
+            step if step.instance().is_some() => Box::pin(self.act_on_program(step, id)).await,
             fault => self.fault(fault, id).await,
         }
     }
@@ -599,7 +613,7 @@ impl Nemesis {
     async fn wait_for(&self, trigger: &Trigger, id: &str) {
         let time = self.run_log.time();
         match trigger {
-            Trigger::At(at) => time.alarm(at.to_std()).await,
+            Trigger::At(at) => time.alarm(self.origin() + at.to_std()).await,
             Trigger::After(filter, delay) => {
                 loop {
                     let found = self.run_log.lock().happenings.meant_by(&filter.name).find_map(|event| {

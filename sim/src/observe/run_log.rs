@@ -395,12 +395,17 @@ impl RunLog {
         self.lock().oracles.violations().first().cloned()
     }
 
-    /// Records that a client sends a request, and returns the operation's ID.
-    pub fn call(&self, group: usize, client: ClientId, member: MemberId, request: &Request) -> OpId {
-        let now = self.now();
+    /// Returns the ID for an operation that is not passed to the checkers.
+    pub fn next_op(&self) -> OpId {
         let mut inner = self.lock();
         inner.operations += 1;
-        let op = OpId(inner.operations);
+        OpId(inner.operations)
+    }
+
+    /// Records that a client sends a request, and returns the operation's ID.
+    pub fn call(&self, group: usize, client: ClientId, member: MemberId, request: &Request) -> OpId {
+        let (now, op) = (self.now(), self.next_op());
+        let mut inner = self.lock();
         let what = ops_text::asked(request);
         let fields = [
             ("op", Value::U64(op.0)),

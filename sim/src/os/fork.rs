@@ -362,6 +362,16 @@ pub fn dies_with_its_parent(command: &mut Command) {
     let _ = command;
 }
 
+/// Arranges for this process to be killed when the thread that started it ends. This has no effect on systems other than
+/// Linux.
+pub fn die_with_parent() {
+    // SAFETY: a plain system call.
+    #[cfg(target_os = "linux")]
+    unsafe {
+        libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL)
+    };
+}
+
 /// Disables address space layout randomization for the process that `command` starts, so that its layout differs from
 /// that of a randomized parent. This works only on Linux and only where it is permitted. [`ProcessLayout::here`]
 /// reports the actual layout.

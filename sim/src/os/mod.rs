@@ -4,10 +4,13 @@
 //! - [`panics`] records the first panic of a process.
 //! - [`interrupt`] handles Ctrl-C.
 //! - [`output`] prepares output files and writes messages to standard error.
+//! - `processes` finds and kills trees of real processes.
 //! - `program` knows the command that starts this program.
 
 pub mod fork;
 pub mod interrupt;
 pub mod output;
 pub mod panics;
+#[cfg(not(madsim))]
+pub mod processes;
 pub(crate) mod program;

@@ -4,6 +4,7 @@
 //! - [`trace`] records the events of a run and hashes them. [`trace_reader`] and [`events`] read a trace back.
 //! - [`signature`] decides whether two failures are the same.
 //! - [`wire`] serializes outcomes and values, and [`real_outcome`] describes a run with real servers.
+//! - [`program`] describes a run with a program under test.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -16,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use self::trace::{ChainSummary, Recorder};
 
 pub mod events;
+pub mod program;
 pub mod real_outcome;
 pub mod signature;
 pub mod trace;
@@ -33,6 +35,8 @@ pub const DRILL_FAILURE: &str = "in the drill `";
 pub const DRILL_ACTION: &str = "drill";
 /// See [`DRILL_ACTION`].
 pub const DRILL_BEGINS: &str = "a drill begins";
+/// The kind of the events that describe what happens to an instance of a program under test.
+pub const INSTANCE: &str = "instance";
 /// The kind of the asides that hold the warnings of a separate cluster's members.
 pub const SIDE_WARNING: &str = "side_warning";
 /// The names of the machines of a separate cluster begin with this.

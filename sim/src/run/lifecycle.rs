@@ -7,16 +7,15 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use evenkeel_check::observation::Observation;
-use evenkeel_check::suite::Config as OracleConfig;
 use evenkeel_check::{Checkers, MemberId, Violation};
-use evenkeel_scenario::client::Operation;
-use evenkeel_scenario::cluster::{Cluster as Settings, Release};
+use evenkeel_scenario::cluster::Release;
 use evenkeel_scenario::expr::{Expr, STEP_EVENT, eval};
 use evenkeel_scenario::step::Step;
 use evenkeel_scenario::verb::Corruption;
-use evenkeel_scenario::{Action, Decisions, Monitor, Nanos, Resolved, RunLength, Selector, Value, monitor};
+use evenkeel_scenario::{Action, Decisions, Monitor, Resolved, RunLength, Value, monitor};
 use serde_json::json;
 
+use self::setup::{not_simulated, oracle_config};
 use super::summary;
 use crate::cluster::connection::Connection;
 use crate::cluster::{ActiveCluster, ActiveMachine, Cluster, ClusterEnv, Host};
@@ -24,7 +23,7 @@ use crate::env::rng::Draws;
 use crate::env::timer::Time;
 use crate::nemesis::admin;
 use crate::nemesis::probes::RunProbes;
-use crate::nemesis::steps::{DRIFT_TOLERATED, Nemesis, Power};
+use crate::nemesis::steps::{Nemesis, Power};
 use crate::observe::coverage::MemberState;
 use crate::observe::run_log::{MISSED, RunLog, WARNING};
 use crate::record::{INCONCLUSIVE, SharedRecorder};
@@ -52,13 +51,18 @@ pub const STEP_CLAIM: &str = "step ";
 /// The failure name for a removed member whose process does not exit.
 const OVERSTAYS: &str = "overstays";
 
+#[cfg(not(madsim))]
+pub mod control;
 mod evidence;
 mod final_checks;
+mod program;
 #[cfg(madsim)]
 mod resources;
 #[cfg(not(madsim))]
 mod resources_real;
+mod setup;
 
+pub use program::run_programs;
 #[cfg(not(madsim))]
 use resources_real as resources;
 
@@ -102,6 +106,15 @@ pub struct Ended {
     pub coverage: Vec<u32>,
 }
 
+impl Ended {
+    /// Returns the result for a scenario that cannot be run.
+    fn rejected(message: String) -> Ended {
+        let broken = Some(RunFailure { what: "not simulated yet".into(), at: Duration::ZERO, message });
+        let (simulated, outcomes, metrics, counters, coverage) = Default::default();
+        Ended { broken, simulated, outcomes, metrics, counters, coverage }
+    }
+}
+
 /// Runs one resolved scenario to completion.
 pub async fn run(
     resolved: Resolved,
@@ -110,17 +123,14 @@ pub async fn run(
     recorder: SharedRecorder,
     cluster_env: ClusterEnv,
 ) -> Ended {
-    if let Some(what) = not_simulated(&resolved) {
-        return Ended {
-            broken: Some(RunFailure { what: "not simulated yet".into(), at: Duration::ZERO, message: what }),
-            simulated: Duration::ZERO,
-            outcomes: Vec::new(),
-            metrics: BTreeMap::new(),
-            counters: BTreeMap::new(),
-            coverage: Vec::new(),
-        };
+    let needs_program =
+        resolved.steps.iter().find(|step| step.action.instance().is_some()).map(|step| {
+            format!("step {}: this step needs a program under test; see docs/testing/programs.md", step.id)
+        });
+    if let Some(message) = needs_program.or_else(|| not_simulated(&resolved)) {
+        return Ended::rejected(message);
     }
-    let mut run = Run::begin(resolved, &metrics, Draws::new(decisions), recorder, &cluster_env);
+    let mut run = Run::begin(resolved, &metrics, Draws::new(decisions), recorder, &cluster_env, false);
     let broken = run.play().await;
     let broken = match broken {
         Some(broken) => Some(broken),
@@ -161,6 +171,7 @@ impl Run {
         draws: Draws,
         recorder: SharedRecorder,
         cluster_env: &ClusterEnv,
+        has_program: bool,
     ) -> Run {
         let time = Time::current();
         let oracles = Checkers::new(&oracle_config(&resolved)).expect("the checker configuration is valid");
@@ -204,7 +215,7 @@ impl Run {
             run_log: run_log.clone(),
             names: cluster.names().clone(),
             draws: draws.clone(),
-            processes: Processes::new(&resolved, &cluster, &run_log),
+            processes: Processes::new(&resolved, &cluster, &run_log, has_program),
             urls,
             is_white_box: !ActiveCluster::IS_REAL && !resolved.is_black_box(),
             has_range_stream: resolved.cluster.release == Release::V3_7
@@ -253,8 +264,7 @@ impl Run {
     async fn play(&mut self) -> Option<RunFailure> {
         // Start the steps before the members, because a step may wait for a failpoint that a member reaches during
         // startup. The steps run on the client machine, because some of them send requests.
-        let play = |step: &Step| self.cluster.spawn(Arc::clone(&self.nemesis).play(step.clone()));
-        let mut script: Vec<_> = self.resolved.steps.iter().map(play).collect();
+        let mut script = self.start_steps();
         for number in self.cluster.numbers() {
             self.cluster.start(number);
             self.cluster.spawn(self.shared.processes.connections()[number as usize - 1].clone().open());
@@ -308,13 +318,7 @@ impl Run {
             if script.is_empty() {
                 script_done_at.get_or_insert(now);
             }
-            let over = match self.resolved.run {
-                RunLength::For(length) => length.to_std() <= now,
-                RunLength::Settled { after_last, at_least, at_most } => {
-                    let settled = script_done_at.is_some_and(|done| done + after_last.to_std() <= now);
-                    at_most.to_std() <= now || (settled && at_least.to_std() <= now)
-                }
-            };
+            let over = self.is_over(now, script_done_at);
             if over && !ActiveCluster::IS_REAL {
                 return self.never_quiesced(now);
             }
@@ -322,6 +326,22 @@ impl Run {
             self.shared.has_recovered.store(RECOVERED_RATE_AFTER <= recovered_for, Ordering::Relaxed);
             if over || self.resolved.settle.is_some_and(|settle| settle.to_std() <= recovered_for) {
                 return None;
+            }
+        }
+    }
+
+    fn start_steps(&self) -> Vec<tokio::task::JoinHandle<()>> {
+        let play = |step: &Step| self.cluster.spawn(Arc::clone(&self.nemesis).play(step.clone()));
+        self.resolved.steps.iter().map(play).collect()
+    }
+
+    /// Returns whether the scenario has reached its length at `now`. Its last step ended at `script_done_at`, if it has.
+    fn is_over(&self, now: Duration, script_done_at: Option<Duration>) -> bool {
+        match self.resolved.run {
+            RunLength::For(length) => length.to_std() <= now,
+            RunLength::Settled { after_last, at_least, at_most } => {
+                let settled = script_done_at.is_some_and(|done| done + after_last.to_std() <= now);
+                at_most.to_std() <= now || (settled && at_least.to_std() <= now)
             }
         }
     }
@@ -543,98 +563,4 @@ impl Run {
         }
         counters
     }
-}
-
-/// Returns a feature of the scenario that the simulator does not support. Ignoring it silently would make a passing run
-/// misleading.
-fn not_simulated(resolved: &Resolved) -> Option<String> {
-    use evenkeel_scenario::MessageKind;
-    if resolved.swarm.is_some() {
-        return Some("[swarm]: the section was not expanded into steps".into());
-    }
-    let uses_locks = |(operation, weight): &(Operation, f64)| {
-        matches!(operation, Operation::Lock | Operation::Election) && 0.0 < *weight
-    };
-    let locking = resolved.clients.iter().find(|group| group.knobs.mix.0.iter().any(uses_locks));
-    if let Some(group) = locking.filter(|_| ActiveCluster::IS_REAL || resolved.is_black_box()) {
-        return Some(format!("client {}: locks and elections can be checked only with the white-box checks", group.id));
-    }
-    let needs_checks = |step: &&Step| matches!(&step.action, Action::Corrupt(it) if it.what != Corruption::Snapshot);
-    if let Some(step) =
-        resolved.steps.iter().find(needs_checks).filter(|_| resolved.cluster.corrupt_check == Nanos::ZERO)
-    {
-        return Some(format!("step {}: members look for corruption only if the cluster sets `corrupt_check`", step.id));
-    }
-    for plant in resolved.cluster.mutants.0.iter().chain(&resolved.cluster.switches.0) {
-        if !matches!(plant.on, Selector::All | Selector::Node(_)) {
-            return Some(format!(
-                "{}: a mutant can be enabled on all members or on one named member such as n2, not on {}",
-                plant.name, plant.on
-            ));
-        }
-    }
-    resolved.steps.iter().find_map(|step| {
-        let matching = match &step.action {
-            Action::Cut(cut) => &cut.matching,
-            Action::Slow(slow) => &slow.matching,
-            Action::Drop(drop) => &drop.matching,
-            Action::Dup(dup) => &dup.matching,
-            Action::Reorder(reorder) => &reorder.matching,
-            _ => return None,
-        };
-        let clients = matching.as_ref().is_some_and(|messages| messages.0.contains(&MessageKind::Client));
-        clients.then(|| {
-            format!(
-                "step {}: links between members carry no client traffic; use `cut_clients` or `slow_clients`",
-                step.id
-            )
-        })
-    })
-}
-
-/// Returns the checker that a name in `opt_out` disables.
-fn oracle_of(expect: &str) -> Option<&'static str> {
-    use evenkeel_check::{availability, durability, lease, linearizable, raft, state_hash, watch};
-    Some(match expect {
-        "linearizable" => linearizable::NAME,
-        "watch_ok" => watch::NAME,
-        "lease_ok" => lease::NAME,
-        "hash_agree" => state_hash::NAME,
-        "ledger" => durability::NAME,
-        "heals" => availability::NAME,
-        "leaders_per_term" | "log_match" | "committed_never_lost" => raft::NAME,
-        checker => return evenkeel_check::suite::NAMES.into_iter().find(|name| *name == checker),
-    })
-}
-
-fn oracle_config(resolved: &Resolved) -> OracleConfig {
-    let Settings { nodes, tick, election_ticks, clock, check_quorum, watch_progress, .. } = &resolved.cluster;
-    let steps_drift = resolved.steps.iter().filter_map(|step| match &step.action {
-        Action::ClockStep(step) => step.drift,
-        _ => None,
-    });
-    // Deadlines apply only while no fault is active. An almost stopped clock is such a fault, so its drift is excluded.
-    let crawls = |drift: &f64| *drift < -DRIFT_TOLERATED;
-    let drifts: Vec<f64> =
-        steps_drift.filter(|drift| !crawls(drift)).chain([clock.drift.low, clock.drift.high]).collect();
-    // A black-box check cannot tell whether an added voter has started, and without that voter there may be no quorum.
-    let joins = resolved.steps.iter().any(|step| matches!(&step.action, Action::Member(_)));
-    let unseen = (resolved.is_black_box() && joins).then_some(evenkeel_check::availability::NAME);
-    let farthest = |sign: f64| drifts.iter().map(|drift| sign * drift).fold(0.0, f64::max);
-    ActiveCluster::checker_config(OracleConfig {
-        voters: *nodes as usize,
-        election_timeout_nanos: tick.times(*election_ticks as f64).0 as u64,
-        fast_ppm: (farthest(1.0) * 1e6) as u64,
-        slow_ppm: (farthest(-1.0) * 1e6) as u64,
-        // A watcher that always reads slowly can fall arbitrarily far behind.
-        watch_reader_nanos: match resolved.clients.iter().any(|group| Nanos::ZERO < group.knobs.watch_pause.high) {
-            true => u64::MAX / 4,
-            false => watcher::PAUSES_MAX.as_nanos() as u64,
-        },
-        watch_progress_nanos: watch_progress.0 as u64,
-        black_box_only: resolved.is_black_box(),
-        off: resolved.opt_out.iter().filter_map(|out| oracle_of(out)).chain(unseen).map(str::to_owned).collect(),
-        stale_leader_nanos: if *check_quorum { OracleConfig::default().stale_leader_nanos } else { u64::MAX / 4 },
-        ..OracleConfig::default()
-    })
 }

@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use evenkeel_scenario::{ExpectKind, Outcome, Value};
+use evenkeel_scenario::{Action, ExpectKind, Outcome, Value};
 
 use super::lifecycle;
 use super::real_support::{Fit, fit};
 use crate::catalog::{limits, mutants};
 use crate::cluster::process::members::ProcessEnv;
+use crate::cluster::process::store::Store;
+use crate::program::Spec;
 use crate::record::real_outcome::Skipped;
 use crate::record::{RunEnd, RunInput, Verdict, World};
 
@@ -45,8 +47,17 @@ fn refuse(_: RunInput) -> RunEnd {
 /// # Panics
 /// If the process cannot create a runtime or directories, or cannot allocate ports.
 pub fn run(input: RunInput, server: PathBuf) -> (RunEnd, Vec<Skipped>) {
+    run_in(input, ProcessEnv::of(Store::evenkeel(&server)), None)
+}
+
+/// Like [`run`], but on any store, and with `programs` in place of the scenario's clients if they are given.
+pub fn run_in(input: RunInput, mut env: ProcessEnv, programs: Option<Spec>) -> (RunEnd, Vec<Skipped>) {
     let RunInput { resolved, mut metrics, decisions, recorder } = input;
-    let Fit { resolved, doubtful, mut skipped } = fit(resolved);
+    let Fit { resolved, doubtful, mut skipped } = fit(resolved, &env, programs.as_ref());
+    let mut rolls =
+        resolved.steps.iter().filter_map(|step| if let Action::Roll(roll) = &step.action { Some(roll) } else { None });
+    env.starts_old = env.old.is_some() && rolls.next().is_some_and(|roll| resolved.cluster.release <= roll.to);
+    env.has_program = programs.is_some();
     let of_doubt = |id: &str| format!("at the end: {id}");
     for expect in &doubtful {
         if let ExpectKind::AtEnd(condition) = &expect.kind {
@@ -56,7 +67,10 @@ pub fn run(input: RunInput, server: PathBuf) -> (RunEnd, Vec<Skipped>) {
     let log = recorder.clone();
     // A single thread ensures that events are recorded in the order in which they happen.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime can be built");
-    let mut ended = runtime.block_on(lifecycle::run(resolved, metrics, decisions, recorder, ProcessEnv { server }));
+    let mut ended = match programs {
+        None => runtime.block_on(lifecycle::run(resolved, metrics, decisions, recorder, env)),
+        Some(spec) => runtime.block_on(lifecycle::run_programs(resolved, spec, decisions, recorder, env)),
+    };
     drop(runtime);
     for expect in doubtful {
         if ended.metrics.remove(&of_doubt(&expect.id)) == Some(Value::Bool(true)) {

@@ -1,20 +1,23 @@
 //! Determines which parts of a scenario can run against real processes, and gives a reason for each part that is
 //! skipped.
 //!
-//! With real processes, the simulator does not partition the network, slow down disks, skew clocks or cut power, and it
+//! With real processes, the simulator does not drop single messages, slow down disks, skew clocks or cut power, and it
 //! cannot inspect a member's Raft log. Steps that need any of these are skipped. An expectation is not evaluated if it
 //! depends on state that cannot be observed or on a skipped step. For `always` and `never`, the operands that can be
 //! evaluated are kept.
 
 use std::collections::BTreeSet;
 
+use evenkeel_scenario::client::Operation;
 use evenkeel_scenario::cluster::Cluster;
 use evenkeel_scenario::expr::{ExprNode, Op, STEP_EVENT};
 use evenkeel_scenario::registry::POINT;
 use evenkeel_scenario::step::{Step, Trigger};
-use evenkeel_scenario::verb::{Action, RestartKind};
+use evenkeel_scenario::verb::{Action, Cut, MemberChange, RestartKind, Slow};
 use evenkeel_scenario::{EventFilter, Expect, ExpectKind, Expr, Resolved};
 
+use crate::cluster::process::members::ProcessEnv;
+use crate::program::Spec;
 use crate::record::real_outcome::Skipped;
 
 /// The part of a scenario that can run against real processes, and what was removed from it.
@@ -29,8 +32,13 @@ pub struct Fit {
 }
 
 /// Removes everything that cannot be executed or evaluated with real processes.
-pub fn fit(mut resolved: Resolved) -> Fit {
-    let mut skipped = settings(&resolved.cluster);
+pub fn fit(mut resolved: Resolved, env: &ProcessEnv, programs: Option<&Spec>) -> Fit {
+    let mut skipped = settings(&resolved.cluster, env);
+    if programs.is_some() {
+        Spec::replace_clients(&mut resolved);
+    }
+    resolved.opt_out.extend(env.store.lacks.iter().filter(|name| !evenkeel_scenario::verb::is_verb(name)).cloned());
+    skipped.extend(clients(&mut resolved));
     let mut missing = Missing::default();
     let all = std::mem::take(&mut resolved.steps);
     // A step may wait for one that comes later in the file, so repeat until nothing changes.
@@ -38,7 +46,7 @@ pub fn fit(mut resolved: Resolved) -> Fit {
         let before = missing.steps.len();
         for step in &all {
             if !missing.steps.contains(&step.id)
-                && let Some(why) = why_not(step, &missing)
+                && let Some(why) = why_not(step, &missing, env, programs)
             {
                 missing.steps.insert(step.id.clone());
                 skipped.push(Skipped { what: format!("step {}", step.id), why });
@@ -145,17 +153,53 @@ fn unseen(name: &str) -> Option<String> {
     UNSEEN.iter().find(|(unseen, _)| *unseen == name).map(|(name, why)| format!("{name}: {why}"))
 }
 
-/// Returns the reason why a step must be skipped, if there is one.
-fn why_not(step: &Step, missing: &Missing) -> Option<String> {
-    let action = match &step.action {
-        Action::Cut(_) | Action::Slow(_) | Action::Drop(_) | Action::Dup(_) | Action::Reorder(_) => {
-            Some("messages between processes are not filtered")
+/// Removes from the client groups what real runs do not have.
+fn clients(resolved: &mut Resolved) -> Vec<Skipped> {
+    let mut skipped = Vec::new();
+    resolved.clients.retain_mut(|group| {
+        let uses_locks = |(operation, weight): &(Operation, f64)| {
+            matches!(operation, Operation::Lock | Operation::Election) && 0.0 < *weight
+        };
+        let mut skip = |why: &str| skipped.push(Skipped { what: format!("client {}", group.id), why: why.to_owned() });
+        if group.knobs.location.is_some() {
+            skip("`location` is ignored, because all real clients reach the members directly");
         }
-        Action::Reset(_)
-        | Action::CutClients(_)
-        | Action::SlowClients(_)
-        | Action::ResetClients(_)
-        | Action::Swizzle(_) => Some("faults cannot be injected into real connections"),
+        if group.knobs.mix.0.iter().any(uses_locks) {
+            skip("locks and elections can be checked only inside the members");
+            group.knobs.mix.0.retain(|operation| !uses_locks(operation));
+        }
+        !group.knobs.mix.0.is_empty()
+    });
+    skipped
+}
+
+/// Returns the reason why a step must be skipped, if there is one.
+fn why_not(step: &Step, missing: &Missing, env: &ProcessEnv, programs: Option<&Spec>) -> Option<String> {
+    let trigger = match &step.trigger {
+        Trigger::At(_) => None,
+        Trigger::After(filter, _) => missing.event(filter),
+        Trigger::When { condition, .. } => missing.of(condition),
+    };
+    unsupported(&step.action, env, programs).or(trigger.map(|why| format!("its trigger cannot fire: {why}")))
+}
+
+/// Returns the reason why an action cannot be carried out on real processes, if there is one.
+pub fn unsupported(action: &Action, env: &ProcessEnv, programs: Option<&Spec>) -> Option<String> {
+    let store = &env.store;
+    let why = match action {
+        _ if store.lacks.iter().any(|verb| verb == action.verb()) => Some("the store does not support it"),
+        _ if action.instance().is_some() && programs.is_none() => Some("it needs a program under test"),
+        Action::Cut(Cut { matching: Some(_), .. })
+        | Action::Slow(Slow { matching: Some(_), .. })
+        | Action::Drop(_)
+        | Action::Dup(_)
+        | Action::Reorder(_) => Some("the proxies act on connections, not on single messages"),
+        Action::Roll(_) | Action::Downgrade(_) if !store.uses("release") && env.old.is_none() => {
+            Some("the store cannot behave as another release, and no older binary is given")
+        }
+        Action::Member(step) if step.change == MemberChange::Replace && !store.uses("replace") => {
+            Some("the store cannot replace a member in one step")
+        }
         Action::DiskStep(step) if step.wiped == Some(true) => Some("the disk of a real server cannot be wiped"),
         Action::Users(_) | Action::Permit(_) => {
             Some("a real server does not report at which revision its users change")
@@ -179,12 +223,7 @@ fn why_not(step: &Step, missing: &Missing) -> Option<String> {
         }
         _ => None,
     };
-    let trigger = match &step.trigger {
-        Trigger::At(_) => None,
-        Trigger::After(filter, _) => missing.event(filter),
-        Trigger::When { condition, .. } => missing.of(condition),
-    };
-    action.map(str::to_owned).or(trigger.map(|why| format!("its trigger cannot fire: {why}")))
+    why.map(str::to_owned).or_else(|| programs?.obstacle(action))
 }
 
 /// Returns the part of an expectation that can be evaluated, and the reason if that is not all of it.
@@ -228,7 +267,23 @@ fn keep(op: Op, expr: &Expr, missing: &Missing, why: &mut Option<String>) -> Opt
 }
 
 /// Returns the settings that differ from their defaults and cannot be applied to a real server.
-fn settings(cluster: &Cluster) -> Vec<Skipped> {
+fn settings(cluster: &Cluster, env: &ProcessEnv) -> Vec<Skipped> {
+    /// The settings that a store has if its description uses the placeholder.
+    const PLACEHOLDERS: &[(&str, &str)] = &[
+        ("tick", "heartbeat_ms"),
+        ("heartbeat_ticks", "heartbeat_ms"),
+        ("election_ticks", "election_ms"),
+        ("pre_vote", "pre_vote"),
+        ("tick_advance", "tick_advance"),
+        ("snapshot_count", "snapshot_count"),
+        ("checkpoint_every", "snapshot_count"),
+        ("snapshot_catchup", "snapshot_catchup"),
+        ("snapshot_rate", "snapshot_rate"),
+        ("quota", "quota"),
+        ("watch_progress", "watch_progress_ms"),
+        ("auth_token_ttl", "auth_token_ttl_s"),
+        ("release", "release"),
+    ];
     const UNSUPPORTED_SETTINGS: &[(&str, &str)] = &[
         ("check_quorum", "a release build always has check-quorum enabled"),
         ("segment_bytes", "real runs use the server's built-in value"),
@@ -252,9 +307,11 @@ fn settings(cluster: &Cluster) -> Vec<Skipped> {
     let differs = |(name, value): &(&'static str, Option<String>)| normal.iter().all(|(n, v)| n != name || v != value);
     let told = cluster.literals().into_iter().filter(differs);
     told.filter_map(|(name, value)| {
-        let (_, why) = UNSUPPORTED_SETTINGS.iter().find(|(key, _)| *key == name)?;
+        let is_lacking = PLACEHOLDERS.iter().any(|(key, placeholder)| *key == name && !env.store.uses(placeholder));
+        let unsupported = UNSUPPORTED_SETTINGS.iter().find(|(key, _)| *key == name).map(|(_, why)| *why);
+        let why = unsupported.or(is_lacking.then_some("the store has no such setting"))?;
         let what = format!("setting {name} = {}", value.unwrap_or_default());
-        Some(Skipped { what, why: (*why).to_owned() })
+        Some(Skipped { what, why: why.to_owned() })
     })
     .collect()
 }
@@ -312,7 +369,8 @@ at_end = "count(elected) >= 9"
     fn what_needs_a_simulated_world_is_named_and_the_rest_is_played() {
         let scenario = Scenario::parse(STORY, "story.toml").expect("a valid file");
         let mut decisions = Decisions::new(0);
-        let fit = fit(scenario.resolve(&scenario.cells()[0], &mut decisions));
+        let env = ProcessEnv::of(crate::cluster::process::store::Store::evenkeel("evenkeel".as_ref()));
+        let fit = fit(scenario.resolve(&scenario.cells()[0], &mut decisions), &env, None);
         let told: Vec<String> =
             fit.skipped.iter().map(|skipped| format!("{}: {}", skipped.what, skipped.why)).collect();
         let unseen = "a real server does not expose its Raft log";

@@ -1,11 +1,13 @@
 //! Connects the runner, which knows nothing about clusters, to the simulated cluster, which knows nothing about
 //! processes.
 
+use std::sync::Mutex;
 use std::time::Duration;
 
 use super::lifecycle;
 use crate::catalog::{limits, mutants};
 use crate::env::runtime::{self, RuntimeOptions};
+use crate::program::Spec;
 use crate::record::{DRILL_ACTION, DRILL_FAILURE, RunEnd, RunInput, Verdict, World};
 
 /// The simulated cluster.
@@ -26,6 +28,14 @@ const EVENTS_SHOWN: usize = 20;
 /// Frequent message kinds that rarely explain a failure, and are omitted from those events.
 const CHATTER: [&str; 3] = [" kind=raft.heartbeat", " kind=raft.read", " kind=peer.ask"];
 
+/// The programs under test. They are not part of a scenario, so the child process of each run inherits them here.
+static PROGRAMS: Mutex<Option<Spec>> = Mutex::new(None);
+
+/// Makes all later runs of this process test these programs, in place of the scenarios' clients.
+pub fn test_programs(spec: Spec) {
+    *PROGRAMS.lock().expect("one thread") = Some(spec);
+}
+
 fn relevant(line: &str) -> bool {
     !CHATTER.iter().any(|chatter| line.contains(chatter))
 }
@@ -35,7 +45,11 @@ fn run(input: RunInput) -> RunEnd {
     let limit = resolved.run.at_most().saturating_add(OVERTIME_MAX);
     let options = RuntimeOptions { seed: resolved.seed, limit };
     let log = recorder.clone();
-    let ended = runtime::run(options, move || lifecycle::run(resolved, metrics, decisions, recorder, ()));
+    let programs = PROGRAMS.lock().expect("one thread").clone();
+    let ended = match programs {
+        None => runtime::run(options, move || lifecycle::run(resolved, metrics, decisions, recorder, ())),
+        Some(spec) => runtime::run(options, move || lifecycle::run_programs(resolved, spec, decisions, recorder, ())),
+    };
     let verdict = match ended.broken {
         None => Verdict::Pass,
         Some(broken) => {

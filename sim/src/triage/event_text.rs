@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::step_text;
 use crate::record::trace_reader::Line;
-use crate::record::{DRILL_ACTION, SIDE_WARNING};
+use crate::record::{DRILL_ACTION, INSTANCE, SIDE_WARNING};
 
 /// The maximum number of links that are listed by name.
 const LINKS_MAX: usize = 10;
@@ -47,6 +47,8 @@ pub fn describe_event(kind: &str, line: &Line) -> String {
         ),
         DRILL_ACTION => format!("(in a drill) {}", text("text")),
         SIDE_WARNING => format!("{} logs: {}", text("machine"), text("text")),
+        INSTANCE => format!("{} {}", text("name"), text("text")),
+        "assertion" => format!("{} asserts {}", text("name"), text("text")),
         "stopping" => "begins a graceful shutdown".to_owned(),
         "ready" => "serves clients".to_owned(),
         "fatal" | "refused" => format!("exits with an error: {}", text("reason")),

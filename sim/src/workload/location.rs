@@ -34,12 +34,13 @@ struct Process {
 pub struct Processes(BTreeMap<(Option<usize>, Option<u64>), Process>);
 
 impl Processes {
-    /// Creates the processes that the scenario's groups need. They connect on first use.
-    pub fn new(resolved: &Resolved, cluster: &ActiveCluster, run_log: &RunLog) -> Processes {
+    /// Creates the processes that the scenario's groups need. They connect on first use. A program under test
+    /// may create users of its own.
+    pub fn new(resolved: &Resolved, cluster: &ActiveCluster, run_log: &RunLog, has_program: bool) -> Processes {
         let actions = || resolved.steps.iter().map(|step| &step.action);
         // Use client certificates only if the scenario has users, because calls with a certificate are not forwarded to
         // the leader.
-        let has_users = actions().any(|action| matches!(action, Action::Users(_)));
+        let has_users = has_program || actions().any(|action| matches!(action, Action::Users(_)));
         let numbers = || cluster.machines().iter().map(|machine| machine.number);
         let process = |machine: Option<u64>, first: Option<&Process>| {
             let options = |name: Option<&str>| match machine {

@@ -4,6 +4,7 @@
 
 mod args;
 mod clients;
+mod programs;
 mod recovery;
 
 use crate::field::quote;
@@ -16,6 +17,7 @@ use crate::time::Nanos;
 use crate::tree::Node;
 pub use args::*;
 pub use clients::*;
+pub use programs::*;
 pub use recovery::*;
 
 macro_rules! verbs {
@@ -161,6 +163,21 @@ verbs! {
     Drill, DrillSpec, "drill";
     /// Moves members from Evenkeel to a stand-in for etcd or back, through etcd's file formats.
     Move, MoveSpec, "move";
+    /// Waits for a call of the program under test, lets the member execute it, and breaks the connection instead of
+    /// delivering the response.
+    LoseResponse, LoseResponseSpec, "lose_response";
+    /// Waits for a call of the program under test, and delays its request.
+    DelayRequest, DelayRequestSpec, "delay_request";
+    /// Waits until the program under test has a lease with a key, and revokes the lease.
+    EndLease, EndLeaseSpec, "end_lease";
+    /// Waits until the program under test has a watch, and ends its stream with the status `Unavailable`.
+    EndWatch, EndWatchSpec, "end_watch";
+    /// Silently blocks the traffic between an instance of the program under test and all members.
+    CutInstance, CutInstanceSpec, "cut_instance";
+    /// Suspends an instance of the program under test, and later resumes it.
+    PauseInstance, PauseInstanceSpec, "pause_instance";
+    /// Kills an instance of the program under test, and starts it again.
+    RestartInstance, RestartInstanceSpec, "restart_instance";
 }
 
 /// Action names from other fault injection tools, each with the equivalent to suggest in the error message.
@@ -251,6 +268,13 @@ fn check(cx: &mut Cx<'_>, node: &Node, reader: &mut Reader<'_>, action: &ActionS
             let message = unknown("client group", &pause.client.0, cx.names.clients.iter().map(String::as_str));
             cx.problem(reader.entry("client").map_or(span, |entry| entry.value.span.clone()), message);
         }
+        ActionSpec::DelayRequest(DelayRequestSpec { by: time, .. })
+        | ActionSpec::EndWatch(EndWatchSpec { silence: time, .. })
+        | ActionSpec::RestartInstance(RestartInstanceSpec { down: time, .. })
+            if time.extremes().into_iter().any(|time| *time < Nanos::ZERO) =>
+        {
+            cx.problem(span, "a duration of this step is negative");
+        }
         ActionSpec::Member(member) => {
             let new = |change: &MemberChange| matches!(change, MemberChange::Add | MemberChange::AddLearner);
             if member.node.is_none() && !member.change.extremes().into_iter().all(new) {
@@ -279,6 +303,8 @@ fn hold_spec(action: &ActionSpec) -> Option<Vec<Nanos>> {
         ActionSpec::ResetClients(reset) => reset.hold.as_ref(),
         ActionSpec::Pause(pause) => Some(&pause.hold),
         ActionSpec::PauseClients(pause) => Some(&pause.hold),
+        ActionSpec::CutInstance(cut) => cut.hold.as_ref(),
+        ActionSpec::PauseInstance(pause) => Some(&pause.hold),
         ActionSpec::Stall(stall) => stall.hold.as_ref(),
         ActionSpec::DiskStep(disk) => disk.hold.as_ref(),
         ActionSpec::ClockStep(clock) => clock.hold.as_ref(),
@@ -306,6 +332,8 @@ impl Action {
             Action::ResetClients(reset) => reset.hold,
             Action::Pause(pause) => Some(pause.hold),
             Action::PauseClients(pause) => Some(pause.hold),
+            Action::CutInstance(cut) => cut.hold,
+            Action::PauseInstance(pause) => Some(pause.hold),
             Action::Stall(stall) => stall.hold,
             Action::DiskStep(disk) => disk.hold,
             Action::ClockStep(clock) => clock.hold,
@@ -329,6 +357,7 @@ impl Action {
             | Action::Reorder(_)
             | Action::CutClients(_)
             | Action::SlowClients(_)
+            | Action::CutInstance(_)
             | Action::Stall(_)
             | Action::DiskStep(_)
             | Action::Swizzle(_) => self.hold().is_none(),
@@ -408,6 +437,13 @@ impl Action {
             | Action::Users(_)
             | Action::Permit(_)
             | Action::PauseClients(_)
+            | Action::LoseResponse(_)
+            | Action::DelayRequest(_)
+            | Action::EndLease(_)
+            | Action::EndWatch(_)
+            | Action::CutInstance(_)
+            | Action::PauseInstance(_)
+            | Action::RestartInstance(_)
             | Action::Disarm(_)
             | Action::Roll(_)
             | Action::Downgrade(_) => return Vec::new(),
@@ -421,6 +457,9 @@ impl Action {
             Action::Restart(restart) => restart.stagger.high + restart.down.high,
             Action::Restore(restore) => restore.age,
             Action::Move(step) => step.stagger.high,
+            Action::DelayRequest(delay) => delay.by,
+            Action::EndWatch(end) => end.silence,
+            Action::RestartInstance(restart) => restart.down,
             other => other.hold().unwrap_or(Nanos::ZERO),
         }
     }

@@ -1,14 +1,16 @@
-//! Starts, signals and waits for one server process. The process dies when its parent does.
+//! Starts, signals and waits for one process, which leads a process group of its own. The process dies when its parent
+//! does.
 
 #![allow(clippy::disallowed_methods, reason = "starts real processes and reads their logs")]
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
+use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::process::Child;
 use tokio::sync::watch;
 
@@ -39,14 +41,10 @@ pub struct Process {
 }
 
 impl Process {
-    /// Starts a program and appends its standard error to the file `log`.
-    pub fn start(program: &Path, arguments: &[String], variables: &[(&str, &str)], log: &Path) -> io::Result<Process> {
+    /// Starts a command and appends its output to the file `log`.
+    pub fn spawn(mut command: Command, log: &Path) -> io::Result<Process> {
         let file = File::options().append(true).create(true).open(log)?;
-        let mut command = Command::new(program);
-        for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("ETCD_")) {
-            command.env_remove(name);
-        }
-        command.args(arguments).envs(variables.iter().copied()).stdin(Stdio::null()).stdout(Stdio::null()).stderr(file);
+        command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file).process_group(0);
         dies_with_its_parent(&mut command);
         let child = tokio::process::Command::from(command).spawn()?;
         let pid = child.id().and_then(|id| Pid::from_raw(id as i32)).expect("the child has not been reaped yet");
@@ -55,11 +53,16 @@ impl Process {
         Ok(Process { pid, ended, signalled: AtomicBool::default() })
     }
 
-    /// Sends a signal, unless the process has ended.
+    /// Returns its process ID.
+    pub fn id(&self) -> u32 {
+        self.pid.as_raw_pid() as u32
+    }
+
+    /// Sends a signal to its process group, unless the process has ended.
     pub fn signal(&self, signal: Signal) {
         if self.end().is_none() {
             self.signalled.fetch_or(signal == Signal::KILL || signal == Signal::TERM, Ordering::Relaxed);
-            let _ = kill_process(self.pid, signal);
+            let _ = kill_process_group(self.pid, signal);
         }
     }
 
@@ -88,7 +91,12 @@ async fn wait(mut child: Child, log: std::path::PathBuf, sender: watch::Sender<O
     let _ = sender.send(Some(End { how, last, panicked: tail.contains("panicked at"), succeeded }));
 }
 
-fn tail(log: &Path) -> io::Result<String> {
+/// Returns the end of a log file.
+pub fn tail(log: &Path) -> io::Result<String> {
+    // The output may go to a terminal or a pipe, from which nothing must be read.
+    if !log.is_file() {
+        return Ok(String::new());
+    }
     let mut file = File::open(log)?;
     let length = file.metadata()?.len();
     file.seek(SeekFrom::Start(length.saturating_sub(LOG_TAIL_BYTES)))?;

@@ -1,27 +1,35 @@
 //! Starts, kills, pauses and restarts members that run as local processes.
 //!
-//! A machine is a directory, three ports and a list of arguments.
+//! A machine is a directory, some ports and a command line. The URLs that a member advertises are those of its proxies.
 
 #![allow(clippy::disallowed_methods, reason = "real files")]
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use evenkeel::boot::member_id;
+use evenkeel::release::Release;
 use evenkeel_check::observation::{Booted, Observation};
 use evenkeel_check::suite::Config as OracleConfig;
 use evenkeel_check::{MemberId, NANOS_PER_SECOND};
-use evenkeel_client::ConnectOptions;
+use evenkeel_client::{ConnectOptions, Duplex};
 use evenkeel_disk_model::Crash;
+use evenkeel_raft::NodeId;
 use evenkeel_scenario::cluster::Cluster as Settings;
+use futures_util::future::BoxFuture;
 use rustix::process::Signal;
 use tempfile::TempDir;
+use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 
 use super::child::Process;
 use super::observer::{Agreement, MemberObserver};
 use super::ports;
+use super::proxy::{self, Proxies};
+use super::store::Store;
+use super::tls::Certificates;
 use crate::cluster::connection::Connection;
 use crate::cluster::interface::STOP_TIMEOUT;
 use crate::cluster::machine::name;
@@ -31,26 +39,62 @@ use crate::observe::names::Names;
 use crate::observe::run_log::RunLog;
 
 /// The cluster token of every run.
-const TOKEN: &str = "parity";
+pub(super) const TOKEN: &str = "parity";
 /// A member counts as caught up if it has applied everything that was committed this long ago.
 const CATCH_UP: Duration = Duration::from_secs(1);
+/// How long a proxy may take to listen once its member does.
+const LISTEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Extra time that the checkers allow for delays on a busy host.
 const LATENESS_NANOS: u64 = 5 * NANOS_PER_SECOND;
 
 /// The external resources that a cluster of processes needs.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
 pub struct ProcessEnv {
-    /// The path of the server binary.
-    pub server: PathBuf,
+    /// The server.
+    pub store: Store,
+    /// The binary of an older build of the server. A `roll` step changes members between the two.
+    pub old: Option<PathBuf>,
+    /// Whether the members start with the old binary.
+    pub starts_old: bool,
+    /// The directory for all files of the run. By default, it is a temporary one.
+    pub directory: Option<PathBuf>,
+    /// Whether a program under test uses the advertised client URLs, instead of the scenario's clients.
+    pub has_program: bool,
+    /// Whether that program must connect with TLS.
+    pub has_tls: bool,
+    /// The number of machines for new members, in addition to those that the scenario's steps need.
+    pub spare_machines: u64,
+}
+
+impl ProcessEnv {
+    /// Returns the resources for a scenario's own clients on this store.
+    pub fn of(store: Store) -> ProcessEnv {
+        let (old, starts_old, directory, has_program, has_tls, spare_machines) = Default::default();
+        ProcessEnv { store, old, starts_old, directory, has_program, has_tls, spare_machines }
+    }
+}
+
+/// The ports of one machine.
+pub(super) struct Ports {
+    /// The member listens on these three. The last one requires a client certificate.
+    pub client: u16,
+    pub peer: u16,
+    admin: u16,
+    /// The proxies in front of the first two.
+    client_proxy: u16,
+    peer_proxy: u16,
+    /// The port in front of `client_proxy` on which a program's connections are tapped.
+    tap: u16,
+    /// The port of a second peer URL, on which nothing listens.
+    spare: u16,
 }
 
 /// The directory, ports and process of one member.
 pub struct ProcessHost {
-    client: u16,
-    peer: u16,
-    /// A spare port, for a member that advertises a second peer URL.
-    spare: u16,
-    directory: PathBuf,
+    pub(super) ports: Ports,
+    pub(super) directory: PathBuf,
+    /// Whether its next process runs the old binary.
+    is_old: AtomicBool,
     incarnation: Mutex<Option<Incarnation>>,
     /// The previous process, which may not have exited yet.
     before: Mutex<Option<Arc<Process>>>,
@@ -62,7 +106,7 @@ struct Incarnation {
     /// `None` until the previous process has exited.
     process: Arc<Mutex<Option<Arc<Process>>>>,
     /// Whether the process has exited or was killed.
-    over: Arc<std::sync::atomic::AtomicBool>,
+    over: Arc<AtomicBool>,
 }
 
 impl Incarnation {
@@ -71,7 +115,7 @@ impl Incarnation {
     }
 
     fn is_over(&self) -> bool {
-        self.over.load(std::sync::atomic::Ordering::Relaxed)
+        self.over.load(Ordering::Relaxed)
     }
 }
 
@@ -80,13 +124,18 @@ pub struct ProcessCluster {
     machines: Vec<Machine<ProcessHost>>,
     names: Names,
     run_log: RunLog,
-    settings: Settings,
-    env: ProcessEnv,
+    /// The proxies between the machines, and between them and the clients.
+    pub net: Proxies,
+    pub(super) settings: Settings,
+    pub(super) env: ProcessEnv,
     agreement: Arc<Agreement>,
-    directory: TempDir,
+    /// Present if the run has a program.
+    certificates: Option<Certificates>,
+    directory: PathBuf,
+    _temporary: Option<TempDir>,
 }
 
-fn url(port: u16) -> String {
+pub(super) fn url(port: u16) -> String {
     format!("http://127.0.0.1:{port}")
 }
 
@@ -95,29 +144,39 @@ impl Cluster for ProcessCluster {
     type Env = ProcessEnv;
     type Host = ProcessHost;
 
-    fn new(settings: &Settings, joiners: u64, run_log: &RunLog, _: &Draws, env: &ProcessEnv) -> Self {
-        let directory = TempDir::with_prefix("evenkeel-parity-").expect("a temporary directory can be made");
+    fn new(settings: &Settings, joiners: u64, run_log: &RunLog, draws: &Draws, env: &ProcessEnv) -> Self {
+        let temporary = || TempDir::with_prefix("evenkeel-parity-").expect("a temporary directory can be made");
+        let _temporary = env.directory.is_none().then(temporary);
+        let directory =
+            env.directory.as_deref().or(_temporary.as_ref().map(TempDir::path)).expect("one exists").to_owned();
+        let certificates =
+            env.has_program.then(|| Certificates::generate(&directory).expect("certificates can be written"));
+        let count = settings.nodes + joiners + env.spare_machines;
+        let net = Proxies::new(count, run_log, draws);
         let names = Names::default();
         let agreement = Arc::<Agreement>::default();
         let machine = |number: u64| {
-            let observer = MemberObserver::new(number, run_log.clone(), names.clone(), Arc::clone(&agreement));
+            let observer =
+                MemberObserver::new(number, run_log.clone(), names.clone(), Arc::clone(&agreement), &env.store);
+            let [client, peer, admin, client_proxy, peer_proxy, tap, spare] = std::array::from_fn(|_| ports::free());
+            net.forward(number, client_proxy, client, false);
+            net.forward(number, peer_proxy, peer, true);
             let host = ProcessHost {
-                client: ports::free(),
-                peer: ports::free(),
-                spare: ports::free(),
-                directory: directory.path().join(name(number)),
+                ports: Ports { client, peer, admin, client_proxy, peer_proxy, tap, spare },
+                directory: directory.join(name(number)),
+                is_old: env.starts_old.into(),
                 incarnation: Mutex::default(),
                 before: Mutex::default(),
             };
             Machine::new(number, settings, observer, host)
         };
-        let machines: Vec<_> = (1..=settings.nodes + joiners).map(machine).collect();
+        let machines: Vec<_> = (1..=count).map(machine).collect();
         for machine in machines.iter().take(settings.nodes as usize) {
-            names.learn(machine.number, member_id(&[url(machine.peer)], TOKEN));
+            names.learn(machine.number, member_id(&[url(machine.ports.peer_proxy)], TOKEN));
             names.joined(machine.number);
         }
         let (run_log, settings, env) = (run_log.clone(), settings.clone(), env.clone());
-        ProcessCluster { machines, names, run_log, settings, env, agreement, directory }
+        ProcessCluster { machines, names, run_log, net, settings, env, agreement, certificates, directory, _temporary }
     }
 
     /// Allows for black-box observation on a host that may be busy.
@@ -141,19 +200,20 @@ impl Cluster for ProcessCluster {
     }
 
     fn peer_url(&self, number: u64) -> String {
-        url(self.machine(number).peer)
+        url(self.machine(number).ports.peer_proxy)
     }
 
     fn spare_peer_url(&self, number: u64) -> String {
-        url(self.machine(number).spare)
+        url(self.machine(number).ports.spare)
     }
 
+    /// While a program runs, the test's own connections bypass the faults between members and clients.
     fn client_url(&self, number: u64) -> String {
-        url(self.machine(number).client)
+        if self.env.has_program { self.direct_url(number) } else { self.advertised_url(number) }
     }
 
     fn client_options(&self, _: Option<&str>) -> ConnectOptions {
-        ConnectOptions::new()
+        self.admin_tls().into_iter().fold(ConnectOptions::new(), |options, tls| options.with_tls(tls.root.clone()))
     }
 
     fn spawn<F>(&self, task: F) -> JoinHandle<F::Output>
@@ -169,33 +229,39 @@ impl Cluster for ProcessCluster {
         assert!(!machine.is_up(), "n{number} is already running");
         let incarnation = Incarnation { process: Arc::default(), over: Arc::default() };
         *machine.incarnation.lock().expect("one thread") = Some(incarnation.clone());
-        let before = machine.before.lock().expect("one thread").take();
-        let (server, arguments) = (self.env.server.clone(), self.arguments(number));
-        // An older release ignores an unknown variable, but rejects an unknown flag.
-        let is_direct_only = !self.settings.has_indirect_paths(number);
-        let variables = Vec::from_iter(is_direct_only.then_some(("ETCD_PEER_INDIRECT_PATHS", "false")));
-        let log = self.directory.path().join(format!("{}.log", name(number)));
-        let (observer, run_log, port) = (Arc::clone(&machine.observer), self.run_log.clone(), machine.client);
+        let before = machine.before.lock().expect("one thread").clone();
+        let (command, log) = (self.command(number), self.directory.join(format!("{}.log", name(number))));
+        let (observer, run_log, port) = (Arc::clone(&machine.observer), self.run_log.clone(), machine.ports.client);
         let connection =
-            Connection::pinned(&self.client_url(number), |name| self.client_options(name), self.run_log.time().clone());
+            Connection::pinned(&self.direct_url(number), |name| self.client_options(name), self.run_log.time().clone());
+        let (member, server) = (self.net.member(number).clone(), command.get_program().to_owned());
+        let binary = if machine.runs_old_binary() { "the old binary" } else { &self.env.store.name };
+        self.run_log.aside("starting", || serde_json::json!({"node": number, "release": binary}));
         tokio::spawn(async move {
             if let Some(before) = before {
                 let _ = before.ended().wait_for(Option::is_some).await;
             }
-            let process = match Process::start(&server, &arguments, &variables, &log) {
+            // The member may have been killed again meanwhile.
+            if incarnation.is_over() {
+                return;
+            }
+            let process = match Process::spawn(command, &log) {
                 Ok(process) => Arc::new(process),
                 Err(error) => return observer.refused(&format!("cannot start {}: {error}", server.display())),
             };
             *incarnation.process.lock().expect("one thread") = Some(Arc::clone(&process));
+            member.send_replace(Some(process.id()));
             observer.started();
+            run_log.aside("booted", || serde_json::json!({"node": number}));
             run_log.happened("boot", Some(number));
             run_log.observe(Observation::Booted { member: MemberId(number), found: Booted::default() });
             let (alive, over) = (Arc::clone(&process), Arc::clone(&incarnation.over));
-            let is_running = move || alive.end().is_none() && !over.load(std::sync::atomic::Ordering::Relaxed);
+            let is_running = move || alive.end().is_none() && !over.load(Ordering::Relaxed);
             tokio::spawn(Arc::clone(&observer).watch(connection, port, is_running));
             let mut ended = process.ended();
             let Ok(end) = ended.wait_for(Option::is_some).await.map(|end| end.clone()) else { return };
-            incarnation.over.store(true, std::sync::atomic::Ordering::Relaxed);
+            incarnation.over.store(true, Ordering::Relaxed);
+            member.send_if_modified(|id| id.take_if(|id| *id == process.id()).is_some());
             if let Some(end) = end.filter(|_| !process.is_signalled()) {
                 if end.panicked {
                     run_log.happened("panic", Some(number));
@@ -226,26 +292,38 @@ impl Cluster for ProcessCluster {
         let machine = self.machine(number);
         let Some(incarnation) = machine.incarnation.lock().expect("one thread").take() else { return };
         // Ignore status responses still in flight. They would record a dead leader as elected again.
-        incarnation.over.store(true, std::sync::atomic::Ordering::Relaxed);
+        incarnation.over.store(true, Ordering::Relaxed);
         if let Some(process) = incarnation.process() {
             process.signal(Signal::KILL);
             *machine.before.lock().expect("one thread") = Some(process);
         }
+        self.net.member(number).send_replace(None);
         machine.observer.stopped();
         self.run_log.happened("fault.kill", Some(number));
     }
 
     fn pause(&self, number: u64) {
+        self.run_log.aside("paused", || serde_json::json!({"node": number}));
         self.machine(number).signal(Signal::STOP);
     }
 
     fn resume(&self, number: u64) {
+        self.run_log.aside("resumed", || serde_json::json!({"node": number}));
         self.machine(number).signal(Signal::CONT);
+    }
+
+    /// The old binary runs the older release of a rolling upgrade or downgrade. If both releases are equal, the roll
+    /// goes from the old binary to the new one.
+    fn set_release(&self, number: u64, release: Release) {
+        let machine = self.machine(number);
+        machine.start_options().release = release;
+        let is_old = machine.rolling().is_some_and(|(from, to)| release < from.max(to));
+        machine.is_old.store(is_old && self.env.old.is_some(), Ordering::Relaxed);
     }
 
     fn wipe(&self, number: u64) {
         // Rename the directory instead of deleting it, because the old process may still be writing to it.
-        let aside = self.directory.path().join(format!("{}.lost", name(number)));
+        let aside = self.directory.join(format!("{}.lost", name(number)));
         let _ = std::fs::remove_dir_all(&aside);
         let _ = std::fs::rename(&self.machine(number).directory, aside);
     }
@@ -280,35 +358,72 @@ impl Cluster for ProcessCluster {
 }
 
 impl ProcessCluster {
-    fn arguments(&self, number: u64) -> Vec<String> {
-        let (machine, settings) = (self.machine(number), &self.settings);
-        let options = machine.start_options().clone();
-        let tick = settings.tick.to_std();
-        let (client, peer) = (url(machine.client), url(machine.peer));
-        let members = options.members.iter().map(|n| format!("{}={}", name(*n), self.peer_url(*n)));
-        let flags = [
-            ("name", name(number)),
-            ("data-dir", machine.directory.display().to_string()),
-            ("listen-client-urls", client.clone()),
-            ("advertise-client-urls", client),
-            ("listen-peer-urls", peer.clone()),
-            ("initial-advertise-peer-urls", peer),
-            ("initial-cluster", members.collect::<Vec<_>>().join(",")),
-            ("initial-cluster-state", if options.joins { "existing" } else { "new" }.to_owned()),
-            ("initial-cluster-token", TOKEN.to_owned()),
-            ("heartbeat-interval", (tick * settings.heartbeat_ticks as u32).as_millis().to_string()),
-            ("election-timeout", (tick * settings.election_ticks as u32).as_millis().to_string()),
-            ("pre-vote", settings.pre_vote.to_string()),
-            ("initial-election-tick-advance", settings.tick_advance.to_string()),
-            ("snapshot-count", settings.snapshot_count.min(settings.checkpoint_every).to_string()),
-            ("snapshot-catchup-entries", settings.snapshot_catchup.to_string()),
-            ("snapshot-transfer-rate", settings.snapshot_rate.0.to_string()),
-            ("quota-backend-bytes", if settings.quota.0 == 0 { "-1".to_owned() } else { settings.quota.0.to_string() }),
-            ("watch-progress-notify-interval", format!("{}ms", settings.watch_progress.to_std().as_millis())),
-            ("release-level", options.release.minor().to_owned()),
-            ("replace", options.replaces.to_string()),
-        ];
-        flags.into_iter().map(|(flag, value)| format!("--{flag}={value}")).collect()
+    /// Returns the store and the options of the run.
+    pub fn env(&self) -> &ProcessEnv {
+        &self.env
+    }
+
+    /// Returns the directory for all files of the run.
+    pub fn directory(&self) -> &Path {
+        &self.directory
+    }
+
+    /// Returns the path of the socket on which a run with a program takes steps.
+    pub fn control_socket(&self) -> PathBuf {
+        self.directory.join("control")
+    }
+
+    /// Returns the machine's ID in the network.
+    pub fn station(&self, number: u64) -> NodeId {
+        NodeId(number)
+    }
+
+    /// Returns the certificates, if the test itself connects with TLS.
+    pub(super) fn admin_tls(&self) -> Option<&Certificates> {
+        self.certificates.as_ref().filter(|_| !self.env.store.tls_arguments.is_empty())
+    }
+
+    /// Returns the certificates, if the program must connect with TLS.
+    pub fn client_tls(&self) -> Option<&Certificates> {
+        self.certificates.as_ref().filter(|_| self.env.has_tls)
+    }
+
+    /// Returns a URL on which the member itself listens.
+    pub(super) fn direct_url(&self, number: u64) -> String {
+        let ports = &self.machine(number).ports;
+        self.admin_tls().map_or_else(|| url(ports.client), |_| format!("https://127.0.0.1:{}", ports.admin))
+    }
+
+    /// Returns the client URL that the member advertises.
+    pub fn advertised_url(&self, number: u64) -> String {
+        let ports = &self.machine(number).ports;
+        match self.client_tls() {
+            Some(_) => format!("https://127.0.0.1:{}", ports.tap),
+            None => url(if self.env.has_program { ports.tap } else { ports.client_proxy }),
+        }
+    }
+
+    /// Passes the connections to a member's advertised client URL to `accept`. If the member is running, this returns
+    /// once the port is open.
+    pub async fn accept_programs(
+        &self,
+        number: u64,
+        accept: impl Fn(TcpStream) + Send + Sync + 'static,
+    ) -> Result<(), String> {
+        let (Ports { tap, client_proxy, .. }, member) = (&self.machine(number).ports, self.net.member(number));
+        let (opened, mut is_open) = tokio::sync::watch::channel(false);
+        tokio::spawn(proxy::listen(member.subscribe(), *tap, *client_proxy, move || _ = opened.send(true), accept));
+        if !self.machine(number).is_up() {
+            return Ok(());
+        }
+        let opening = tokio::time::timeout(LISTEN_TIMEOUT, is_open.changed()).await;
+        opening.map(drop).map_err(|_| format!("cannot listen on the port {tap}"))
+    }
+
+    /// Opens a connection to a member's client port, through its proxy.
+    pub fn dial(&self, number: u64) -> BoxFuture<'static, std::io::Result<Box<dyn Duplex>>> {
+        let port = self.machine(number).ports.client_proxy;
+        Box::pin(async move { Ok(Box::new(proxy::connect(port).await?) as Box<dyn Duplex>) })
     }
 }
 
@@ -330,7 +445,9 @@ impl Host for ProcessHost {
     }
 
     fn has_data(&self) -> bool {
-        self.directory.join("member/wal").exists()
+        let member = self.directory.join("member");
+        // A store without etcd's layout counts as having data once its directory exists.
+        member.join("wal").exists() || self.directory.exists() && !member.exists()
     }
 
     fn disk_bytes(&self) -> u64 {
@@ -348,6 +465,10 @@ impl Host for ProcessHost {
 }
 
 impl ProcessHost {
+    pub(super) fn runs_old_binary(&self) -> bool {
+        self.is_old.load(Ordering::Relaxed)
+    }
+
     fn signal(&self, signal: Signal) {
         let incarnation = self.incarnation.lock().expect("one thread").clone();
         if let Some(process) = incarnation.and_then(|incarnation| incarnation.process()) {

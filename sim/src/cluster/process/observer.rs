@@ -16,6 +16,7 @@ use evenkeel_raft::ready::Role;
 use evenkeel_raft::{NodeId, SoftState, Term};
 
 use super::metrics::Page;
+use super::store::Store;
 use crate::cluster::connection::Connection;
 use crate::observe::names::Names;
 use crate::observe::run_log::RunLog;
@@ -102,6 +103,8 @@ pub struct MemberObserver {
     agreement: Arc<Agreement>,
     /// The number of entries counted as appended. A real member reports only committed entries, so only those count.
     counted: AtomicU64,
+    /// See [`Store::reports_applied_term`].
+    reports_applied_term: bool,
 }
 
 impl Deref for MemberObserver {
@@ -114,12 +117,19 @@ impl Deref for MemberObserver {
 
 impl MemberObserver {
     /// Creates an observer for the member with this number.
-    pub fn new(number: u64, run_log: RunLog, names: Names, agreement: Arc<Agreement>) -> Arc<MemberObserver> {
+    pub fn new(
+        number: u64,
+        run_log: RunLog,
+        names: Names,
+        agreement: Arc<Agreement>,
+        store: &Store,
+    ) -> Arc<MemberObserver> {
         Arc::new(MemberObserver {
             reporter: StatusReporter::new(number, run_log, names),
             page: Mutex::default(),
             agreement,
             counted: AtomicU64::default(),
+            reports_applied_term: store.reports_applied_term,
         })
     }
 
@@ -157,8 +167,13 @@ impl MemberObserver {
         let (id, number) = (header.member_id, self.number.0);
         self.names.learn(number, id);
         self.names.set_learner(number, status.is_learner);
+        // A new leader's term is unknown until it has applied an entry of that term.
+        let before = self.standing();
+        let is_term_unknown =
+            self.reports_applied_term && before.role != Role::Leader && status.raft_term <= before.term.0;
         let role = match status.leader {
             0 => Role::Candidate,
+            leader if leader == id && is_term_unknown => return,
             leader if leader == id => Role::Leader,
             _ => Role::Follower,
         };

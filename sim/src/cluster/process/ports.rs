@@ -1,6 +1,6 @@
 //! Allocates loopback ports that members keep across restarts.
 
-use std::net::TcpListener;
+use std::net::{TcpListener, UdpSocket};
 use std::ops::Range;
 use std::sync::atomic::{AtomicU16, Ordering};
 
@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicU16, Ordering};
 /// down.
 const PORTS: Range<u16> = 20_000..32_000;
 
-/// Returns a free port that this process has not returned before. Different processes start their search at different
-/// ports.
+/// Returns a free port, and reserves it against other runs for as long as this process lives. The reservation is a UDP
+/// socket with the same number, because the TCP port is unbound whenever its member is down.
 ///
 /// # Panics
 /// Panics if no port in the range is free.
@@ -18,5 +18,6 @@ pub fn free() -> u16 {
     let width = PORTS.end - PORTS.start;
     let start = (std::process::id().wrapping_mul(97) % u32::from(width)) as u16;
     let mut tried = PORTS.map(|_| PORTS.start + (start + NEXT.fetch_add(1, Ordering::Relaxed)) % width);
-    tried.find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()).expect("a port is free")
+    let reserve = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).and(UdpSocket::bind(("127.0.0.1", *port)));
+    tried.find(|port| reserve(port).map(std::mem::forget).is_ok()).expect("a port is free")
 }

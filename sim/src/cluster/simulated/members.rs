@@ -16,13 +16,14 @@ use evenkeel::integrity::rejoin::ASIDE;
 use evenkeel::serve;
 use evenkeel_check::observation::Observation;
 use evenkeel_check::{MemberId, availability, rejections};
-use evenkeel_client::ConnectOptions;
+use evenkeel_client::{ConnectOptions, Duplex};
 use evenkeel_disk_model::{Crash, Faults, Latencies};
 use evenkeel_mvcc::PullLimit;
 use evenkeel_raft::NodeId;
 use evenkeel_raft::quorum::majority;
 use evenkeel_scenario::cluster::Cluster as Settings;
 use evenkeel_scenario::{Nanos, Spread};
+use futures_util::future::BoxFuture;
 use madsim::runtime::{Handle, NodeHandle};
 use serde_json::json;
 use tokio::sync::{oneshot, watch};
@@ -473,6 +474,11 @@ impl SimCluster {
         };
         let is_quorum = majority(configuration.voters.len() + 1) <= configuration.voters.iter().filter(counts).count();
         (is_quorum && has_run(leader) && !configuration.is_joint() && !self.names.may_change()).then_some(leader)
+    }
+
+    /// Opens a connection to a member's client port.
+    pub fn dial(&self, number: u64) -> BoxFuture<'static, std::io::Result<Box<dyn Duplex>>> {
+        self.net.streams().connector(None, None).connect(&client_url(number))
     }
 
     /// Ends the processes of all clients, which closes their connections.

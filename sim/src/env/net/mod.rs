@@ -38,10 +38,8 @@ mod wires;
 
 pub use counters::{Counters, KindCounters};
 pub use router::{Arrival, Delivery, End, Incarnation, Path, Router, Segment};
-pub use rule::{Effect, Kinds, Quality, Rule, RuleId};
+pub use rule::{ClientFault, Effect, Kinds, Quality, Rule, RuleId, Side};
 #[cfg(madsim)]
 pub use sim_net::{NetEvent, SimNet};
 #[cfg(madsim)]
 pub use streams::Streams;
-#[cfg(madsim)]
-pub use wires::{ClientFault, Side};

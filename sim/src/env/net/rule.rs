@@ -1,4 +1,4 @@
-//! The baseline quality of a link, and the rules that inject faults into it.
+//! The baseline quality of a link, and the rules that inject faults into it or into the connections of clients.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -112,3 +112,30 @@ pub struct Rule {
 /// Identifies a rule, so that it can be removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RuleId(pub u64);
+
+/// An end of a connection, and the direction in which that end writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Side {
+    /// The end that dialled.
+    Client,
+    /// The end that accepted.
+    Member,
+}
+
+impl Side {
+    /// Both ends.
+    pub const BOTH: [Side; 2] = [Side::Client, Side::Member];
+}
+
+/// A fault between a member and its clients.
+#[derive(Clone, Debug, PartialEq)]
+pub enum ClientFault {
+    /// The bytes that this side writes are held back.
+    Cut(Side),
+    /// The bytes that this side writes are delayed by a duration in this range.
+    Slow(Side, Range<Duration>),
+    /// This side of all connections together writes at most this many bytes per second.
+    Throttle(Side, u64),
+    /// The existing connections silently stop carrying data. They are reset when the fault ends.
+    Lost,
+}

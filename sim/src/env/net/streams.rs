@@ -16,8 +16,9 @@ use tokio::sync::mpsc;
 
 use super::pipe::Ending;
 use super::router::End;
+use super::rule::{ClientFault, Side};
 use super::sim_net::SharedRouter;
-use super::wires::{ClientFault, Connections, Origin, Side};
+use super::wires::{Connections, Origin};
 use crate::env::rng::Draws;
 use crate::env::timer::SimTime;
 

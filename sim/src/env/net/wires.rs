@@ -24,6 +24,7 @@ use tokio::io::ReadBuf;
 
 use super::pipe::{Ending, NEVER, Pipe};
 use super::router::{End, Path, Segment};
+use super::rule::{ClientFault, Side};
 use super::sim_net::SharedRouter;
 use crate::env::rng::{Draws, spread};
 use crate::env::timer::SimTime;
@@ -62,19 +63,7 @@ impl Origin {
     }
 }
 
-/// An end of a connection, and the direction in which that end writes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Side {
-    /// The end that dialled.
-    Client,
-    /// The end that accepted.
-    Member,
-}
-
 impl Side {
-    /// Both ends.
-    pub const BOTH: [Side; 2] = [Side::Client, Side::Member];
-
     fn other(self) -> Side {
         Side::BOTH[1 - self as usize]
     }
@@ -83,19 +72,6 @@ impl Side {
     fn port(self, member: NodeId) -> Path {
         if self == Side::Client { Path::Requests(member) } else { Path::Responses(member) }
     }
-}
-
-/// A fault between a member and its clients.
-#[derive(Clone, Debug, PartialEq)]
-pub enum ClientFault {
-    /// The bytes that this side writes are held back.
-    Cut(Side),
-    /// The bytes that this side writes are delayed by a duration in this range.
-    Slow(Side, Range<Duration>),
-    /// This side of all connections together writes at most this many bytes per second.
-    Throttle(Side, u64),
-    /// The existing connections silently stop carrying data. They are reset when the fault ends.
-    Lost,
 }
 
 struct Machine {

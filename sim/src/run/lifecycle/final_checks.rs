@@ -134,7 +134,8 @@ impl Run {
     /// revision, which expiring leases may still advance.
     async fn last_reads(&self) -> Result<(Vec<FinalRead>, Vec<HashKv>), String> {
         for _ in 0..LAST_ROUNDS {
-            let mut reads = Vec::new();
+            let seen = || self.run_log.lock().oracles.newest_seen().0;
+            let (mut reads, seen_before) = (Vec::new(), seen());
             for number in self.cluster.names().voters() {
                 reads.push(self.last_read(number).await?);
             }
@@ -147,7 +148,8 @@ impl Run {
                 if self.is_audited() {
                     self.last_events(newest).await;
                 }
-                if self.newest() == newest {
+                // A watch can deliver a lease's expiry before the status of a real member shows it.
+                if self.newest() == newest && seen() <= seen_before.max(newest) {
                     return Ok((reads, hashes));
                 }
             }

@@ -15,6 +15,7 @@ mod evidence;
 mod facts;
 mod leadership;
 mod members;
+mod program;
 mod setup;
 mod steps;
 mod tell;
@@ -48,7 +49,7 @@ const FACTS_MAX: usize = 11;
 
 /// Returns the property that the checker or default expectation named `what` verifies.
 pub fn property(what: &str) -> Option<&'static str> {
-    PROMISES.iter().find(|(name, _)| *name == what).map(|(_, promise)| *promise)
+    PROMISES.iter().chain(evenkeel_check::program::CHECKS).find(|(name, _)| *name == what).map(|(_, promise)| *promise)
 }
 
 const PROMISES: &[(&str, &str)] = &[
@@ -125,6 +126,9 @@ pub fn explain(trace: &[Line], report: &RunReport, setup: &Setup) -> Explanation
     let trace = &trace[..trace.partition_point(|line| line.at_ns <= at_ns)];
     if message.contains(crate::record::DRILL_FAILURE) {
         return drill::explain(trace, setup, at_ns, &plain(message));
+    }
+    if !setup.instances.is_empty() {
+        return program::explain(trace, report, setup, evidence.load_end_ns, at_ns);
     }
     let before: Vec<&Line> = trace.iter().collect();
     let load_end_ns = evidence.load_end_ns.or(failed_ns.is_none().then_some(at_ns)).filter(|end| *end <= at_ns);

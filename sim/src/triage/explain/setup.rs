@@ -15,12 +15,16 @@ pub struct Setup {
     pub(super) groups: Vec<(String, Selector)>,
     /// The index of each client's group, by client number.
     clients: BTreeMap<u64, usize>,
+    /// The program and the name of each instance of a program under test, by client number.
+    pub(super) instances: BTreeMap<u64, (String, String)>,
     mutants: Vec<MutantSelection>,
     switches: Vec<MutantSelection>,
     /// The IDs of the scenario's own expectations.
     pub(super) expectations: BTreeSet<String>,
     /// The IDs of the steps whose effect lasts until all faults end.
     pub(super) lasting_steps: BTreeSet<String>,
+    /// The IDs of the steps that act on a program under test.
+    pub(super) program_steps: BTreeSet<String>,
 }
 
 impl Setup {
@@ -36,14 +40,24 @@ impl Setup {
         for call in trace.iter().filter(|line| line.kind() == "call" && line.number("client") != 0) {
             clients.insert(call.number("client") % CLIENT_ID_STRIDE, call.number("group") as usize);
         }
-        clients.retain(|_, group| *group < resolved.clients.len());
+        let has_program = trace.iter().any(|line| line.kind() == crate::record::INSTANCE);
+        clients.retain(|_, group| *group < resolved.clients.len() && !has_program);
         let lasting = resolved.steps.iter().filter(|step| step.action.lasts_until_quiesce());
         Setup {
             groups: resolved.clients.iter().map(|group| (group.id.clone(), group.knobs.on.clone())).collect(),
             clients,
+            instances: (trace.iter().filter(|line| line.kind() == crate::record::INSTANCE))
+                .map(|line| (line.number("client"), (line.text("program").to_owned(), line.text("name").to_owned())))
+                .collect(),
             mutants: resolved.cluster.mutants.0.clone(),
             switches: resolved.cluster.switches.0.clone(),
             expectations: resolved.expects.iter().map(|expect| expect.id.clone()).collect(),
+            program_steps: resolved
+                .steps
+                .iter()
+                .filter(|it| it.action.instance().is_some())
+                .map(|it| it.id.clone())
+                .collect(),
             lasting_steps: lasting.map(|step| step.id.clone()).collect(),
         }
     }
@@ -57,7 +71,9 @@ impl Setup {
     /// Returns the group and the name of each client, by client number. The name is the ID of the group, followed by a
     /// number if the group has several clients.
     pub fn client_names(&self) -> BTreeMap<u64, (&str, String)> {
-        let mut names = BTreeMap::new();
+        let instances =
+            self.instances.iter().map(|(client, (program, name))| (*client, (program.as_str(), name.clone())));
+        let mut names: BTreeMap<_, _> = instances.collect();
         for (index, (id, _)) in self.groups.iter().enumerate() {
             let own: Vec<u64> = self.clients.iter().filter(|(_, group)| **group == index).map(|it| *it.0).collect();
             for (place, client) in (1..).zip(&own) {

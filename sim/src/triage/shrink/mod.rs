@@ -202,6 +202,10 @@ pub fn shrink_resolved(
         at_ns,
         tell: limits.tell,
     };
+    if events.iter().any(|event| event.kind == crate::record::INSTANCE) {
+        shrinker.shrink_program();
+        return shrinker.finish(from, &report, build);
+    }
     shrinker.look_in_calm();
     shrinker.only_its_expectation();
     shrinker.make_explicit(&events);
@@ -245,6 +249,20 @@ pub fn size(resolved: &Resolved, events: &[Event], at_ns: u64) -> Size {
 }
 
 impl Shrinker<'_> {
+    /// Shrinks a run with a program under test. Its calls cannot be listed, so only the faults and the settings shrink.
+    fn shrink_program(&mut self) {
+        // Retrying with other seeds pays only for removing steps, because a step often just shifts the program's timing.
+        for tries in TRIES {
+            self.tries = tries;
+            self.fewer_items();
+        }
+        self.tries = 1;
+        self.plain_settings();
+        self.earlier_end();
+        self.plain_steps();
+        self.round_times();
+    }
+
     /// Checks whether the failed expectation also fails without any faults, in which case no fault has to be preserved.
     fn look_in_calm(&mut self) {
         let resolved = &self.best.resolved;

@@ -1,0 +1,243 @@
+//! `evenkeel-live run` and `list`: decide which runs there are, and execute them.
+
+use std::io::Write;
+use std::ops::Range;
+use std::time::Duration;
+
+use evenkeel_sim::cli::output::table::Table;
+use evenkeel_sim::cluster::process::members::ProcessEnv;
+use evenkeel_sim::error::Error;
+use evenkeel_sim::generate::Draft;
+use evenkeel_sim::generate::program::{Window, aimed, clean, random};
+use evenkeel_sim::program::Spec;
+use evenkeel_sim::run::real::WORLD;
+use evenkeel_sim::run::real_support::fit;
+use evenkeel_sim::runner::input::{bundled_names, bundled_text};
+use evenkeel_sim::runner::plan::{self, CellChoice, Plan, cell_key, checked};
+use serde_json::json;
+
+use crate::args::{RunArgs, StoreArgs};
+use crate::outcome::{Outcome, Status, is_essential, resolve};
+use crate::printer::Printer;
+use crate::supervisor::{run_all, take_charge};
+use crate::worker::{Job, Origin};
+use crate::{setup, usage};
+
+/// The seeds of the random faults, by default.
+const RANDOM_SEEDS: Range<u64> = 0..10;
+/// How often the first failure of a program is repeated, by default.
+const REPEATS: usize = 10;
+/// The maximum number of runs of written scenarios, which are planned in advance.
+const RUNS_MAX: u64 = 100_000;
+/// The bundled scenario that tests two builds of a server together.
+const ROLL: &str = "roll-between-builds";
+
+/// A store that passes this scenario starts empty at revision 1 and counts revisions as etcd does, which the checkers
+/// rely on.
+const PROBE: &str = r#"scn = 2
+name = "probe"
+[cluster]
+nodes = 1
+[run]
+for = "4s"
+[[client]]
+id = "probe"
+ops = ["3s n1 put a", "3.2s n1 put b", "3.4s n1 put a", "3.6s n1 get a"]
+"#;
+
+fn job(title: String, scenario: String, env: &ProcessEnv) -> Job {
+    Job { title, origin: Origin::Written, scenario, cell: 0, seed: 0, env: env.clone(), programs: None }
+}
+
+fn title(name: &str, cell: &evenkeel_scenario::Cell) -> String {
+    if cell.0.is_empty() { name.to_owned() } else { format!("{name} [{}]", cell_key(cell)) }
+}
+
+/// Returns one job for each cell of each bundled scenario, with the first reason why it cannot run completely.
+fn bundled(env: &ProcessEnv) -> Result<Vec<(Job, Option<String>)>, Error> {
+    let mut jobs = Vec::new();
+    for name in bundled_names() {
+        let text = bundled_text(&name).expect("a bundled scenario has a text");
+        let scenario = checked(&text, &name, &WORLD)?;
+        for (index, cell) in scenario.cells().iter().enumerate() {
+            let job = Job { cell: index, seed: scenario.seeds.first, ..job(title(&name, cell), text.clone(), env) };
+            let resolved = resolve(&job)?;
+            let mut skipped =
+                fit(resolved.clone(), env, None).skipped.into_iter().filter(|it| is_essential(it, &resolved));
+            jobs.push((job, skipped.next().map(|it| format!("{}: {}", it.what, it.why))));
+        }
+    }
+    Ok(jobs)
+}
+
+pub fn list(args: &StoreArgs, out: &mut dyn Write) -> Result<Status, Error> {
+    let mut table = Table::new(&["scenario", "runs completely"]);
+    for (job, obstacle) in bundled(&setup::describe(args)?)? {
+        table.row([job.title, obstacle.map_or("yes".to_owned(), |why| format!("no: {why}"))]);
+    }
+    out.write_all(table.render().as_bytes())?;
+    Ok(Status::Passed)
+}
+
+/// Returns the runs of these scenario files.
+fn written(
+    paths: &[String],
+    seeds: Option<Range<u64>>,
+    cell: &CellChoice,
+    env: &ProcessEnv,
+) -> Result<Vec<Job>, Error> {
+    let mut jobs = Vec::new();
+    for file in Plan::of_cells(paths, seeds.clone(), cell, &WORLD)?.files {
+        let (text, seeds) =
+            (plan::read(&file.path)?.0, seeds.clone().unwrap_or(file.seeds.start..file.seeds.start + 1));
+        if RUNS_MAX
+            < (seeds.end - seeds.start).saturating_mul(file.chosen.len() as u64).saturating_add(jobs.len() as u64)
+        {
+            return Err(usage(format!(
+                "this selects more than {RUNS_MAX} runs, each of which takes real time: use fewer seeds"
+            )));
+        }
+        for (seed, cell) in seeds.flat_map(|seed| file.chosen.iter().map(move |cell| (seed, *cell))) {
+            let title = format!("{}, seed {seed}", title(&file.scenario.name, &file.cells[cell]));
+            jobs.push(Job { cell, seed, ..job(title, text.clone(), env) });
+        }
+    }
+    Ok(jobs)
+}
+
+struct Runner<'a> {
+    args: &'a RunArgs,
+    printer: Printer<'a>,
+    /// The first run that failed, and its check.
+    failed: Option<(Job, String)>,
+}
+
+impl Runner<'_> {
+    fn has_stopped(&self) -> bool {
+        self.failed.is_some() && !self.args.common.command.is_empty() && !self.args.keep_going
+    }
+
+    /// Executes and prints `total` jobs. Returns the last outcome.
+    fn execute(&mut self, jobs: impl IntoIterator<Item = Job>, total: u64) -> Result<Option<Outcome>, Error> {
+        let (mut count, mut last) = (0, None);
+        if !self.has_stopped() {
+            run_all(jobs, self.args.jobs.get(), |outcome| {
+                count += 1;
+                self.printer.run(&outcome, &format!("{count}/{total}"))?;
+                let failure = outcome.failure().map(|(check, _)| (outcome.job.clone(), check.to_owned()));
+                (self.failed, last) = (self.failed.take().or(failure), Some(outcome));
+                Ok(!self.has_stopped())
+            })?;
+        }
+        Ok(last)
+    }
+
+    /// Runs a program without faults, and then under the faults that follow from that run.
+    fn generated(&mut self, seeds: Option<Range<u64>>, env: &ProcessEnv, spec: &Spec) -> Result<(), Error> {
+        let window = Window { nodes: self.args.common.members, ..Window::default() };
+        let job = |origin: Origin, title: String, draft: &Draft| Job {
+            origin,
+            seed: draft.seed,
+            programs: Some(spec.clone()),
+            ..job(title, draft.text(), env)
+        };
+        self.printer.say("Running the program without faults. It has 10 minutes to connect to ETCD_ENDPOINTS.")?;
+        let first = self.execute([job(Origin::Aimed, "no faults".to_owned(), &clean(window))], 1)?;
+        let Some(Outcome { summary, status: Status::Passed, .. }) = first else { return Ok(()) };
+        let window = Window { length_ms: summary.exited_after_ms.map_or(window.length_ms, |ms| ms as f64), ..window };
+        if self.args.aim {
+            let drafts = aimed(&summary.groups, window);
+            self.printer.say(&format!("Aiming {} faults at its calls.", drafts.len()))?;
+            self.execute(drafts.iter().map(|it| job(Origin::Aimed, it.about.clone(), it)), drafts.len() as u64)?;
+            if drafts.is_empty() {
+                self.printer.note_gap("The program made no call that a fault can be aimed at.");
+            }
+        }
+        if let Some(seeds) = seeds.or((!self.args.aim).then_some(RANDOM_SEEDS)).filter(|_| !self.has_stopped()) {
+            self.printer.say("Running the program under random faults.")?;
+            let jobs = seeds.clone().map(|seed| job(Origin::Random, format!("seed {seed}"), &random(seed, window)));
+            self.execute(jobs, seeds.end - seeds.start)?;
+        }
+        Ok(())
+    }
+
+    /// Repeats the first failure, because a seed fixes the faults but not the timing of real processes.
+    fn repeat(&mut self) -> Result<(), Error> {
+        let times = self.args.repeat.unwrap_or(if self.args.common.command.is_empty() { 0 } else { REPEATS });
+        let Some((job, check)) = self.failed.take().filter(|_| 0 < times) else { return Ok(()) };
+        self.printer.say(&format!(
+            "Repeating that run {times} times, because its timing varies. Use --repeat 0 to skip this."
+        ))?;
+        let (mut count, mut again) = (0, 0);
+        run_all(std::iter::repeat_n(job, times), self.args.jobs.get(), |outcome| {
+            count += 1;
+            again += usize::from(outcome.failure().is_some_and(|(other, _)| other == check));
+            self.printer.say(&format!("{:>7}  {}", format!("{count}/{times}"), outcome.status.word())).map(|()| true)
+        })?;
+        self.printer.json(&json!({"type": "repeats", "runs": times, "failed": again}))?;
+        self.printer.say(&format!("The `{check}` check failed again in {again} of {times} runs."))
+    }
+}
+
+/// Returns why the checkers cannot be used on a store, if they cannot.
+fn probe(env: &ProcessEnv) -> Result<Option<String>, Error> {
+    let mut problem = None;
+    run_all([job("probe".to_owned(), PROBE.to_owned(), env)], 1, |outcome| {
+        let failure = outcome.failure().map(|(_, message)| message);
+        problem = failure.or(outcome.gaps.first().cloned());
+        Ok(false)
+    })?;
+    Ok(problem)
+}
+
+pub fn run(args: &RunArgs, out: &mut dyn Write) -> Result<Status, Error> {
+    let (env, seeds) = (setup::environment(&args.common)?, args.seed.map(|seed| seed..seed + 1).or(args.seeds.clone()));
+    let spec = (!args.common.command.is_empty()).then(|| setup::programs(&args.common)).transpose()?;
+    let spec = spec.map(|spec| Spec { recovery: Duration::from_secs(args.recovery), waits: args.wait, ..spec });
+    if spec.is_none() && args.common.tls {
+        return Err(usage("--tls applies to a command; the scenarios' own clients do not use TLS"));
+    }
+    let mut paths = args.scenarios.clone();
+    paths.extend((paths.is_empty() && env.old.is_some()).then(|| ROLL.to_owned()));
+    let mut jobs = match (paths.is_empty(), &spec) {
+        (false, _) => {
+            written(&paths, seeds.clone(), &args.cell.clone().unwrap_or_default(), &env).map_err(|error| {
+                let hint = if spec.is_none() { "\nTo test a program, put -- before its command." } else { "" };
+                usage(format!("{error}{hint}"))
+            })?
+        }
+        (true, None) if seeds.is_some() => return Err(usage("--seeds needs a scenario, or a command after --")),
+        (true, None) => {
+            bundled(&env)?.into_iter().filter(|(_, obstacle)| obstacle.is_none()).map(|(job, _)| job).collect()
+        }
+        (true, Some(_)) => Vec::new(),
+    };
+    jobs.iter_mut().for_each(|job| job.programs = spec.clone());
+    let mut options = Vec::from_iter(args.wait.then(|| "--wait".to_owned()));
+    options.extend(
+        spec.iter().filter(|it| it.recovery != Spec::RECOVERY).map(|_| format!("--recovery={}", args.recovery)),
+    );
+    take_charge()?;
+    let mut runner = Runner { args, printer: Printer::new(&args.common, options, out), failed: None };
+    if let Some(problem) = (!setup::is_built_in(&args.common.store)).then(|| probe(&env)).transpose()?.flatten() {
+        runner.printer.note_gap(&format!(
+            "This store cannot be checked. It must start empty at revision 1, and each write must increase the revision by \
+             exactly one: {problem}"
+        ));
+        return runner.printer.finish();
+    }
+    if !jobs.is_empty() {
+        let total = jobs.len() as u64;
+        runner.printer.say(&format!(
+            "Running {total} {} on {}, in real time.",
+            if total == 1 { "scenario" } else { "scenarios" },
+            env.store.name
+        ))?;
+        runner.execute(jobs, total)?;
+    }
+    if let Some(spec) = spec.filter(|_| (paths.is_empty() || args.aim) && !runner.has_stopped()) {
+        runner.generated(seeds.filter(|_| paths.is_empty()), &env, &spec)?;
+    }
+    runner.repeat()?;
+    runner.printer.finish()
+}

@@ -1,0 +1,79 @@
+//! The process that executes one run. It reads its job from standard input, which then serves as its lifeline: when the
+//! supervisor closes it or dies, the worker kills everything that the run has started, and removes the run's directory.
+
+use std::io::{BufRead, Read};
+use std::path::{Path, PathBuf};
+
+use evenkeel_sim::cluster::process::members::ProcessEnv;
+use evenkeel_sim::error::Error;
+use evenkeel_sim::os::{panics, processes};
+use evenkeel_sim::program::Spec;
+use evenkeel_sim::record::real_outcome::RealRunResult;
+use evenkeel_sim::run::real::{WORLD, run_in};
+use evenkeel_sim::runner::plan::checked;
+use evenkeel_sim::runner::pool::{Extras, run_with};
+use serde::{Deserialize, Serialize};
+
+use crate::outcome::Status;
+use crate::usage;
+
+/// The files of a run that the worker writes.
+pub const TRACE: &str = "trace.ndjson";
+pub const RESULT: &str = "result.json";
+
+/// Where the steps of a run come from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Origin {
+    /// A scenario file, or `do`.
+    Written,
+    /// `--aim`.
+    Aimed,
+    /// Random faults, of which some may find nothing to act on.
+    Random,
+}
+
+/// One run.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Job {
+    /// The name in the output.
+    pub title: String,
+    pub origin: Origin,
+    /// The text of the scenario, the index of its cell, and the seed.
+    pub scenario: String,
+    pub cell: usize,
+    pub seed: u64,
+    pub env: ProcessEnv,
+    pub programs: Option<Spec>,
+}
+
+pub fn work() -> Result<Status, Error> {
+    let mut line = String::new();
+    std::io::stdin().lock().read_line(&mut line)?;
+    let job: Job =
+        serde_json::from_str(&line).map_err(|error| usage(format!("invalid job on standard input: {error}")))?;
+    let directory = job.env.directory.clone().ok_or_else(|| usage("the job has no directory"))?;
+    processes::adopt_orphans();
+    panics::install_hook();
+    let abandoned: PathBuf = directory.clone();
+    std::thread::spawn(move || {
+        let _ = std::io::stdin().read(&mut [0]);
+        processes::kill_descendants(&[]);
+        let _ = std::fs::remove_dir_all(abandoned);
+        std::process::exit(1);
+    });
+    let result = execute(job, &directory);
+    processes::kill_descendants(&[]);
+    std::fs::write(directory.join(RESULT), serde_json::to_vec(&result?).expect("a result can be written as JSON"))?;
+    Ok(Status::Passed)
+}
+
+fn execute(job: Job, directory: &Path) -> Result<RealRunResult, Error> {
+    let (scenario, mut skipped) = (checked(&job.scenario, &job.title, &WORLD)?, Vec::new());
+    let extras = Extras { trace: Some(directory.join(TRACE)), window: None };
+    let report = run_with(&scenario, &scenario.cells()[job.cell], job.seed, &extras, |input| {
+        let end;
+        (end, skipped) = run_in(input, job.env, job.programs);
+        end
+    });
+    Ok(RealRunResult { report, skipped })
+}

@@ -1,0 +1,62 @@
+//! The result of a run with a program under test, apart from its verdict.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::{RunReport, wire};
+
+/// The name under which a report's metrics hold the summary, as JSON.
+const METRIC: &str = "program";
+
+/// What a run has shown about a program.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProgramSummary {
+    /// Why the run could not be checked, if it could not.
+    pub obstacle: Option<String>,
+    /// The name and the message of each warning.
+    pub warnings: Vec<(String, String)>,
+    /// For each `sometimes` assertion, whether it was ever true.
+    pub sometimes: BTreeMap<String, bool>,
+    /// The number of calls and watches.
+    pub calls: u64,
+    /// The number of assertions.
+    pub assertions: u64,
+    /// How often an instance failed and was restarted.
+    pub restarts: u64,
+    /// The number of connections whose traffic was not gRPC.
+    pub opaque_connections: u64,
+    /// If the program exited on its own, the milliseconds from its first connection until then.
+    pub exited_after_ms: Option<u64>,
+    /// The kinds of call that it made.
+    pub groups: Vec<CallGroup>,
+}
+
+/// The calls of one program that have the same kind and similar keys.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CallGroup {
+    /// The name of the program.
+    pub program: String,
+    /// The kind, as a step's `call` argument spells it.
+    pub kind: String,
+    /// The common prefix of the keys, which may be empty.
+    pub prefix: String,
+    /// Whether any of the calls is a write.
+    pub is_write: bool,
+    /// The number of calls.
+    pub count: u64,
+}
+
+impl ProgramSummary {
+    /// Returns the summary as an entry of a run's metrics.
+    pub fn to_metric(&self) -> (String, evenkeel_scenario::Value) {
+        let json = serde_json::to_string(self).expect("a summary can be written as JSON");
+        (METRIC.to_owned(), evenkeel_scenario::Value::Text(json))
+    }
+
+    /// Returns the summary in a report, if its run had a program.
+    pub fn of(report: &RunReport) -> Option<ProgramSummary> {
+        let wire::Value::Text(json) = report.metrics.get(METRIC)? else { return None };
+        serde_json::from_str(json).ok()
+    }
+}

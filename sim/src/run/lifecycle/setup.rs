@@ -1,0 +1,106 @@
+//! Decides whether a scenario can be run, and derives the configuration of the checkers from it.
+
+use evenkeel_check::suite::Config as OracleConfig;
+use evenkeel_scenario::client::Operation;
+use evenkeel_scenario::cluster::Cluster as Settings;
+use evenkeel_scenario::step::Step;
+use evenkeel_scenario::verb::Corruption;
+use evenkeel_scenario::{Action, Nanos, Resolved, Selector};
+
+use crate::cluster::{ActiveCluster, Cluster};
+use crate::nemesis::steps::DRIFT_TOLERATED;
+use crate::workload::watcher;
+
+/// Returns a feature of the scenario that the simulator does not support. Ignoring it silently would make a passing run
+/// misleading.
+pub(super) fn not_simulated(resolved: &Resolved) -> Option<String> {
+    use evenkeel_scenario::MessageKind;
+    if resolved.swarm.is_some() {
+        return Some("[swarm]: the section was not expanded into steps".into());
+    }
+    let uses_locks = |(operation, weight): &(Operation, f64)| {
+        matches!(operation, Operation::Lock | Operation::Election) && 0.0 < *weight
+    };
+    let locking = resolved.clients.iter().find(|group| group.knobs.mix.0.iter().any(uses_locks));
+    if let Some(group) = locking.filter(|_| ActiveCluster::IS_REAL || resolved.is_black_box()) {
+        return Some(format!("client {}: locks and elections can be checked only with the white-box checks", group.id));
+    }
+    let needs_checks = |step: &&Step| matches!(&step.action, Action::Corrupt(it) if it.what != Corruption::Snapshot);
+    if let Some(step) =
+        resolved.steps.iter().find(needs_checks).filter(|_| resolved.cluster.corrupt_check == Nanos::ZERO)
+    {
+        return Some(format!("step {}: members look for corruption only if the cluster sets `corrupt_check`", step.id));
+    }
+    for plant in resolved.cluster.mutants.0.iter().chain(&resolved.cluster.switches.0) {
+        if !matches!(plant.on, Selector::All | Selector::Node(_)) {
+            return Some(format!(
+                "{}: a mutant can be enabled on all members or on one named member such as n2, not on {}",
+                plant.name, plant.on
+            ));
+        }
+    }
+    resolved.steps.iter().find_map(|step| {
+        let matching = match &step.action {
+            Action::Cut(cut) => &cut.matching,
+            Action::Slow(slow) => &slow.matching,
+            Action::Drop(drop) => &drop.matching,
+            Action::Dup(dup) => &dup.matching,
+            Action::Reorder(reorder) => &reorder.matching,
+            _ => return None,
+        };
+        let clients = matching.as_ref().is_some_and(|messages| messages.0.contains(&MessageKind::Client));
+        clients.then(|| {
+            format!(
+                "step {}: links between members carry no client traffic; use `cut_clients` or `slow_clients`",
+                step.id
+            )
+        })
+    })
+}
+
+/// Returns the checker that a name in `opt_out` disables.
+fn oracle_of(expect: &str) -> Option<&'static str> {
+    use evenkeel_check::{availability, durability, lease, linearizable, raft, state_hash, watch};
+    Some(match expect {
+        "linearizable" => linearizable::NAME,
+        "watch_ok" => watch::NAME,
+        "lease_ok" => lease::NAME,
+        "hash_agree" => state_hash::NAME,
+        "ledger" => durability::NAME,
+        "heals" => availability::NAME,
+        "leaders_per_term" | "log_match" | "committed_never_lost" => raft::NAME,
+        checker => return evenkeel_check::suite::NAMES.into_iter().find(|name| *name == checker),
+    })
+}
+
+pub(super) fn oracle_config(resolved: &Resolved) -> OracleConfig {
+    let Settings { nodes, tick, election_ticks, clock, check_quorum, watch_progress, .. } = &resolved.cluster;
+    let steps_drift = resolved.steps.iter().filter_map(|step| match &step.action {
+        Action::ClockStep(step) => step.drift,
+        _ => None,
+    });
+    // Deadlines apply only while no fault is active. An almost stopped clock is such a fault, so its drift is excluded.
+    let crawls = |drift: &f64| *drift < -DRIFT_TOLERATED;
+    let drifts: Vec<f64> =
+        steps_drift.filter(|drift| !crawls(drift)).chain([clock.drift.low, clock.drift.high]).collect();
+    // A black-box check cannot tell whether an added voter has started, and without that voter there may be no quorum.
+    let joins = resolved.steps.iter().any(|step| matches!(&step.action, Action::Member(_)));
+    let unseen = (resolved.is_black_box() && joins).then_some(evenkeel_check::availability::NAME);
+    let farthest = |sign: f64| drifts.iter().map(|drift| sign * drift).fold(0.0, f64::max);
+    ActiveCluster::checker_config(OracleConfig {
+        voters: *nodes as usize,
+        election_timeout_nanos: tick.times(*election_ticks as f64).0 as u64,
+        fast_ppm: (farthest(1.0) * 1e6) as u64,
+        slow_ppm: (farthest(-1.0) * 1e6) as u64,
+        // A watcher that always reads slowly can fall arbitrarily far behind.
+        watch_reader_nanos: match resolved.clients.iter().any(|group| Nanos::ZERO < group.knobs.watch_pause.high) {
+            true => u64::MAX / 4,
+            false => watcher::PAUSES_MAX.as_nanos() as u64,
+        },
+        watch_progress_nanos: watch_progress.0 as u64,
+        black_box_only: resolved.is_black_box(),
+        off: resolved.opt_out.iter().filter_map(|out| oracle_of(out)).chain(unseen).map(str::to_owned).collect(),
+        stale_leader_nanos: if *check_quorum { OracleConfig::default().stale_leader_nanos } else { u64::MAX / 4 },
+        ..OracleConfig::default()
+    })
+}
