@@ -94,7 +94,7 @@ pub struct Common {
     /// Write the HTML report of the first run that does not pass, or else of the last run, to this file
     #[arg(long, value_name = "FILE")]
     pub report: Option<PathBuf>,
-    /// Directory for the report, the scenario and the logs of each run that fails or has a new warning
+    /// Directory for the report, the scenario and the logs of each run that does not pass or has a new warning
     #[arg(long, value_name = "DIR", default_value = "evenkeel-results")]
     pub out: PathBuf,
     /// Output format

@@ -78,7 +78,7 @@ impl<'a> Printer<'a> {
         let Outcome { job, summary, status, .. } = outcome;
         let warnings: Vec<_> = summary.warnings.iter().filter(|(check, _)| self.warned.insert(check.clone())).collect();
         self.count(outcome);
-        let (place, is_kept) = (outcome.place(&self.args.out), *status == Status::Failed || !warnings.is_empty());
+        let (place, is_kept) = (outcome.place(&self.args.out), *status != Status::Passed || !warnings.is_empty());
         let (command, rank) = (self.command(&place), (*status, !summary.warnings.is_empty()));
         let calls = if job.programs.is_some() {
             summary.calls

@@ -209,6 +209,12 @@ fn what_cannot_be_carried_out_is_incomplete() {
     let script = r#"ctl put a 1; echo '{"assert": "present", "key": "b"}
         {"assert": "once", "id": "1", "prefix": "typo/"}' >>"$EVENKEEL_ASSERTIONS""#;
     place.expect("up --members 1", script, 3, &["a write below `typo/`", "a recovery period"]);
+    place.expect(
+        "run --members 1 --instances 2",
+        "[ $EVENKEEL_INSTANCE = sh2 ] || ctl put a 1",
+        3,
+        &["sh2 never connected"],
+    );
     fs::write(place.path("writer"), format!("{CTL}; ctl put a 1")).unwrap();
     place.expect("run --members 1 --with sh<writer", "sleep 2", 3, &["the program never connected"]);
     fs::write(

@@ -215,6 +215,8 @@ pub fn failed(status: &tonic::Status) -> Outcome {
         Code::Unavailable if text.contains("timed out") => Outcome::Unknown(UnknownReason::Timeout),
         Code::Unavailable if text.contains("stopped") => Outcome::Unknown(UnknownReason::Stopped),
         Code::Unavailable if text.contains("connect") => Outcome::Unknown(UnknownReason::ConnectionReset),
+        // Only etcd returns this, during a leadership transfer.
+        Code::Unknown if text == "raft proposal dropped" => Outcome::Unknown(UnknownReason::Unavailable),
         Code::Unavailable => Outcome::Unknown(UnknownReason::Unavailable),
         Code::DeadlineExceeded => Outcome::Unknown(UnknownReason::Timeout),
         Code::Cancelled => Outcome::Unknown(UnknownReason::Cancelled),

@@ -24,7 +24,7 @@ mod statements;
 mod summary;
 mod tap;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -89,6 +89,8 @@ struct State {
     opaque_connections: u64,
     /// When a program that is not in the background first connected.
     first_connection: Option<Duration>,
+    /// The instances that have connected.
+    connected: BTreeSet<usize>,
     /// How often an instance has failed and was restarted.
     restarts: u64,
     faults: faults::Faults,

@@ -28,8 +28,15 @@ impl Programs {
         let first = state.first_connection.unwrap_or_default().as_nanos() as u64;
         let mut awaited = state.instances.iter().filter(|it| !self.spec.programs[it.program].is_background);
         let mut all_groups = (0..=SEGMENTS_MAX).rev().map(|segments| self.groups(&state, segments));
-        let is_unused =
-            state.first_connection.is_none().then(|| "the program never connected to the cluster".to_owned());
+        let is_unused = match state.first_connection {
+            None => Some("the program never connected to the cluster".to_owned()),
+            // A program may have no use for the store, but then none of its instances has.
+            Some(_) => state.instances.iter().enumerate().find_map(|(index, it)| {
+                let has_sibling = state.connected.iter().any(|other| state.instances[*other].program == it.program);
+                (has_sibling && !state.connected.contains(&index))
+                    .then(|| format!("{} never connected to the cluster", it.name))
+            }),
+        };
         let unfired = state.faults.unfired.values().next().map(|text| format!("nothing matched the step {text}"));
         let summary = ProgramSummary {
             obstacle: state.obstacle.clone().or(is_unused).or(unfired).map(|why| program::inert(&why)),

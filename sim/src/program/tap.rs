@@ -131,6 +131,7 @@ impl Programs {
         let (process, connection) = {
             let mut state = self.state();
             state.connections += 1;
+            state.connected.insert(instance);
             (state.instances[instance].process, state.connections)
         };
         let program_index = self.state().instances[instance].program;

@@ -72,6 +72,7 @@ fn take_turns(programs: &[Program]) -> io::Result<()> {
                     let name =
                         if program.count == 1 { program.name.clone() } else { format!("{}{number}", program.name) };
                     let runtime = Builder::new_current_thread().enable_all().build()?;
+                    #[allow(clippy::async_yields_async, reason = "the result is the handle of a spawned task")]
                     let main = runtime
                         .block_on(async { (program.main)(Instance { name, number, endpoints: endpoints.clone() }) });
                     *process = Some(Process { main, runtime, connections: BTreeMap::new() });
@@ -91,10 +92,11 @@ fn take_turns(programs: &[Program]) -> io::Result<()> {
             }
             None => None,
         };
-        EFFECTS
-            .with_borrow_mut(|effects| effects.escape.take())
-            .into_iter()
-            .for_each(|what| send(Kind::Escape, 0, what));
+        if let Some(what) = EFFECTS.with_borrow_mut(|effects| effects.escape.take()) {
+            // Whatever else the program has done in this turn, such as failing, may be a consequence.
+            OUTPUT.take();
+            send(Kind::Escape, 0, what);
+        }
         send(Kind::Turn, timer.map_or(NEVER, |timer| (now + timer).as_nanos() as u64), []);
         socket.get_mut().write_all(&OUTPUT.take())?;
     }

@@ -254,7 +254,9 @@ impl Shrinker<'_> {
         // Retrying with other seeds pays only for removing steps, because a step often just shifts the program's timing.
         for tries in TRIES {
             self.tries = tries;
-            self.fewer_items();
+            if tries == 1 || 1 < self.best.resolved.steps.len() {
+                self.fewer_items();
+            }
         }
         self.tries = 1;
         self.plain_settings();

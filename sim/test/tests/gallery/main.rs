@@ -28,7 +28,8 @@ const FIXED_SEEDS: u64 = 10;
 
 /// Requires that a wrong program fails `check`, and that the failure names the instance, the call and the key.
 fn must_fail(sim: Sim, check: &str, [instance, call, key]: [&str; 3]) {
-    let failure = sim.shrink_time(std::time::Duration::from_secs(5)).try_run().expect_err("the program is wrong");
+    // Shrinking must finish, or the number of steps would depend on the machine's speed.
+    let failure = sim.shrink_time(std::time::Duration::from_secs(600)).try_run().expect_err("the program is wrong");
     println!("{failure}");
     assert_eq!(failure.check, check);
     for name in [instance, call, key] {

@@ -76,7 +76,10 @@ pub async fn write_routes(mut members: Members) {
         let mut client = members.next().await;
         let all = (0..ROUTE_COUNT).map(|index| TxnOp::put(format!("{ROUTES}{index}"), unique().to_string(), None));
         is_filled = is_filled || client.txn(Txn::new().and_then(Vec::from_iter(all))).await.is_ok();
-        while is_filled {
+        if !is_filled {
+            continue;
+        }
+        loop {
             pause(300).await;
             if client.put(format!("{ROUTES}{}", unique() % ROUTE_COUNT), unique().to_string(), None).await.is_err() {
                 break;
