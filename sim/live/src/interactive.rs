@@ -155,6 +155,8 @@ pub fn step(args: &DoArgs, out: &mut dyn Write) -> Result<Status, Error> {
         let parsed = value.parse().ok().filter(|it: &toml::Value| it.is_str() || !["key", "to"].contains(&key));
         step.insert(key.trim().to_owned(), parsed.unwrap_or_else(|| value.into()));
     }
-    let lines = step.iter().map(|(key, value)| format!("{} = {value}\n", toml::Value::from(key.as_str())));
+    let is_bare = |key: &str| key.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
+    let name = |key: &str| if is_bare(key) { key.to_owned() } else { toml::Value::from(key).to_string() };
+    let lines = step.iter().map(|(key, value)| format!("{} = {value}\n", name(key)));
     send(&args.socket, &Request::Step { toml: lines.collect(), waits: !args.background }, out)
 }

@@ -26,6 +26,8 @@ use crate::worker::{Job, Origin, TRACE};
 
 /// The number of lines at the end of a failed program's output that are printed.
 const OUTPUT_LINES: usize = 20;
+/// A step at this time or later assumes that the cluster has a leader.
+const BOOTSTRAP_NS: u64 = 2_000_000_000;
 /// The upper bound of normal latency on loopback, for the report.
 const LATENCY_NS: u64 = 1_000_000;
 
@@ -63,6 +65,13 @@ pub fn is_essential(skipped: &Skipped, resolved: &Resolved) -> bool {
         Some(("setting", setting)) => setting.starts_with("mutants ") || setting.starts_with("switches "),
         _ => true,
     }
+}
+
+/// Returns whether the cluster was still bootstrapping at its first step, although the scenario had allowed time for that.
+fn started_late(directory: &Path) -> bool {
+    let trace = trace_reader::read(&directory.join(TRACE)).unwrap_or_default();
+    let first = trace.iter().find(|line| line.kind() == "acts" || line.text("what") == "elected");
+    first.is_some_and(|line| line.kind() == "acts" && BOOTSTRAP_NS <= line.at_ns)
 }
 
 /// A run that has ended.
@@ -130,6 +139,18 @@ impl Outcome {
             }
             Verdict::Violation { what, message, .. } if what == evenkeel_sim::record::INCONCLUSIVE => {
                 gaps.insert(0, message.clone());
+                Status::Incomplete
+            }
+            Verdict::Violation { what, .. }
+                if resolved.expects.iter().any(|it| it.id == *what) && started_late(directory.path()) =>
+            {
+                let advice = "use fewer --jobs, or set TMPDIR to a faster disk";
+                gaps.insert(
+                    0,
+                    format!(
+                        "expectation {what} does not hold, but the first step came before the first leader; {advice}"
+                    ),
+                );
                 Status::Incomplete
             }
             Verdict::Violation { .. } => Status::Failed,

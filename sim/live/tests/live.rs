@@ -197,6 +197,11 @@ fn what_cannot_be_carried_out_is_incomplete() {
     let start = "[cluster]\nnodes = 1\n[run]\nfor = '1s'\n[[step]]\nat = '0s'\n";
     place.scenario(&format!("{start}do = 'clock'\nnode = 'n1'\noffset = '1s'"));
     place.expect("run s.toml", "", 3, &["step clock1 was skipped: processes share the machine's clock"]);
+    let slow = place.path("slow");
+    fs::write(&slow, "#!/bin/sh\nsleep 3; exec evenkeel \"$@\"").unwrap();
+    fs::set_permissions(&slow, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
+    place.scenario("[cluster]\nnodes = 1\n[run]\nfor = '3s'\n[[step]]\nat = '2s'\ndo = 'quiesce'\n[[expect]]\nid = 'early'\nat_end = 'count(elected) in 0s..2s == 1'");
+    place.expect("run s.toml --store=evenkeel=./slow", "", 3, &["the first step came before the first leader"]);
     place.scenario(&format!("{start}do = 'lose_response'\ncall = 'txn'"));
     place.expect("run s.toml", "ctl put a 1", 3, &["step lose_response1 was not carried out: nothing matched it"]);
     let script = "evenkeel-live do lose_response key=typo/; ctl put a 1";
