@@ -140,7 +140,8 @@ function showVerdict() {
   box.replaceChildren(
     element("p", run, "soft"), element("h1", what),
     ...(verdict.promise ? [element("p", ["Violated property: ", verdict.promise, "."])] : []),
-    ...(verdict.message ? messageOf(verdict.message) : [element("p", D.about, "soft")]),
+    // If the message is also the cause, only the cause's link shows it.
+    ...(verdict.message ? messageOf(verdict.message).slice(D.cause?.text === verdict.message ? 1 : 0) : [element("p", D.about, "soft")]),
     ...(D.cause ? [element("p", link(tidy(D.cause.text), showCause), "cause")] : []),
     element("div", [element("code", D.command), copy], "command"),
   );
