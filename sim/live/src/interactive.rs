@@ -147,6 +147,10 @@ pub fn step(args: &DoArgs, out: &mut dyn Write) -> Result<Status, Error> {
     if args.verb == "heal" && args.arguments.is_empty() {
         return send(&args.socket, &Request::Heal, out);
     }
+    let verbs = Vec::from_iter(evenkeel_scenario::verb::names());
+    if !verbs.contains(&args.verb.as_str()) {
+        return Err(usage(format!("unknown step {:?}; the steps are {}", args.verb, verbs.join(", "))));
+    }
     let mut step = toml::Table::from_iter([("do".to_owned(), args.verb.as_str().into())]);
     for argument in &args.arguments {
         let (key, value) =

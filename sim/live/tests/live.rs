@@ -312,6 +312,7 @@ fn a_mistake_is_reported_before_anything_starts() {
     let Some(place) = Place::new() else { return };
     for (options, text) in [
         ("run --store=etcd -- no-such-program", "cannot run no-such-program"),
+        ("do frob", "the steps are "),
         ("run --store=etcd=no-such-server", "cannot find the server no-such-server"),
         ("run ./worker", "put -- before its command"),
         ("run --report no/such/r.html", "cannot write no/such/r.html"),
