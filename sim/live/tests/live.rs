@@ -213,7 +213,10 @@ fn what_cannot_be_carried_out_is_incomplete() {
     );
     let script = r#"ctl put a 1; echo '{"assert": "present", "key": "b"}
         {"assert": "once", "id": "1", "prefix": "typo/"}' >>"$EVENKEEL_ASSERTIONS""#;
-    place.expect("up --members 1", script, 3, &["a write below `typo/`", "a recovery period"]);
+    place.expect("up --members 1", script, 3, &["a write below a prefix of `once`", "a recovery period"]);
+    let script = r#"for id in 1 2; do echo "{\"assert\": \"once\", \"id\": \"$id\", \"prefix\": \"jobs/$id\"}"; done >>"$EVENKEEL_ASSERTIONS"
+        ctl put jobs/1 new"#;
+    place.expect("up --members 1", script, 0, &["2 assertions"]);
     place.expect(
         "run --members 1 --instances 2",
         "[ $EVENKEEL_INSTANCE = sh2 ] || ctl put a 1",

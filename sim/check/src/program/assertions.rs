@@ -31,13 +31,16 @@ pub(super) fn check(
     let (mut sometimes, mut present) = (BTreeMap::new(), BTreeSet::new());
     // An assertion that has nothing to check in any run is a mistake, such as a misspelled prefix.
     let mut reached = |name: String, holds: bool| *sometimes.entry(name).or_default() |= holds;
-    let written = || effects.keys().flat_map(|revision| history.store.model().writes(*revision));
-    let mut prefixes = BTreeSet::new();
+    let written = effects.keys().flat_map(|revision| history.store.model().writes(*revision));
+    let written = BTreeSet::from_iter(written.map(|write| write.key.clone()));
+    let is_written = |prefix: &Bytes| written.range(prefix.clone()..).next().is_some_and(|key| key.starts_with(prefix));
     for Statement { process, at, assertion } in &history.statements {
         match assertion {
-            Assertion::Once { prefix, .. } | Assertion::ActsAs { prefix, .. } if prefixes.insert(prefix) => {
-                reached(format!("a write below {}", key(prefix)), written().any(|write| write.key.starts_with(prefix)))
+            // Each operation may have its own prefix, and the run may end before the last one has written.
+            Assertion::Once { prefix, .. } => {
+                reached("a write below a prefix of `once`".to_owned(), is_written(prefix))
             }
+            Assertion::ActsAs { role, prefix } => reached(format!("a write as `{role}`"), is_written(prefix)),
             Assertion::Present(key) if present.insert((process, key)) => {
                 reached(
                     "a recovery period, after which `present` is checked".to_owned(),
