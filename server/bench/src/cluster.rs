@@ -231,6 +231,18 @@ impl Cluster {
             .try_fold(0.0, |max: f64, member| Ok(max.max(kibibytes(member.process.id(), name)? as f64 / 1024.0)))
     }
 
+    /// Waits until the members have used less than 5% of a core for one second, or until `limit` has passed.
+    pub async fn wait_until_idle(&self, limit: Duration) -> Result<(), Error> {
+        let start = Instant::now();
+        loop {
+            let before = self.cpu_micros()?;
+            sleep(Duration::from_secs(1)).await;
+            if self.cpu_micros()? - before < 50_000.0 || limit < start.elapsed() {
+                return Ok(());
+            }
+        }
+    }
+
     /// Returns the CPU time that all members have used, in microseconds.
     pub fn cpu_micros(&self) -> Result<f64, Error> {
         let ticks = self.members.iter().map(|member| process_ticks(&member.process.id().to_string()));

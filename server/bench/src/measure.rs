@@ -17,6 +17,8 @@ use crate::workload::{Client, Operation, batch, put};
 /// The number of clients per connection, until [`CONNECTIONS_MAX`] is reached.
 const CLIENTS_PER_CONNECTION: usize = 16;
 pub const CONNECTIONS_MAX: usize = 16;
+/// The number of puts in a transaction that fills a store.
+pub const BATCH: u64 = 100;
 
 /// Returns the warm-up time before a measurement of this duration.
 pub fn warm_up(duration: Duration) -> Duration {
@@ -54,21 +56,24 @@ impl CpuCounters {
 
     /// Computes the sample for `count` operations since `before`. Latencies are in microseconds.
     pub fn since(&self, before: &CpuCounters, count: usize, mut latencies: Vec<u32>) -> Result<Sample, Error> {
-        latencies.sort_unstable();
-        let last = latencies.len().checked_sub(1).ok_or("no response arrived during the measurement")?;
-        let quantile = |q: f64| f64::from(latencies[(last as f64 * q) as usize]) / 1e3;
         let cpu = self.servers_micros - before.servers_micros;
         let (busy, all) = (self.busy_ticks - before.busy_ticks, self.all_ticks - before.all_ticks);
         let known = cpu / TICK_MICROS + (self.own_ticks - before.own_ticks) as f64;
         Ok(Sample {
             operations_per_second: count as f64 / self.at.duration_since(before.at).as_secs_f64(),
-            p50_millis: quantile(0.5),
-            p99_millis: quantile(0.99),
+            p50_millis: quantile_millis(&mut latencies, 0.5)?,
+            p99_millis: quantile_millis(&mut latencies, 0.99)?,
             cpu_micros: cpu / count as f64,
             other_load_percent: ((busy as f64 - known) / all as f64 * 100.0).max(0.0),
             events_per_response: None,
         })
     }
+}
+
+/// Returns a quantile of latencies that are given in microseconds.
+pub fn quantile_millis(latencies: &mut [u32], quantile: f64) -> Result<f64, Error> {
+    let last = latencies.len().checked_sub(1).ok_or("no response arrived during the measurement")?;
+    Ok(f64::from(*latencies.select_nth_unstable((last as f64 * quantile) as usize).1) / 1e3)
 }
 
 /// Returns the machine's busy and total CPU ticks.
@@ -81,7 +86,7 @@ fn machine_ticks() -> Result<(u64, u64), Error> {
 }
 
 /// Returns the time at which a measurement begins after its warm-up, and the time at which it ends.
-fn period(duration: Duration) -> Range<Instant> {
+pub fn period(duration: Duration) -> Range<Instant> {
     let begin = Instant::now() + warm_up(duration);
     begin..begin + duration
 }
@@ -90,7 +95,7 @@ fn period(duration: Duration) -> Range<Instant> {
 type Responses = Result<Vec<(Instant, u32)>, Error>;
 
 /// Sends one request after the other until `end`.
-async fn closed_loop(end: Instant, mut send: impl AsyncFnMut() -> Result<(), Error>) -> Responses {
+pub async fn closed_loop(end: Instant, mut send: impl AsyncFnMut() -> Result<(), Error>) -> Responses {
     let mut responses = Vec::new();
     loop {
         let sent = Instant::now();
@@ -126,7 +131,6 @@ pub async fn put_round_robin(cluster: &Cluster, puts: u64, keys: u64, clients: u
 
 /// Sends `count` puts in transactions of 100, which fills a store quickly. Returns the resulting revision.
 pub async fn put_in_batches(cluster: &Cluster, count: u64, put: impl Fn(u64) -> pb::PutRequest) -> Result<i64, Error> {
-    const BATCH: u64 = 100;
     const WRITERS: u64 = 8;
     let connection = cluster.connect(0).await?;
     let write = async |writer: u64| {
@@ -141,7 +145,7 @@ pub async fn put_in_batches(cluster: &Cluster, count: u64, put: impl Fn(u64) -> 
     Ok(futures_util::future::try_join_all((0..WRITERS).map(write)).await?.into_iter().max().unwrap_or(0))
 }
 
-async fn connect(cluster: &Cluster, clients: usize) -> Result<Vec<Connection>, Error> {
+pub async fn connect(cluster: &Cluster, clients: usize) -> Result<Vec<Connection>, Error> {
     cluster.connect_all(clients.div_ceil(CLIENTS_PER_CONNECTION).min(CONNECTIONS_MAX)).await
 }
 
@@ -210,7 +214,7 @@ pub async fn measure_gateway(
 }
 
 /// Computes the sample from the responses that the clients in `tasks` receive during `period`.
-async fn sample(cluster: &Cluster, period: Range<Instant>, mut tasks: JoinSet<Responses>) -> Result<Sample, Error> {
+pub async fn sample(cluster: &Cluster, period: Range<Instant>, mut tasks: JoinSet<Responses>) -> Result<Sample, Error> {
     tokio::time::sleep_until(period.start.into()).await;
     let before = CpuCounters::read(cluster)?;
     tokio::time::sleep_until(period.end.into()).await;

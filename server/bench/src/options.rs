@@ -49,7 +49,7 @@ pub struct Options {
     /// How often to repeat each measurement
     #[arg(long, default_value_t = 3, value_parser = positive())]
     pub rounds: usize,
-    /// The duration of each measurement [default: 1.5 with --table, otherwise 4]
+    /// The duration of each measurement [default: 4, or 1.5 for the parts of --table that have small values]
     #[arg(long, value_parser = seconds)]
     seconds: Option<Duration>,
     /// Use TLS between clients and members, and between members
@@ -83,6 +83,10 @@ pub struct Options {
     #[arg(long, alias = "large", value_name = "KEYS", default_value_t = 1_000_000)]
     #[arg(value_parser = |text: &str| text.parse().map(|keys| RANGE_KEYS.max(keys)))]
     pub large_keys: u64,
+    /// The number of 4 KiB values in the part `objects` of --table. Smaller values than 10,000 are raised to 10,000
+    #[arg(long, value_name = "COUNT", default_value_t = 150_000)]
+    #[arg(value_parser = |text: &str| text.parse().map(|keys| RANGE_KEYS.max(keys)))]
+    pub objects: u64,
     /// Replace the generated sections of this Markdown file with the results of --table
     #[arg(long, value_name = "FILE")]
     pub write: Option<PathBuf>,
@@ -143,12 +147,15 @@ impl Options {
     pub fn validate(&self) -> Result<(), &'static str> {
         let is_secured = self.tls || self.auth.is_some();
         let compares_with_etcd_only = self.etcd().is_some() && self.baseline.is_none();
-        let has_default_parts = |parts: &Vec<_>| suite::DEFAULT_PARTS.iter().all(|part| parts.contains(part));
+        let fills_sections =
+            |parts: &Vec<suite::Part>| suite::has_default_parts(parts) || parts.iter().all(|part| part.is_kubernetes());
         if self.backup.is_some() && !compares_with_etcd_only {
             return Err("--backup requires --etcd and cannot be combined with --baseline");
         }
-        if self.write.is_some() && !self.table.as_ref().is_some_and(has_default_parts) {
-            return Err("--write requires --table with the parts small, three and large");
+        if self.write.is_some() && !self.table.as_ref().is_some_and(fills_sections) {
+            return Err(
+                "--write requires --table with the parts small, three and large, or with only objects and nodes",
+            );
         }
         let is_probed = self.scale.is_some() || self.floods.is_some() || self.memory_pressure.is_some();
         if is_secured && (is_probed || self.backup.is_some()) {
@@ -157,6 +164,9 @@ impl Options {
         let is_plain_only = |part: &suite::Part| matches!(part, suite::Part::Gateway | suite::Part::Proxy);
         if is_secured && self.table.iter().flatten().any(is_plain_only) {
             return Err("the parts gateway and proxy of --table support neither --tls nor --auth");
+        }
+        if self.auth.is_some() && self.table.iter().flatten().any(|part| part.is_kubernetes()) {
+            return Err("the parts objects and nodes of --table do not support --auth");
         }
         if self.tls && self.sustained_puts.is_some() {
             return Err("--sustained-puts does not support --tls");
@@ -179,7 +189,11 @@ impl Options {
 
     /// Returns the duration of one measurement.
     pub fn duration(&self) -> Duration {
-        self.seconds.unwrap_or(Duration::from_millis(if self.table.is_some() { 1_500 } else { 4_000 }))
+        self.duration_or(Duration::from_millis(if self.table.is_some() { 1_500 } else { 4_000 }))
+    }
+
+    pub fn duration_or(&self, default: Duration) -> Duration {
+        self.seconds.unwrap_or(default)
     }
 
     /// Returns the directory for the data and logs of the running cluster.

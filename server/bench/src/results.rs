@@ -9,6 +9,13 @@ pub enum ValueTable {
     LargeStore,
 }
 
+/// The direction in which a value is better, and the factor by which Evenkeel aims to be better than etcd.
+#[derive(Clone, Copy)]
+pub enum Goal {
+    Higher(Option<f64>),
+    Lower(Option<f64>),
+}
+
 /// Rows in the order in which they were first recorded. Each has a label and the samples of each server.
 struct Rows<T>(Vec<(String, Vec<Vec<T>>)>);
 
@@ -28,12 +35,15 @@ pub struct Results {
     watches: Rows<Sample>,
     memory: Rows<f64>,
     large_store: Rows<f64>,
+    objects: Rows<(Goal, f64)>,
+    other_load_percent: f64,
 }
 
 impl Results {
     pub fn new(servers: Vec<&'static str>) -> Results {
         let (requests, watches) = (Rows(Vec::new()), Rows(Vec::new()));
-        Results { servers, requests, watches, memory: Rows(Vec::new()), large_store: Rows(Vec::new()) }
+        let (memory, large_store, objects) = (Rows(Vec::new()), Rows(Vec::new()), Rows(Vec::new()));
+        Results { servers, requests, watches, memory, large_store, objects, other_load_percent: 0.0 }
     }
 
     /// Records the measurement of a workload, and prints it as progress.
@@ -41,6 +51,7 @@ impl Results {
         let [rate, p50, p99, cpu] =
             [sample.operations_per_second, sample.p50_millis, sample.p99_millis, sample.cpu_micros].map(rounded);
         eprintln!("  {label}: {rate} per second, p50 {p50} ms, p99 {p99} ms, {cpu} µs of CPU time each");
+        self.note_other_load(sample);
         let rows = if sample.events_per_response.is_some() { &mut self.watches } else { &mut self.requests };
         rows.push(label, server, self.servers.len(), sample);
     }
@@ -55,10 +66,19 @@ impl Results {
         rows.push(label, server, self.servers.len(), value);
     }
 
+    /// Records a number for the table of objects, and prints it as progress.
+    pub fn record_comparison(&mut self, server: usize, label: &str, goal: Goal, value: f64) {
+        eprintln!("  {label}: {}", rounded(value));
+        self.objects.push(label, server, self.servers.len(), (goal, value));
+    }
+
+    pub fn note_other_load(&mut self, sample: Sample) {
+        self.other_load_percent = self.other_load_percent.max(sample.other_load_percent);
+    }
+
     /// Returns the highest share of the machine's CPU time, in percent, that other processes used in any measurement.
     pub fn other_load_percent(&self) -> f64 {
-        let samples = self.requests.0.iter().chain(&self.watches.0).flat_map(|row| row.1.iter().flatten());
-        samples.map(|sample| sample.other_load_percent).fold(0.0, f64::max)
+        self.other_load_percent
     }
 
     /// Returns the name and the text of each generated section. A table without rows is empty.
@@ -70,6 +90,30 @@ impl Results {
             ("memory", self.value_table(&self.memory)),
             ("large store", self.value_table(&self.large_store)),
         ]
+    }
+
+    /// Returns the table of objects. Its ratio says how many times better Evenkeel is than the second server.
+    pub fn objects_table(&self) -> String {
+        let (names, alignment) = (self.servers.join(" | "), "--:|".repeat(self.servers.len() + 2));
+        let mut table = format!("| Measurement | {names} | Ratio | Goal |\n|---|{alignment}\n");
+        for (label, samples) in &self.objects.0 {
+            let values = Vec::from_iter(samples.iter().map(|samples| Vec::from_iter(samples.iter().map(|s| s.1))));
+            let quotient = values.get(1).map(|other| median(&values[0]) / median(other));
+            let (ratio, goal) = match samples[0][0].0 {
+                Goal::Higher(goal) => (quotient, goal),
+                Goal::Lower(goal) => (quotient.map(f64::recip), goal),
+            };
+            let goal = match (self.servers.get(1), ratio, goal) {
+                (Some(&"etcd"), Some(ratio), Some(goal)) => {
+                    format!("{goal}x, {}", if goal <= ratio { "met" } else { "not met" })
+                }
+                _ => String::new(),
+            };
+            let cells = Vec::from_iter(values.iter().map(|values| median_and_range(values))).join(" | ");
+            let ratio = ratio.map_or(String::new(), |ratio| format!("{}x", rounded(ratio)));
+            table += &format!("| {label} | {cells} | {ratio} | {goal} |\n");
+        }
+        table
     }
 
     fn sample_table(&self, rows: &Rows<Sample>, rate: &str, unit: &str) -> String {
@@ -124,7 +168,7 @@ fn median_and_range(values: &[f64]) -> String {
 }
 
 /// Formats a number with two decimals below 10, with one below 100, and otherwise as an integer.
-fn rounded(value: f64) -> String {
+pub fn rounded(value: f64) -> String {
     match value {
         ..9.995 => format!("{value:.2}"),
         ..99.95 => format!("{value:.1}"),

@@ -12,9 +12,9 @@ use crate::cluster::Cluster;
 use crate::connection::COMPACT;
 use crate::measure::{fill, max_put_latency, measure, measure_gateway, put_in_batches, put_round_robin};
 use crate::options::Options;
-use crate::results::{Results, ValueTable, grouped};
+use crate::results::{Goal, Results, ValueTable, grouped};
 use crate::workload::{self, Load, Workload};
-use crate::{Error, backup, gateway, page, watchers};
+use crate::{Error, backup, gateway, objects, page, watchers};
 
 /// The number of keys in the small store.
 const KEYS: u64 = 10_000;
@@ -44,9 +44,32 @@ pub enum Part {
     Gateway,
     /// Watch events through the gRPC proxy
     Proxy,
+    /// Ranges, a Kubernetes-like mix and memory with 4 KiB values that were rewritten in random order
+    Objects,
+    /// The rows of `objects` that need three members.
+    #[value(skip)]
+    ObjectsOnThree,
 }
 
-pub const DEFAULT_PARTS: [Part; 3] = [Part::Small, Part::Three, Part::Large];
+impl Part {
+    /// Returns whether the part has its own generated section, which can be written without the default parts.
+    pub fn is_kubernetes(self) -> bool {
+        matches!(self, Part::Objects)
+    }
+
+    /// Returns the size of each cluster that the part needs, and what runs on it.
+    fn steps(self) -> Vec<(usize, Part)> {
+        match self {
+            Part::Three => vec![(3, self)],
+            Part::Objects => vec![(1, self), (3, Part::ObjectsOnThree)],
+            _ => vec![(1, self)],
+        }
+    }
+}
+
+pub fn has_default_parts(parts: &[Part]) -> bool {
+    [Part::Small, Part::Three, Part::Large].iter().all(|part| parts.contains(part))
+}
 
 /// Measures the parts, prints the tables, and writes them to the page of `--write`.
 pub async fn run_parts(options: &Options, parts: &[Part], environment: &str) -> Result<(), Error> {
@@ -54,8 +77,7 @@ pub async fn run_parts(options: &Options, parts: &[Part], environment: &str) -> 
         // Check the page's markers now, instead of failing after the whole benchmark has run.
         page::updated(path, &Results::new(Vec::new()).sections(""))?;
     }
-    let members = |part| if part == Part::Three { 3 } else { 1 };
-    let steps = Vec::from_iter(parts.iter().map(|&part| (members(part), part)));
+    let steps = Vec::from_iter(parts.iter().flat_map(|part| part.steps()));
     let results = run_rounds(options, &steps, async |mut run, part| match part {
         Part::Small => run.small_store().await,
         Part::Three => run.memory_gets_and_puts(&[]).await,
@@ -63,9 +85,21 @@ pub async fn run_parts(options: &Options, parts: &[Part], environment: &str) -> 
         Part::Compaction => run.compaction().await,
         Part::Gateway => run.gateway().await,
         Part::Proxy => run.proxy().await,
+        Part::Objects => objects::one_member(&mut run).await,
+        Part::ObjectsOnThree => objects::three_members(&mut run).await,
     })
     .await?;
-    let sections = results.sections(&format!("{environment}\n{}", describe_settings(options, &results)));
+    let describe = |duration| format!("{environment}\n{}", describe_settings(options, duration, &results));
+    let mut sections = Vec::new();
+    if !parts.iter().all(|part| part.is_kubernetes()) {
+        sections.extend(results.sections(&describe(options.duration())));
+    }
+    if parts.contains(&Part::Objects) {
+        let settings = describe(options.duration_or(objects::DURATION));
+        let objects = grouped(options.objects);
+        sections
+            .push(("objects", format!("{}\nThe store had {objects} objects. {settings}\n", results.objects_table())));
+    }
     print(&sections);
     if let Some(path) = &options.write {
         std::fs::write(path, page::updated(path, &sections)?)?;
@@ -85,7 +119,7 @@ pub async fn run_operations(options: &Options) -> Result<(), Error> {
         Ok(())
     })
     .await?;
-    print(&results.sections(&describe_settings(options, &results)));
+    print(&results.sections(&describe_settings(options, options.duration(), &results)));
     Ok(())
 }
 
@@ -112,11 +146,11 @@ async fn run_rounds<T: Copy>(
     Ok(results)
 }
 
-fn describe_settings(options: &Options, results: &Results) -> String {
+fn describe_settings(options: &Options, duration: Duration, results: &Results) -> String {
     format!(
         "The run had {} with {} s per workload{}{}. Other processes used at most {:.0}% of the CPU time in any measurement.",
         counted(options.rounds, "round"),
-        options.duration().as_secs_f64(),
+        duration.as_secs_f64(),
         if options.tls { ", with TLS" } else { "" },
         if options.auth.is_some() { ", with authentication" } else { "" },
         results.other_load_percent(),
@@ -132,12 +166,12 @@ fn counted(count: usize, noun: &str) -> String {
 }
 
 /// One server's run of one part.
-struct Run<'a> {
-    cluster: Cluster,
-    options: &'a Options,
+pub struct Run<'a> {
+    pub cluster: Cluster,
+    pub options: &'a Options,
     /// The server's index in [`Options::servers`].
     server: usize,
-    results: &'a mut Results,
+    pub results: &'a mut Results,
 }
 
 impl Run<'_> {
@@ -277,6 +311,10 @@ impl Run<'_> {
     fn memory(&mut self, table: ValueTable, label: &str, field: &str) -> Result<(), Error> {
         self.results.record_value(self.server, table, label, self.cluster.max_mebibytes(field)?);
         Ok(())
+    }
+
+    pub fn compare(&mut self, label: &str, goal: Goal, value: f64) {
+        self.results.record_comparison(self.server, label, goal, value);
     }
 
     fn large_value(&mut self, label: &str, value: f64) {

@@ -105,7 +105,7 @@ pub fn put(number: u64) -> pb::PutRequest {
     pb::PutRequest { key: key(number), value: Bytes::from_static(&VALUE), ..Default::default() }
 }
 
-fn op(request: Request) -> pb::RequestOp {
+pub fn op(request: Request) -> pb::RequestOp {
     pb::RequestOp { request: Some(request) }
 }
 
@@ -143,13 +143,29 @@ async fn read(connection: &Connection, request: pb::RangeRequest, rows: u64, cou
     }
 }
 
+/// A SplitMix64 generator. Consecutive seeds give unrelated sequences.
+pub struct Random(u64);
+
+impl Random {
+    pub fn new(seed: u64) -> Random {
+        Random(seed)
+    }
+
+    pub fn below(&mut self, end: u64) -> u64 {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let bits = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        (bits ^ (bits >> 31)) % end
+    }
+}
+
 /// One of the `clients` concurrent clients.
 pub struct Client {
     connection: Connection,
     number: u64,
     clients: u64,
     keys: u64,
-    random: u64,
+    random: Random,
     /// The last known mod revisions of the objects that only this client updates.
     revisions: Vec<i64>,
 }
@@ -158,24 +174,18 @@ impl Client {
     pub fn new(connection: Connection, number: usize, clients: usize, keys: u64) -> Client {
         let (number, clients) = (number as u64, clients as u64);
         let revisions = vec![0; (KIND_KEYS.min(keys) / clients).max(1) as usize];
-        Client { connection, number, clients, keys, random: number, revisions }
-    }
-
-    /// A linear congruential generator (Knuth) is random enough to choose a key.
-    fn below(&mut self, end: u64) -> u64 {
-        self.random = self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.random >> 33) % end
+        Client { connection, number, clients, keys, random: Random::new(number), revisions }
     }
 
     pub async fn send(&mut self, operation: Operation) -> Result<(), Error> {
-        let (number, kind) = (self.below(self.keys), KIND_KEYS.min(self.keys));
+        let (number, kind) = (self.random.below(self.keys), KIND_KEYS.min(self.keys));
         match operation {
             Operation::Put => self.connection.call(PUT, put(number)).await,
             Operation::Get => read(&self.connection, get(number), 1, 1).await,
             Operation::List => self.range(PAGE_KEYS, 0).await,
             Operation::Page => self.range(KIND_KEYS, PAGE_KEYS).await,
             Operation::Range => self.range(RANGE_KEYS, 0).await,
-            Operation::Kubernetes => match self.below(100) {
+            Operation::Kubernetes => match self.random.below(100) {
                 0..45 => self.update().await,
                 45..80 => read(&self.connection, get(number % kind), 1, 1).await,
                 80..85 => {
@@ -189,13 +199,13 @@ impl Client {
 
     async fn range(&mut self, keys: u64, limit: u64) -> Result<(), Error> {
         let keys = keys.min(self.keys);
-        let first = self.below(self.keys - keys + 1);
+        let first = self.random.below(self.keys - keys + 1);
         range(&self.connection, first, keys, limit).await
     }
 
     /// Updates an object as Kubernetes does: puts it if its mod revision is unchanged, and otherwise reads it.
     async fn update(&mut self) -> Result<(), Error> {
-        let index = self.below(self.revisions.len() as u64);
+        let index = self.random.below(self.revisions.len() as u64);
         let (number, revision) =
             ((index * self.clients + self.number) % self.keys, &mut self.revisions[index as usize]);
         let compare = pb::Compare {

@@ -1,0 +1,136 @@
+//! Measures a store of Kubernetes-sized objects that have been rewritten in random order.
+
+use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use evenkeel_proto::etcdserverpb as pb;
+use pb::request_op::Request;
+use tokio::task::JoinSet;
+
+use crate::Error;
+use crate::cluster::Cluster;
+use crate::connection::{COMPACT, Connection, PUT, RANGE};
+use crate::kubernetes::{Resource, write_if_unchanged};
+use crate::measure::{self, BATCH, Sample, put_in_batches, quantile_millis};
+use crate::results::Goal::{Higher, Lower};
+use crate::suite::Run;
+use crate::workload::{Operation, PAGE_KEYS, RANGE_KEYS, Random};
+
+pub const PODS: Resource = Resource { prefix: "/registry/pods/", value_bytes: 4_096 };
+const MIX_CLIENTS: usize = 256;
+const PUT_CLIENTS: usize = 1_000;
+const SMALL_KEYS: u64 = 10_000;
+/// The duration of each measurement without `--seconds`.
+pub const DURATION: Duration = Duration::from_secs(4);
+
+/// Returns the object that rewrite `number` changes. It is random, but differs from the others in its transaction.
+pub fn rewritten_object(number: u64, objects: u64) -> u64 {
+    Random::new(number).below(objects / BATCH) * BATCH + number % BATCH
+}
+
+pub async fn one_member(run: &mut Run<'_>) -> Result<(), Error> {
+    let (objects, duration) = (run.options.objects, run.options.duration_or(DURATION));
+    let connection = run.cluster.connect(0).await?;
+    put_in_batches(&run.cluster, objects, |number| PODS.put(number, number)).await?;
+    let rewrite = |number| PODS.put(rewritten_object(number, objects), objects + number);
+    let revision = put_in_batches(&run.cluster, objects * 4 / 3, rewrite).await?;
+    connection.call::<()>(COMPACT, pb::CompactionRequest { revision, physical: true }).await?;
+    let revisions = mod_revisions(&connection).await?;
+    run.cluster.wait_until_idle(Duration::from_secs(20)).await?;
+
+    let range = read_cpu_millis(&run.cluster, objects, RANGE_KEYS, duration).await?;
+    run.compare("Range of 10,000 objects: CPU time (ms)", Lower(Some(5.0)), range);
+    let page = read_cpu_millis(&run.cluster, objects, PAGE_KEYS, duration / 2).await?;
+    run.compare("Page of 500 objects: CPU time (ms)", Lower(None), page);
+    let (sample, [small, pages]) = mix(&run.cluster, revisions, duration).await?;
+    run.results.note_other_load(sample);
+    run.compare("Mix, 256 clients: calls per CPU-second", Higher(Some(6.0)), 1e6 / sample.cpu_micros);
+    run.compare("Mix: calls per second", Higher(None), sample.operations_per_second);
+    run.compare("Mix: p99 latency (ms)", Lower(Some(3.0)), sample.p99_millis);
+    run.compare("Mix: p99 latency of pages (ms)", Lower(None), pages);
+    run.compare("Mix: p99 latency of the other calls (ms)", Lower(None), small);
+    run.compare("Resident memory after the mix (MiB)", Lower(Some(4.0)), run.cluster.max_mebibytes("VmRSS")?);
+    run.compare("Peak resident memory (MiB)", Lower(None), run.cluster.max_mebibytes("VmHWM")?);
+    Ok(())
+}
+
+pub async fn three_members(run: &mut Run<'_>) -> Result<(), Error> {
+    let duration = run.options.duration_or(DURATION);
+    measure::fill(&run.cluster, SMALL_KEYS).await?;
+    let single = measure::measure(&run.cluster, Operation::Put, 1, SMALL_KEYS, duration / 2).await?;
+    let many = measure::measure(&run.cluster, Operation::Put, PUT_CLIENTS, SMALL_KEYS, duration).await?;
+    [single, many].into_iter().for_each(|sample| run.results.note_other_load(sample));
+    let label = |text| format!("3 members, 256-byte values, {text}");
+    run.compare(&label("1,000 clients: puts per CPU-second"), Higher(Some(8.0)), 1e6 / many.cpu_micros);
+    run.compare(&label("1 client: p50 latency of a put (ms)"), Lower(Some(2.5)), single.p50_millis);
+    Ok(())
+}
+
+/// Returns the mod revision of each object, which an API server has in its cache.
+async fn mod_revisions(connection: &Connection) -> Result<Arc<[AtomicI64]>, Error> {
+    let all: pb::RangeResponse =
+        connection.call(RANGE, pb::RangeRequest { keys_only: true, ..PODS.page(0, 0) }).await?;
+    Ok(all.kvs.iter().map(|kv| AtomicI64::new(kv.mod_revision)).collect())
+}
+
+/// Reads `rows` consecutive objects at random positions for `duration`, and returns the CPU time per request. A page
+/// extends to the end of the prefix and has a limit, whereas a larger range has exact bounds.
+pub async fn read_cpu_millis(cluster: &Cluster, objects: u64, rows: u64, duration: Duration) -> Result<f64, Error> {
+    let (connection, mut random) = (cluster.connect(0).await?, Random::new(rows));
+    let (start, before, mut requests) = (Instant::now(), cluster.cpu_micros()?, 0.0);
+    while start.elapsed() < duration {
+        let first = random.below(objects - rows + 1);
+        if rows == PAGE_KEYS {
+            PODS.read_page(&connection, first, rows, objects).await?;
+        } else {
+            let request = pb::RangeRequest { range_end: PODS.key(first + rows), ..PODS.page(first, 0) };
+            PODS.read(&connection, request, rows).await?;
+        }
+        requests += 1.0;
+    }
+    Ok((cluster.cpu_micros()? - before) / 1e3 / requests)
+}
+
+/// Measures the mix. Also returns the p99 latencies of the small calls and of the pages.
+async fn mix(cluster: &Cluster, revisions: Arc<[AtomicI64]>, duration: Duration) -> Result<(Sample, [f64; 2]), Error> {
+    let connections = measure::connect(cluster, MIX_CLIENTS).await?;
+    let (period, mut tasks) = (measure::period(duration), JoinSet::new());
+    let latencies = Arc::new(Mutex::new([Vec::new(), Vec::new()]));
+    for (client, connection) in connections.iter().cycle().take(MIX_CLIENTS).cloned().enumerate() {
+        let (revisions, latencies, period) = (revisions.clone(), latencies.clone(), period.clone());
+        let mut random = Random::new(client as u64);
+        tasks.spawn(measure::closed_loop(period.end, async move || {
+            let sent = Instant::now();
+            let is_page = send(&connection, &revisions, &mut random).await?;
+            if period.contains(&Instant::now()) {
+                latencies.lock().expect("not poisoned")[usize::from(is_page)].push(sent.elapsed().as_micros() as u32);
+            }
+            Ok(())
+        }));
+    }
+    let sample = measure::sample(cluster, period, tasks).await?;
+    let [small, pages] = &mut *latencies.lock().expect("not poisoned");
+    Ok((sample, [quantile_millis(small, 0.99)?, quantile_millis(pages, 0.99)?]))
+}
+
+/// Sends one call of the mix, and returns whether it was a page.
+async fn send(connection: &Connection, revisions: &[AtomicI64], random: &mut Random) -> Result<bool, Error> {
+    let objects = revisions.len() as u64;
+    let (percent, number, seed) = (random.below(100), random.below(objects), random.below(1 << 30));
+    let known = &revisions[number as usize];
+    match percent {
+        0..45 => {
+            let put = PODS.put(number, seed);
+            let write = write_if_unchanged(connection, put.key.clone(), known.load(Relaxed), Request::RequestPut(put));
+            known.fetch_max(write.await?.1, Relaxed);
+        }
+        45..85 => PODS.get(connection, number).await?,
+        85..95 => {
+            let response: pb::PutResponse = connection.call(PUT, PODS.put(number, seed)).await?;
+            known.fetch_max(response.header.unwrap_or_default().revision, Relaxed);
+        }
+        _ => PODS.read_page(connection, random.below(objects - PAGE_KEYS + 1), PAGE_KEYS, objects).await?,
+    }
+    Ok(95 <= percent)
+}
