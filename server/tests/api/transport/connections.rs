@@ -25,6 +25,9 @@ use crate::support::{Cluster, Node, READY, TIMEOUT, free_port};
 
 async fn connect(node: &Node) -> Channel {
     let endpoint = Endpoint::from_shared(node.endpoint.clone()).expect("a URL").buffer_size(100_000);
+    // Responses can cross the resets of canceled calls. By default the client's HTTP/2 library closes its own connection
+    // after 1,024 such responses, and these tests are about whether the server keeps the connection.
+    let endpoint = endpoint.http2_max_local_error_reset_streams(None);
     endpoint.connect().await.expect("a serving member accepts connections")
 }
 
