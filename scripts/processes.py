@@ -1,4 +1,4 @@
-"""Starts clusters and kube-apiserver for `dependents`, `migration-pause` and `partial-partitions`."""
+"""Starts clusters and kube-apiserver for the Python scripts in this directory."""
 
 import base64
 import contextlib
@@ -159,7 +159,7 @@ def kill_group(leader: int) -> None:
 class Kubernetes:
     """A kube-apiserver that stores its objects in the cluster at `addresses`."""
 
-    def __init__(self, case: Run, addresses: Sequence[str]) -> None:
+    def __init__(self, case: Run, addresses: Sequence[str], *extra: str, binaries: str | None = None) -> None:
         self.port, self.token = case.port(), secrets.token_hex()
         key, certificate = case.scratch / "api.key", case.scratch / "api.crt"
         options = "req -x509 -newkey rsa:2048 -nodes -subj /CN=api -addext subjectAltName=IP:127.0.0.1"
@@ -171,7 +171,7 @@ class Kubernetes:
             --tls-cert-file=api.crt --tls-private-key-file=api.key --token-auth-file=tokens.csv
             --service-account-key-file=api.key --service-account-signing-key-file=api.key
             --service-account-issuer=https://kubernetes.default.svc --authorization-mode=RBAC"""
-        case.start("kube-apiserver", [program("kube-apiserver"), *flags.split()])
+        self.process = case.start("kube-apiserver", [program("kube-apiserver", binaries), *flags.split(), *extra])
         self.tls = ssl.create_default_context(cafile=certificate)
         wait("kube-apiserver is ready", lambda: self.api("/readyz") and self.api("/api/v1/namespaces/default"))
 

@@ -1,0 +1,1 @@
+"""The code of `kubemark`, `kubernetes-conformance` and `kubernetes-skew`."""
