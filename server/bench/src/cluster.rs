@@ -9,10 +9,11 @@ use evenkeel_proto::{authpb, etcdserverpb as pb};
 use tokio::time::{sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
 
-use crate::Error;
+use crate::cgroup::Cgroup;
 use crate::connection::{Connection, RANGE};
 use crate::environment::field;
 use crate::options::{Options, TokenType};
+use crate::{Error, large_store};
 
 /// The timeout for a member to start serving.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
@@ -29,14 +30,49 @@ struct Member {
     /// The host and port for clients.
     address: String,
     log: PathBuf,
+    cgroup: Option<Cgroup>,
 }
 
 impl Member {
+    /// Starts member `index` of a cluster with `size` members.
+    fn start(program: &Path, index: usize, size: usize, flags: &[String], options: &Options) -> Result<Member, Error> {
+        let (directory, name) = (options.cluster_directory(), format!("n{index}"));
+        let url = |port| format!("{}://{}", if options.tls { "https" } else { "http" }, address(options, port));
+        let cgroup = options.large_store.as_ref().and_then(|_| {
+            let warn =
+                |error: &Error| eprintln!("{error}; the page cache is not limited, only resident memory is checked");
+            Cgroup::create(&name, large_store::MEMORY_LIMIT).inspect_err(warn).ok()
+        });
+        let mut command = cgroup.as_ref().map_or_else(|| Command::new(program), |cgroup| cgroup.command(program));
+        command.arg(format!("--name={name}")).arg("--data-dir").arg(directory.join(&name));
+        for flag in ["listen-client-urls", "advertise-client-urls"] {
+            command.arg(format!("--{flag}={}", url(2 * index)));
+        }
+        for flag in ["listen-peer-urls", "initial-advertise-peer-urls"] {
+            command.arg(format!("--{flag}={}", url(2 * index + 1)));
+        }
+        let peers = Vec::from_iter((0..size).map(|index| format!("n{index}={}", url(2 * index + 1))));
+        let log_level = if options.large_store.is_some() { "info" } else { "warn" };
+        command.arg(format!("--initial-cluster={}", peers.join(","))).arg(format!("--log-level={log_level}"));
+        command.arg(format!("--quota-backend-bytes={}", large_store::bytes(options.quota_gibibytes()))).args(flags);
+        command.env("ETCD_IMPORT_ETCD_DATA", "true");
+        if options.memory_pressure.is_some() {
+            // The limits that a member derives from a cgroup with this memory limit. They are set as environment
+            // variables, because etcd ignores unknown variables.
+            command.env("ETCD_MAX_BYTES_IN_FLIGHT", ((options.memory << 20) / 4).to_string());
+            command.env("ETCD_MAX_WATCH_STREAMS", (options.memory * 32).to_string());
+            command.env("ETCD_MAX_WATCHERS", (options.memory * 128).to_string());
+        }
+        let mut member = Member::spawn(command, address(options, 2 * index), directory.join(format!("{name}.log")))?;
+        member.cgroup = cgroup;
+        Ok(member)
+    }
+
     fn spawn(mut command: Command, address: String, log: PathBuf) -> Result<Member, Error> {
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(std::fs::File::create(&log)?);
         let program = command.get_program().display().to_string();
         let process = command.spawn().map_err(|error| format!("cannot run {program}: {error}"))?;
-        Ok(Member { process, command, address, log })
+        Ok(Member { process, command, address, log, cgroup: None })
     }
 
     fn kill(&mut self) {
@@ -78,34 +114,10 @@ impl Cluster {
         let directory = options.cluster_directory();
         std::fs::create_dir_all(&directory)?;
         let (security_flags, certificate) = create_keys(&directory, options)?;
-        let scheme = if options.tls { "https" } else { "http" };
-        let address = |index: usize, offset: u16| format!("127.0.0.1:{}", options.port + 2 * index as u16 + offset);
-        let peers = Vec::from_iter((0..size).map(|index| format!("n{index}={scheme}://{}", address(index, 1))));
-        (0..size)
-            .flat_map(|index| [address(index, 0), address(index, 1)])
-            .try_for_each(|address| ensure_free(&address))?;
         let mut cluster = Cluster { members: Vec::new(), certificate, has_auth: false, token: None };
+        (0..2 * size).try_for_each(|port| ensure_free(&address(options, port)))?;
         for index in 0..size {
-            let log = directory.join(format!("n{index}.log"));
-            let mut command = Command::new(program);
-            command.arg(format!("--name=n{index}")).arg("--data-dir").arg(directory.join(format!("n{index}")));
-            for flag in ["listen-client-urls", "advertise-client-urls"] {
-                command.arg(format!("--{flag}={scheme}://{}", address(index, 0)));
-            }
-            for flag in ["listen-peer-urls", "initial-advertise-peer-urls"] {
-                command.arg(format!("--{flag}={scheme}://{}", address(index, 1)));
-            }
-            command.arg(format!("--initial-cluster={}", peers.join(","))).arg("--log-level=warn");
-            command.arg(format!("--quota-backend-bytes={}", 8_u64 << 30)).args(&security_flags);
-            command.env("ETCD_IMPORT_ETCD_DATA", "true");
-            if options.memory_pressure.is_some() {
-                // The limits that a member derives from a cgroup with this memory limit. They are set as environment
-                // variables, because etcd ignores unknown variables.
-                command.env("ETCD_MAX_BYTES_IN_FLIGHT", ((options.memory << 20) / 4).to_string());
-                command.env("ETCD_MAX_WATCH_STREAMS", (options.memory * 32).to_string());
-                command.env("ETCD_MAX_WATCHERS", (options.memory * 128).to_string());
-            }
-            cluster.members.push(Member::spawn(command, address(index, 0), log)?);
+            cluster.members.push(Member::start(program, index, size, &security_flags, options)?);
         }
         for member in 0..size {
             cluster.wait_until_serving(member).await?;
@@ -122,7 +134,7 @@ impl Cluster {
     /// Starts the gRPC proxy of `program` in front of member 0. Returns it as a cluster of one, which is measured like
     /// any other.
     pub async fn start_proxy(&self, program: &Path, options: &Options) -> Result<Cluster, Error> {
-        let address = format!("127.0.0.1:{}", options.port + 2 * self.size() as u16);
+        let address = address(options, 2 * self.size());
         ensure_free(&address)?;
         let (directory, mut command) = (options.cluster_directory(), Command::new(program));
         command.args(["grpc-proxy", "start", "--endpoints", self.address(0), "--listen-addr", &address]);
@@ -131,6 +143,25 @@ impl Cluster {
         let mut proxy = Cluster { members, certificate: None, has_auth: false, token: None };
         proxy.wait_until_serving(0).await?;
         Ok(proxy)
+    }
+
+    /// Adds a learner and starts it, without waiting until it serves. Returns its member ID.
+    pub async fn add_learner(&mut self, program: &Path, options: &Options) -> Result<u64, Error> {
+        let index = self.size();
+        (2 * index..2 * index + 2).try_for_each(|port| ensure_free(&address(options, port)))?;
+        let peer_urls = vec![format!("http://{}", address(options, 2 * index + 1))];
+        let request = pb::MemberAddRequest { peer_urls, is_learner: true };
+        let added: pb::MemberAddResponse =
+            self.connect(0).await?.call("/etcdserverpb.Cluster/MemberAdd", request).await?;
+        let flags = ["--initial-cluster-state=existing".to_owned()];
+        self.members.push(Member::start(program, index, index + 1, &flags, options)?);
+        Ok(added.member.unwrap_or_default().id)
+    }
+
+    /// Kills and removes the learner that was added last.
+    pub async fn remove_learner(&mut self, id: u64) -> Result<(), Error> {
+        self.members.pop();
+        self.connect(0).await?.call("/etcdserverpb.Cluster/MemberRemove", pb::MemberRemoveRequest { id }).await
     }
 
     /// Kills and restarts member 0, and returns the time until it serves a linearizable read.
@@ -231,6 +262,12 @@ impl Cluster {
             .try_fold(0.0, |max: f64, member| Ok(max.max(kibibytes(member.process.id(), name)? as f64 / 1024.0)))
     }
 
+    /// Resets each member's `VmHWM` to its current resident memory.
+    pub fn reset_peak_memory(&self) -> Result<(), Error> {
+        let reset = |member: &Member| std::fs::write(format!("/proc/{}/clear_refs", member.process.id()), "5");
+        Ok(self.members.iter().try_for_each(reset)?)
+    }
+
     /// Waits until the members have used less than 5% of a core for one second, or until `limit` has passed.
     pub async fn wait_until_idle(&self, limit: Duration) -> Result<(), Error> {
         let start = Instant::now();
@@ -248,6 +285,11 @@ impl Cluster {
         let ticks = self.members.iter().map(|member| process_ticks(&member.process.id().to_string()));
         Ok(ticks.sum::<Result<u64, _>>()? as f64 * TICK_MICROS)
     }
+}
+
+/// Returns the host and port at an offset from `--port`.
+fn address(options: &Options, offset: usize) -> String {
+    format!("127.0.0.1:{}", usize::from(options.port) + offset)
 }
 
 /// Fails if the address is in use, because the server that listens there would receive the load.

@@ -33,6 +33,14 @@ impl Connection {
         Ok(self.0.unary(&Call::write(path), &request).await?)
     }
 
+    /// Requests a snapshot file, and returns the stream of its parts.
+    pub async fn snapshot(&self) -> Result<Receiver, Error> {
+        let (requests, responses) = self.0.stream(&Call::write("/etcdserverpb.Maintenance/Snapshot")).await?;
+        requests.send(&pb::SnapshotRequest {})?;
+        requests.finish();
+        Ok(responses)
+    }
+
     /// Opens a watch stream and creates `watchers` identical watchers on it.
     pub async fn watch(&self, request: &pb::WatchRequest, watchers: usize) -> Result<Watch, Error> {
         let (requests, responses) = self.0.stream(&Call::write("/etcdserverpb.Watch/Watch")).await?;

@@ -28,6 +28,12 @@ pub fn describe(options: &Options) -> Result<String, Error> {
     ))
 }
 
+/// Returns the free space of the file system that contains `path`.
+pub fn free_bytes(path: &Path) -> Result<u64, Error> {
+    let bytes = last_line("df", [OsStr::new("--output=avail"), OsStr::new("-B1"), path.as_os_str()]).parse();
+    Ok(bytes.map_err(|_| format!("df cannot report the free space of {}", path.display()))?)
+}
+
 /// Returns the value of the first line of the form `name: value`.
 pub fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     text.lines().filter_map(|line| line.split_once(':')).find(|(key, _)| key.trim() == name).map(|line| line.1.trim())

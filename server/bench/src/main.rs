@@ -7,6 +7,8 @@
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "measures real processes in real time")]
 
 mod backup;
+mod bare_io;
+mod cgroup;
 mod cluster;
 mod connection;
 mod environment;
@@ -14,10 +16,12 @@ mod floods;
 mod frames;
 mod gateway;
 mod kubernetes;
+mod large_store;
 mod load;
 mod measure;
 mod memory_pressure;
 mod misbehavior;
+mod nodes;
 mod objects;
 mod options;
 mod page;
@@ -48,6 +52,8 @@ async fn run(options: &Options) -> Result<(), Error> {
         floods::run(options, kinds).await?;
     } else if let Some(cases) = &options.memory_pressure {
         memory_pressure::run(options, cases).await?;
+    } else if let Some(sizes) = &options.large_store {
+        large_store::run(options, sizes).await?;
     } else if let Some(puts) = options.sustained_puts {
         sustained::run(options, puts).await?;
     } else if let Some(parts) = &options.table {

@@ -131,14 +131,25 @@ pub async fn put_round_robin(cluster: &Cluster, puts: u64, keys: u64, clients: u
 
 /// Sends `count` puts in transactions of 100, which fills a store quickly. Returns the resulting revision.
 pub async fn put_in_batches(cluster: &Cluster, count: u64, put: impl Fn(u64) -> pb::PutRequest) -> Result<i64, Error> {
+    put_in_batches_with(cluster, count, put, |_, _| ()).await
+}
+
+/// Like [`put_in_batches`], but also calls `written` with the number and the revision of each put.
+pub async fn put_in_batches_with(
+    cluster: &Cluster,
+    count: u64,
+    put: impl Fn(u64) -> pb::PutRequest,
+    written: impl Fn(u64, i64),
+) -> Result<i64, Error> {
     const WRITERS: u64 = 8;
     let connection = cluster.connect(0).await?;
     let write = async |writer: u64| {
         let mut revision = 0;
         for first in (writer * BATCH..count).step_by((WRITERS * BATCH) as usize) {
-            let response: pb::TxnResponse =
-                connection.call(TXN, batch((first..count.min(first + BATCH)).map(&put))).await?;
+            let numbers = first..count.min(first + BATCH);
+            let response: pb::TxnResponse = connection.call(TXN, batch(numbers.clone().map(&put))).await?;
             revision = response.header.unwrap_or_default().revision;
+            numbers.for_each(|number| written(number, revision));
         }
         Ok::<_, Error>(revision)
     };

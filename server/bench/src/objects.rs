@@ -8,21 +8,28 @@ use evenkeel_proto::etcdserverpb as pb;
 use pb::request_op::Request;
 use tokio::task::JoinSet;
 
-use crate::Error;
 use crate::cluster::Cluster;
-use crate::connection::{COMPACT, Connection, PUT, RANGE};
+use crate::connection::{COMPACT, Connection, PUT};
 use crate::kubernetes::{Resource, write_if_unchanged};
-use crate::measure::{self, BATCH, Sample, put_in_batches, quantile_millis};
+use crate::measure::{self, BATCH, Sample, put_in_batches_with, quantile_millis};
+use crate::options::Options;
 use crate::results::Goal::{Higher, Lower};
 use crate::suite::Run;
 use crate::workload::{Operation, PAGE_KEYS, RANGE_KEYS, Random};
+use crate::{Error, bare_io};
 
 pub const PODS: Resource = Resource { prefix: "/registry/pods/", value_bytes: 4_096 };
+const RANGE_LABEL: &str = "Range of 10,000 objects: CPU time (ms)";
+const PAGE_LABEL: &str = "Page of 500 objects: CPU time (ms)";
 const MIX_CLIENTS: usize = 256;
 const PUT_CLIENTS: usize = 1_000;
 const SMALL_KEYS: u64 = 10_000;
 /// The duration of each measurement without `--seconds`.
 pub const DURATION: Duration = Duration::from_secs(4);
+
+pub fn rewrites(objects: u64) -> u64 {
+    objects * 4 / 3
+}
 
 /// Returns the object that rewrite `number` changes. It is random, but differs from the others in its transaction.
 pub fn rewritten_object(number: u64, objects: u64) -> u64 {
@@ -32,17 +39,20 @@ pub fn rewritten_object(number: u64, objects: u64) -> u64 {
 pub async fn one_member(run: &mut Run<'_>) -> Result<(), Error> {
     let (objects, duration) = (run.options.objects, run.options.duration_or(DURATION));
     let connection = run.cluster.connect(0).await?;
-    put_in_batches(&run.cluster, objects, |number| PODS.put(number, number)).await?;
+    // The mod revision of each object, which an API server has in its cache.
+    let revisions = Arc::<[_]>::from_iter((0..objects).map(|_| AtomicI64::new(0)));
+    let written = |object: u64, revision| _ = revisions[object as usize].fetch_max(revision, Relaxed);
+    put_in_batches_with(&run.cluster, objects, |number| PODS.put(number, number), written).await?;
     let rewrite = |number| PODS.put(rewritten_object(number, objects), objects + number);
-    let revision = put_in_batches(&run.cluster, objects * 4 / 3, rewrite).await?;
+    let rewritten = |number, revision| written(rewritten_object(number, objects), revision);
+    let revision = put_in_batches_with(&run.cluster, rewrites(objects), rewrite, rewritten).await?;
     connection.call::<()>(COMPACT, pb::CompactionRequest { revision, physical: true }).await?;
-    let revisions = mod_revisions(&connection).await?;
     run.cluster.wait_until_idle(Duration::from_secs(20)).await?;
 
     let range = read_cpu_millis(&run.cluster, objects, RANGE_KEYS, duration).await?;
-    run.compare("Range of 10,000 objects: CPU time (ms)", Lower(Some(5.0)), range);
+    run.compare(RANGE_LABEL, Lower(Some(5.0)), range);
     let page = read_cpu_millis(&run.cluster, objects, PAGE_KEYS, duration / 2).await?;
-    run.compare("Page of 500 objects: CPU time (ms)", Lower(None), page);
+    run.compare(PAGE_LABEL, Lower(None), page);
     let (sample, [small, pages]) = mix(&run.cluster, revisions, duration).await?;
     run.results.note_other_load(sample);
     run.compare("Mix, 256 clients: calls per CPU-second", Higher(Some(6.0)), 1e6 / sample.cpu_micros);
@@ -67,16 +77,15 @@ pub async fn three_members(run: &mut Run<'_>) -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns the mod revision of each object, which an API server has in its cache.
-async fn mod_revisions(connection: &Connection) -> Result<Arc<[AtomicI64]>, Error> {
-    let all: pb::RangeResponse =
-        connection.call(RANGE, pb::RangeRequest { keys_only: true, ..PODS.page(0, 0) }).await?;
-    Ok(all.kvs.iter().map(|kv| AtomicI64::new(kv.mod_revision)).collect())
+/// Returns the label of each row that has a lower bound, with the CPU time of its bare system calls.
+pub fn bare_io_rows(options: &Options) -> Result<[(&'static str, f64); 2], Error> {
+    let per_value = bare_io::cpu_millis_per_value(options, options.duration_or(DURATION) / 2)?;
+    Ok([(RANGE_LABEL, per_value * RANGE_KEYS as f64), (PAGE_LABEL, per_value * PAGE_KEYS as f64)])
 }
 
 /// Reads `rows` consecutive objects at random positions for `duration`, and returns the CPU time per request. A page
 /// extends to the end of the prefix and has a limit, whereas a larger range has exact bounds.
-pub async fn read_cpu_millis(cluster: &Cluster, objects: u64, rows: u64, duration: Duration) -> Result<f64, Error> {
+async fn read_cpu_millis(cluster: &Cluster, objects: u64, rows: u64, duration: Duration) -> Result<f64, Error> {
     let (connection, mut random) = (cluster.connect(0).await?, Random::new(rows));
     let (start, before, mut requests) = (Instant::now(), cluster.cpu_micros()?, 0.0);
     while start.elapsed() < duration {

@@ -49,7 +49,7 @@ pub struct Options {
     /// How often to repeat each measurement
     #[arg(long, default_value_t = 3, value_parser = positive())]
     pub rounds: usize,
-    /// The duration of each measurement [default: 4, or 1.5 for the parts of --table that have small values]
+    /// The duration of each measurement [default: 4; with --table, 4 for objects, 10 for nodes and otherwise 1.5]
     #[arg(long, value_parser = seconds)]
     seconds: Option<Duration>,
     /// Use TLS between clients and members, and between members
@@ -87,6 +87,12 @@ pub struct Options {
     #[arg(long, value_name = "COUNT", default_value_t = 150_000)]
     #[arg(value_parser = |text: &str| text.parse().map(|keys| RANGE_KEYS.max(keys)))]
     pub objects: u64,
+    /// Measure only these cluster sizes in the part `nodes` of --table, instead of searching for the largest
+    #[arg(long, action = Set, value_delimiter = ',', value_parser = clap::value_parser!(u64).range(1_000..=10_000_000))]
+    pub nodes: Option<Vec<u64>>,
+    /// The number of pods that are stored for each node in the part `nodes` of --table
+    #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = positive().range(1..=110))]
+    pub pods_per_node: usize,
     /// Replace the generated sections of this Markdown file with the results of --table
     #[arg(long, value_name = "FILE")]
     pub write: Option<PathBuf>,
@@ -97,6 +103,10 @@ pub struct Options {
     /// Measure the backup and restore of a store with this many key versions
     #[arg(long, group = "mode", value_name = "VERSIONS")]
     pub backup: Option<u64>,
+    /// Measure Evenkeel's restart, backup, catch-up, compaction and garbage collection with a memory limit of 2 GiB,
+    /// for stores of these sizes. Needs 2.2 times the largest size plus 8 GB of disk space
+    #[arg(long, group = "mode", action = Set, value_name = "GIB", value_delimiter = ',', value_parser = gibibytes)]
+    pub large_store: Option<Vec<f64>>,
     /// Measure a probe client's latency while Evenkeel handles this many keys, watchers, streams and leases
     #[arg(long, group = "mode", alias = "crowd", value_name = "COUNT")]
     pub scale: Option<u64>,
@@ -142,6 +152,10 @@ pub fn seconds(text: &str) -> Result<Duration, &'static str> {
     seconds.map(Duration::from_secs_f64).ok_or("expected a positive number of seconds")
 }
 
+fn gibibytes(text: &str) -> Result<f64, &'static str> {
+    text.parse().ok().filter(|size| (0.2..=1e4).contains(size)).ok_or("expected a size from 0.2 to 10000 GiB")
+}
+
 impl Options {
     /// Rejects combinations of options that cannot work.
     pub fn validate(&self) -> Result<(), &'static str> {
@@ -158,8 +172,10 @@ impl Options {
             );
         }
         let is_probed = self.scale.is_some() || self.floods.is_some() || self.memory_pressure.is_some();
-        if is_secured && (is_probed || self.backup.is_some()) {
-            return Err("--backup, --scale, --floods and --memory-pressure support neither --tls nor --auth");
+        if is_secured && (is_probed || self.backup.is_some() || self.large_store.is_some()) {
+            return Err(
+                "--backup, --large-store, --scale, --floods and --memory-pressure support neither --tls nor --auth",
+            );
         }
         let is_plain_only = |part: &suite::Part| matches!(part, suite::Part::Gateway | suite::Part::Proxy);
         if is_secured && self.table.iter().flatten().any(is_plain_only) {
@@ -194,6 +210,15 @@ impl Options {
 
     pub fn duration_or(&self, default: Duration) -> Duration {
         self.seconds.unwrap_or(default)
+    }
+
+    /// Returns the servers' quota, which is higher than etcd's recommended maximum only if the store needs that.
+    pub fn quota_gibibytes(&self) -> f64 {
+        let has_nodes = self.table.iter().flatten().any(|part| *part == suite::Part::Nodes);
+        self.large_store
+            .iter()
+            .flatten()
+            .fold(if has_nodes { 64.0 } else { 8.0 }, |quota: f64, size| quota.max(2.0 * size))
     }
 
     /// Returns the directory for the data and logs of the running cluster.
@@ -242,6 +267,9 @@ mod tests {
             ("--operations delete", "possible values"),
             ("--table --backup 5", "cannot be used with"),
             ("--table small --write page.md", "--write requires --table"),
+            ("--table small,nodes --write page.md", "--write requires --table"),
+            ("--table nodes --auth jwt", "do not support --auth"),
+            ("--large-store 0", "expected a size"),
             ("--backup 5 --etcd none", "--backup requires --etcd"),
             ("--floods --tls", "neither --tls nor --auth"),
         ] {

@@ -32,6 +32,7 @@ mod tests {
     #[test]
     fn the_manual_has_all_generated_sections() {
         let path = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/benchmarks.md"));
+        updated(path, &[("objects", String::new()), ("nodes", String::new())]).unwrap();
         updated(path, &crate::results::Results::new(Vec::new()).sections("")).unwrap();
     }
 }

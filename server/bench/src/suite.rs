@@ -14,7 +14,7 @@ use crate::measure::{fill, max_put_latency, measure, measure_gateway, put_in_bat
 use crate::options::Options;
 use crate::results::{Goal, Results, ValueTable, grouped};
 use crate::workload::{self, Load, Workload};
-use crate::{Error, backup, gateway, objects, page, watchers};
+use crate::{Error, backup, gateway, nodes, objects, page, watchers};
 
 /// The number of keys in the small store.
 const KEYS: u64 = 10_000;
@@ -49,12 +49,14 @@ pub enum Part {
     /// The rows of `objects` that need three members.
     #[value(skip)]
     ObjectsOnThree,
+    /// The largest Kubernetes cluster whose generated traffic one member holds; always has one round
+    Nodes,
 }
 
 impl Part {
     /// Returns whether the part has its own generated section, which can be written without the default parts.
     pub fn is_kubernetes(self) -> bool {
-        matches!(self, Part::Objects)
+        matches!(self, Part::Objects | Part::Nodes)
     }
 
     /// Returns the size of each cluster that the part needs, and what runs on it.
@@ -62,6 +64,7 @@ impl Part {
         match self {
             Part::Three => vec![(3, self)],
             Part::Objects => vec![(1, self), (3, Part::ObjectsOnThree)],
+            Part::Nodes => Vec::new(),
             _ => vec![(1, self)],
         }
     }
@@ -75,7 +78,13 @@ pub fn has_default_parts(parts: &[Part]) -> bool {
 pub async fn run_parts(options: &Options, parts: &[Part], environment: &str) -> Result<(), Error> {
     if let Some(path) = &options.write {
         // Check the page's markers now, instead of failing after the whole benchmark has run.
-        page::updated(path, &Results::new(Vec::new()).sections(""))?;
+        if has_default_parts(parts) {
+            page::updated(path, &Results::new(Vec::new()).sections(""))?;
+        }
+        for (_, name) in [(Part::Objects, "objects"), (Part::Nodes, "nodes")].iter().filter(|it| parts.contains(&it.0))
+        {
+            page::updated(path, &[(name, String::new())])?;
+        }
     }
     let steps = Vec::from_iter(parts.iter().flat_map(|part| part.steps()));
     let results = run_rounds(options, &steps, async |mut run, part| match part {
@@ -87,6 +96,7 @@ pub async fn run_parts(options: &Options, parts: &[Part], environment: &str) -> 
         Part::Proxy => run.proxy().await,
         Part::Objects => objects::one_member(&mut run).await,
         Part::ObjectsOnThree => objects::three_members(&mut run).await,
+        Part::Nodes => unreachable!("this part has no steps"),
     })
     .await?;
     let describe = |duration| format!("{environment}\n{}", describe_settings(options, duration, &results));
@@ -96,13 +106,22 @@ pub async fn run_parts(options: &Options, parts: &[Part], environment: &str) -> 
     }
     if parts.contains(&Part::Objects) {
         let settings = describe(options.duration_or(objects::DURATION));
-        let objects = grouped(options.objects);
+        let table = results.objects_table(&objects::bare_io_rows(options)?);
         sections
-            .push(("objects", format!("{}\nThe store had {objects} objects. {settings}\n", results.objects_table())));
+            .push(("objects", format!("{table}\n{settings}\nThe store had {} objects.\n", grouped(options.objects))));
     }
-    print(&sections);
-    if let Some(path) = &options.write {
-        std::fs::write(path, page::updated(path, &sections)?)?;
+    // Publish these results now, so that a failure of the next part does not lose them.
+    publish(options, &sections)?;
+    if parts.contains(&Part::Nodes) {
+        publish(options, &[("nodes", nodes::run(options, environment).await?)])?;
+    }
+    Ok(())
+}
+
+fn publish(options: &Options, sections: &[(&str, String)]) -> Result<(), Error> {
+    print(sections);
+    if let Some(path) = options.write.as_ref().filter(|_| !sections.is_empty()) {
+        std::fs::write(path, page::updated(path, sections)?)?;
         eprintln!("updated {}", path.display());
     }
     Ok(())
