@@ -53,6 +53,9 @@ pub enum Command {
     /// Internal: execute the run that standard input describes
     #[command(hide = true)]
     Worker,
+    /// Internal: end the processes of an abandoned run, and remove its directory
+    #[command(hide = true)]
+    WorkerCleanup { directory: std::path::PathBuf },
 }
 
 #[derive(Args)]

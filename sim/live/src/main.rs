@@ -47,6 +47,7 @@ fn main() -> ExitCode {
         Command::Status(socket) => interactive::send(&socket, &Request::Status, out),
         Command::Down(socket) => interactive::down(&socket, out),
         Command::Worker => worker::work(),
+        Command::WorkerCleanup { directory } => worker::clean_up(&directory),
     };
     ExitCode::from(match result {
         Ok(Status::Passed) => 0,

@@ -19,7 +19,7 @@ use tempfile::TempDir;
 
 use crate::outcome::Outcome;
 use crate::usage;
-use crate::worker::{Job, RESULT};
+use crate::worker::{DIRECTORY_PREFIX, Job, RESULT};
 
 /// The interval at which workers are checked.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -49,7 +49,7 @@ pub struct Worker {
 impl Worker {
     pub fn start(mut job: Job) -> Result<Worker, Error> {
         let directory =
-            tempfile::Builder::new().prefix("evenkeel-live-").permissions(PermissionsExt::from_mode(0o700)).tempdir();
+            tempfile::Builder::new().prefix(DIRECTORY_PREFIX).permissions(PermissionsExt::from_mode(0o700)).tempdir();
         let directory =
             directory.map_err(|error| usage(format!("cannot create a temporary directory: {error}; set TMPDIR")))?;
         job.env.directory = Some(directory.path().to_owned());

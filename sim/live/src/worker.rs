@@ -2,7 +2,9 @@
 //! supervisor closes it or dies, the worker kills everything that the run has started, and removes the run's directory.
 
 use std::io::{BufRead, Read};
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use evenkeel_sim::cluster::process::members::ProcessEnv;
 use evenkeel_sim::error::Error;
@@ -17,6 +19,8 @@ use serde::{Deserialize, Serialize};
 use crate::outcome::Status;
 use crate::usage;
 
+/// The name of a run's directory starts with this. No other directory is ever removed.
+pub const DIRECTORY_PREFIX: &str = "evenkeel-live-";
 /// The files of a run that the worker writes.
 pub const TRACE: &str = "trace.ndjson";
 pub const RESULT: &str = "result.json";
@@ -57,14 +61,24 @@ pub fn work() -> Result<Status, Error> {
     let abandoned: PathBuf = directory.clone();
     std::thread::spawn(move || {
         let _ = std::io::stdin().read(&mut [0]);
-        processes::kill_descendants(&[]);
-        let _ = std::fs::remove_dir_all(abandoned);
-        std::process::exit(1);
+        // Replacing the process image stops all other threads, which could otherwise start a process, create a file or
+        // exit during the cleanup. The children stay ours. The call returns only if it fails.
+        let _ = Command::new("/proc/self/exe").arg("worker-cleanup").arg(&abandoned).exec();
+        clean_up(&abandoned)
     });
     let result = execute(job, &directory);
     processes::kill_descendants(&[]);
     std::fs::write(directory.join(RESULT), serde_json::to_vec(&result?).expect("a result can be written as JSON"))?;
     Ok(Status::Passed)
+}
+
+/// Kills everything that a run has started, removes its directory, and exits.
+pub fn clean_up(directory: &Path) -> ! {
+    processes::kill_descendants(&[]);
+    if directory.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(DIRECTORY_PREFIX.as_bytes())) {
+        let _ = std::fs::remove_dir_all(directory);
+    }
+    std::process::exit(1)
 }
 
 fn execute(job: Job, directory: &Path) -> Result<RealRunResult, Error> {
