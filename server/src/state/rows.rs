@@ -1,12 +1,13 @@
 //! Encodes a range response directly from the key index and the WAL. It builds no protobuf structs and copies each
 //! value once.
 //!
-//! Starting at the first value that is not in memory, the values of several hundred rows are read together from
-//! contiguous parts of the WAL.
+//! Large values are read from the page cache directly into the response. For small values, and for those that must come
+//! from the disk, the values of several hundred rows are read together from contiguous parts of the WAL.
 
+use bytes::Bytes;
 use evenkeel_mvcc::{Key, Row};
 use evenkeel_proto::etcdserverpb as pb;
-use evenkeel_storage::Purpose;
+use evenkeel_storage::{Purpose, ValueError};
 use prost::encoding::{WireType, encoded_len_varint, message};
 
 use super::shared::Shared;
@@ -32,6 +33,16 @@ const LEASE: u8 = 6;
 pub const ROWS_PER_TURN: usize = 2_048;
 /// The number of rows whose values are read together. If the values are small, they all fit into the CPU cache.
 const ROWS_PER_FILL: usize = 512;
+/// From this average value size on, a system call for each value costs less than reading neighboring values together
+/// and copying them.
+const LARGE_VALUE_BYTES: usize = 1_536;
+/// The bytes of large values to read before yielding to other tasks. This takes about a millisecond.
+const LARGE_BYTES_PER_TURN: usize = 2_560 << 10;
+/// After this many large values of one batch were not in the page cache, the others are not tried. A failed attempt
+/// starts a disk read, which takes ten times the CPU time of a successful one.
+const MISSES_MAX: usize = 32;
+/// Large values that come from the disk are cached only if a batch has at most this many. More would only evict others.
+const CACHED_MISSES_MAX: usize = 16;
 /// The maximum number of rows and of bytes to copy while holding the value cache's lock.
 const ROWS_PER_LOOK: usize = 32;
 const BYTES_PER_LOOK: usize = 64 << 10;
@@ -116,15 +127,21 @@ fn scalar(tag: u8, mut number: u64, out: &mut Vec<u8>) {
     }
 }
 
-fn append(field: u8, row: &Row<&Key>, value: &[u8], out: &mut Vec<u8>) {
-    assert_eq!(value.len(), row.value.len as usize, "the value must have the row's length");
+/// Appends the fields of a row that precede its value.
+#[inline(always)]
+fn begin_row(field: u8, row: &Row<&Key>, out: &mut Vec<u8>) {
     begin_bytes(field, fields_len(row), out);
     begin_bytes(KEY, row.key.len(), out);
     out.extend_from_slice(row.key);
     number(CREATE_REVISION, row.create.0, out);
     number(MOD_REVISION, row.modified.0, out);
     number(VERSION, row.version, out);
-    begin_bytes(VALUE, value.len(), out);
+    begin_bytes(VALUE, row.value.len as usize, out);
+}
+
+fn append(field: u8, row: &Row<&Key>, value: &[u8], out: &mut Vec<u8>) {
+    assert_eq!(value.len(), row.value.len as usize, "the value must have the row's length");
+    begin_row(field, row, out);
     out.extend_from_slice(value);
     number(LEASE, row.lease.0, out);
 }
@@ -134,6 +151,10 @@ pub async fn encode_as(field: u8, rows: &[Row<&Key>], out: &mut Vec<u8>, shared:
     for (fill_number, mut rest) in rows.chunks(ROWS_PER_FILL).enumerate() {
         if 0 < fill_number && fill_number.is_multiple_of(ROWS_PER_TURN / ROWS_PER_FILL) {
             tokio::task::yield_now().await;
+        }
+        if LARGE_VALUE_BYTES * rest.len() <= rest.iter().map(|row| row.value.len as usize).sum() {
+            Box::pin(append_large(field, rest, out, shared)).await?;
+            continue;
         }
         while let taken @ 1.. = append_from_memory(field, rest, out, shared) {
             rest = &rest[taken..];
@@ -173,6 +194,42 @@ fn append_from_memory(field: u8, rows: &[Row<&Key>], out: &mut Vec<u8>, shared: 
     taken
 }
 
+/// Appends rows with large values. A value that needs the disk leaves a gap, and all gaps are filled at the end.
+async fn append_large(field: u8, rows: &[Row<&Key>], out: &mut Vec<u8>, shared: &Shared) -> Result<(), RequestError> {
+    let (mut gaps, mut turn_start) = (Vec::new(), out.len());
+    for row in rows {
+        if LARGE_BYTES_PER_TURN <= out.len() - turn_start {
+            tokio::task::yield_now().await;
+            turn_start = out.len();
+        }
+        begin_row(field, row, out);
+        if MISSES_MAX <= gaps.len() || !shared.values().log().append_if_cached(wanted(&row.value), out) {
+            let gap = out.len()..out.len() + row.value.len as usize;
+            out.resize(gap.end, 0);
+            gaps.push((row, gap));
+        }
+        number(LEASE, row.lease.0, out);
+    }
+    if gaps.is_empty() {
+        return Ok(());
+    }
+    let wanted = Vec::from_iter(gaps.iter().map(|(row, _)| wanted(&row.value)));
+    let purpose = if gaps.len() <= CACHED_MISSES_MAX { Purpose::List } else { Purpose::PassOn };
+    let gathered = shared.values().gather(&wanted, purpose).await;
+    for (number, (row, gap)) in gaps.into_iter().enumerate() {
+        match gathered.get(number) {
+            Ok(value) => out[gap].copy_from_slice(value),
+            Err(error) => out[gap].copy_from_slice(&moved_value(row, error, shared).await?),
+        }
+    }
+    Ok(())
+}
+
+/// Looks for a value that could not be read at the location that its row names.
+async fn moved_value(row: &Row<&Key>, error: &ValueError, shared: &Shared) -> Result<Bytes, RequestError> {
+    find_again(shared, &ValueRequest { key: row.key, modified: row.modified, at: &row.value }, error).await
+}
+
 async fn append_from_log(
     field: u8,
     rows: &[Row<&Key>],
@@ -185,10 +242,7 @@ async fn append_from_log(
     for (number, row) in rows.iter().enumerate() {
         match gathered.get(number) {
             Ok(value) => append(field, row, value, out),
-            Err(error) => {
-                let shown = ValueRequest { key: row.key, modified: row.modified, at: &row.value };
-                append(field, row, &find_again(shared, &shown, error).await?, out);
-            }
+            Err(error) => append(field, row, &moved_value(row, error, shared).await?, out),
         }
     }
     Ok(())

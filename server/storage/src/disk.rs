@@ -45,6 +45,10 @@ pub trait Disk: Send + Sync {
     fn remove(&self, path: &str) -> Pending;
     /// Makes the directory entries of `dir` durable.
     fn sync_dir(&self, dir: &str) -> Pending;
+    /// Returns how many WAL segments may be open at the same time.
+    fn open_segments_max(&self) -> usize {
+        crate::OPEN_SEGMENTS_MAX
+    }
 }
 
 /// The priority of a read, expressed as who waits for it.
@@ -71,6 +75,11 @@ pub trait File: Send + Sync {
     /// Reads these ranges. A range that extends past the end of the file fails with `UnexpectedEof`. The read sees all
     /// writes made before the call, and may see later ones.
     fn read(&self, ranges: Vec<Range<u64>>, reader: ReadPriority) -> Reading;
+    /// Fills `buffer` from `offset` if that is possible without waiting for the disk, and returns whether it did. After
+    /// a failure of any kind, the contents of `buffer` are unspecified, and [`File::read`] reports the error, if any.
+    fn read_cached(&self, _offset: u64, _buffer: &mut [u8]) -> bool {
+        false
+    }
     /// Writes `data` at `offset`, extending the file if necessary. The data is visible to reads immediately and durable
     /// after `sync`.
     fn write_at(&self, offset: u64, data: Bytes) -> Pending;

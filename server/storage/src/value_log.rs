@@ -27,7 +27,7 @@ pub use reads::Gathered;
 pub use reads::Wanted;
 pub use reads::{InMemory, Purpose, ValueBatch, ValueRequest};
 
-/// The maximum number of open segment files. A WAL can have hundreds of segments, and file descriptors are limited.
+/// The default of [`Disk::open_segments_max`]. A WAL can have hundreds of segments, and file descriptors are limited.
 pub const OPEN_SEGMENTS_MAX: usize = 32;
 
 /// Computes the checksum that a key index entry stores for its value.
@@ -96,7 +96,7 @@ pub struct SegmentUse {
 }
 
 pub(crate) struct SegmentEntry {
-    /// The open file, or `None` if it was closed to stay within `OPEN_SEGMENTS_MAX`.
+    /// The open file, or `None` if it was closed to stay within the limit of open segments.
     pub file: Option<Arc<dyn File>>,
     /// A weak reference to the closed file, which is reused if a read in flight still has it open.
     pub given_up: Option<Weak<dyn File>>,
@@ -110,10 +110,18 @@ pub(crate) struct SegmentEntry {
 pub struct ValueLog {
     disk: Arc<dyn Disk>,
     segments: Mutex<BTreeMap<u32, SegmentEntry>>,
-    /// The segments with open files, least recently used first. Lock `segments` before this mutex.
-    open: Mutex<Vec<u32>>,
+    /// Lock `segments` before this mutex.
+    open: Mutex<OpenSegments>,
     cache: Mutex<Cache>,
     holds: Mutex<Holds>,
+}
+
+/// The segments with open files.
+#[derive(Default)]
+struct OpenSegments {
+    uses: u64,
+    /// The value of `uses` at the last use of each segment.
+    last_use: BTreeMap<u32, u64>,
 }
 
 /// The active holds. `upto` maps each hold's number to the newest segment that existed when it was taken.
@@ -258,17 +266,18 @@ impl ValueLog {
 
     /// Marks a segment as recently used, and closes the least recently used files if too many are open.
     fn used_now(&self, segments: &mut BTreeMap<u32, SegmentEntry>, segment: u32) {
-        let mut open = lock(&self.open);
-        if open.last() != Some(&segment) {
-            open.retain(|other| *other != segment);
-            open.push(segment);
+        let OpenSegments { uses, last_use } = &mut *lock(&self.open);
+        *uses += 1;
+        if last_use.insert(segment, *uses).is_some() {
+            return;
         }
         // Never close the segment being written: queued writes are visible only through the writer's own file handle.
         let written = segments.keys().next_back().copied();
-        while OPEN_SEGMENTS_MAX < open.len() {
-            let oldest =
-                open.iter().position(|segment| Some(*segment) != written).expect("only one segment is being written");
-            if let Some(entry) = segments.get_mut(&open.remove(oldest)) {
+        while self.disk.open_segments_max().max(2) < last_use.len() {
+            let closable = last_use.iter().filter(|(segment, _)| Some(**segment) != written);
+            let oldest = *closable.min_by_key(|(_, used)| **used).expect("only one segment is being written").0;
+            last_use.remove(&oldest);
+            if let Some(entry) = segments.get_mut(&oldest) {
                 entry.given_up = entry.file.take().as_ref().map(Arc::downgrade);
             }
         }
@@ -277,6 +286,7 @@ impl ValueLog {
     pub(crate) fn remove_segment(&self, segment: u32) {
         let removed = lock(&self.segments).remove(&segment).expect("only known segments are freed");
         assert_eq!(removed.live_bytes, 0, "segment {segment:x} is in use");
+        lock(&self.open).last_use.remove(&segment);
         lock(&self.cache).forget(segment);
     }
 

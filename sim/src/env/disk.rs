@@ -259,6 +259,10 @@ impl File for OpenFile {
         self.disk.at(due, move || ranges.into_iter().map(|range| file.read_now(range)).collect())
     }
 
+    fn read_cached(&self, offset: u64, buffer: &mut [u8]) -> bool {
+        self.disk.with(|store, _| store.is_cached(offset) && store.read(&self.handle, offset, buffer).is_ok())
+    }
+
     fn write_at(&self, offset: u64, data: Bytes) -> Pending {
         let (disk, written) = (self.disk.clone(), self.write_now(offset, data));
         Box::pin(async move {

@@ -69,6 +69,10 @@ impl Disk for EmfileRetryDisk {
         let dir = dir.to_owned();
         self.insist(move |disk| disk.sync_dir(&dir))
     }
+
+    fn open_segments_max(&self) -> usize {
+        self.files.open_segments_max()
+    }
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@
 //! | health probes and scrapes on a separate port | `OPERATORS`, then some of the clients' share |
 //! | incoming peer connections | `MEMBERS`, then some of the clients' share |
 //! | the WAL, checkpoints, outgoing peer connections, the process itself | `OWN`, which is reserved |
+//! | more open WAL segments | a sixteenth of a limit of 4,096 or more, but at most `MORE_SEGMENTS_MAX` |
 //!
 //! When clients use up their share, a member can therefore still reach its disk and its peers, and respond to probes. A
 //! connection that gets no permit waits for one. No permit is needed for the two connections to each member, for up to
@@ -31,6 +32,9 @@ const MEMBERS: usize = 64;
 /// Descriptors for everything that needs no permit: 32 WAL segments and about 16 other files, two connections to each
 /// of 16 members, `QUESTIONS`, listeners, the standard streams, and files that libraries open briefly.
 const OWN: usize = 160;
+/// The most descriptors that are added for WAL segments, which is enough for a WAL of 128 GiB. Without them, reading
+/// scattered values from a large WAL would open a file for almost every value.
+const MORE_SEGMENTS_MAX: usize = 2_048;
 /// The maximum number of concurrent peer RPCs by URL. Each uses its own connection.
 const QUESTIONS: usize = 16;
 /// Below this open-file limit, the reserved shares are scaled down.
@@ -62,11 +66,17 @@ struct Shares {
     members: usize,
 }
 
+/// Returns how many descriptors of this limit are set aside for WAL segments in addition to those in `OWN`.
+fn more_segments(limit: usize) -> usize {
+    if limit < 4_096 { 0 } else { (limit / 16).min(MORE_SEGMENTS_MAX) }
+}
+
 impl Shares {
     fn of(limit: usize) -> Shares {
         let scaled = |share: usize| if limit < LIMIT_MIN { (share * limit / LIMIT_MIN).max(1) } else { share };
         let (operators, members) = (scaled(OPERATORS), scaled(MEMBERS));
-        let clients = limit.saturating_sub(operators + members + OWN).max(limit / 4).clamp(1, Semaphore::MAX_PERMITS);
+        let reserved = operators + members + OWN + more_segments(limit);
+        let clients = limit.saturating_sub(reserved).max(limit / 4).clamp(1, Semaphore::MAX_PERMITS);
         Shares { clients, operators, members }
     }
 }
@@ -145,6 +155,11 @@ pub struct ClientUsage {
 }
 
 impl FdBudget {
+    /// Returns how many WAL segments may be open at the same time.
+    pub fn open_segments_max(&self) -> usize {
+        evenkeel_storage::OPEN_SEGMENTS_MAX + more_segments(self.limit)
+    }
+
     /// Divides an open-file limit into shares.
     pub fn new(limit: usize) -> FdBudget {
         let Shares { clients, operators, members } = Shares::of(limit);
@@ -264,6 +279,8 @@ mod tests {
         let check = |limit, clients, operators, members| {
             assert_eq!(Shares::of(limit), Shares { clients, operators, members }, "{limit}");
         };
+        check(1_048_576, 1_048_576 - 240 - 2_048, 16, 64);
+        check(16_000, 16_000 - 240 - 1_000, 16, 64);
         check(1_600, 1_360, 16, 64);
         check(1_024, 784, 16, 64);
         check(320, 80, 16, 64);

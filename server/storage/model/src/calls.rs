@@ -98,6 +98,12 @@ impl Store {
         (0..reads).map(|_| self.choices.within(Choice::Read, time)).sum()
     }
 
+    /// Returns whether a read at this offset can be served without waiting. That is true for three of four pages, unless
+    /// reads are slow.
+    pub fn is_cached(&self, offset: u64) -> bool {
+        self.faults.slow_read.is_none() && (offset / 4096) % 4 != 3
+    }
+
     /// Draws the duration of a directory operation.
     pub fn name_time(&mut self) -> Duration {
         self.choices.within(Choice::Name, self.faults.slow_name.as_ref().unwrap_or(&self.usual.name))

@@ -2,7 +2,7 @@
 //!
 //! A small read is first tried on the caller's thread, from the page cache only (`RWF_NOWAIT`). That takes about a
 //! microsecond, whereas passing it to another thread takes ten times as long. Even such a read can block, on the file's
-//! block map or on a full device queue, so it is tried only while the thread pool is idle.
+//! block map or on a full device queue, so it is not tried while the thread pool finds the disk stalled.
 //!
 //! A read that overlaps a queued write waits for that write, but not for its sync.
 
@@ -20,7 +20,7 @@ use bytes::{Bytes, BytesMut};
 use futures_channel::oneshot;
 
 use super::Shared;
-use super::pool::{Job, Pieces, QueueEnd};
+use super::pool::{Job, Pieces, Pool, QueueEnd};
 use crate::disk::{File, Pending, ReadPriority, Reading};
 
 /// The maximum number and total size of ranges that are tried on the caller's thread. For larger reads, the cost of
@@ -73,29 +73,30 @@ impl Inner {
         }
     }
 
-    fn read(&self, range: &Range<u64>) -> io::Result<Bytes> {
-        self.settle(range);
+    fn read(&self, range: &Range<u64>, pool: &Pool) -> io::Result<Bytes> {
         let mut buffer = buffer(range)?;
-        self.file.read_exact_at(&mut buffer, range.start)?;
+        if !self.try_read(range.start, &mut buffer) {
+            let _waiting = pool.wait_for_disk();
+            self.settle(range);
+            self.file.read_exact_at(&mut buffer, range.start)?;
+        }
         Ok(buffer.freeze())
     }
 
-    /// Reads the range if that is possible without blocking.
+    /// Fills the buffer if that is possible without blocking.
     #[cfg(target_os = "linux")]
-    fn try_read(&self, range: &Range<u64>) -> Option<Bytes> {
+    fn try_read(&self, offset: u64, buffer: &mut [u8]) -> bool {
         use rustix::io::{ReadWriteFlags, preadv2};
-        if self.queued().iter().any(|other| overlap(other, range)) {
-            return None;
-        }
-        let mut buffer = buffer(range).ok()?;
-        let slices = &mut [io::IoSliceMut::new(&mut buffer)];
-        let read = preadv2(&self.file, slices, range.start, ReadWriteFlags::NOWAIT);
-        (read == Ok(buffer.len())).then(|| buffer.freeze())
+        let (len, range) = (buffer.len(), offset..offset.saturating_add(buffer.len() as u64));
+        // The kernel reads from the file position if the offset is -1.
+        offset != u64::MAX
+            && !self.queued().iter().any(|other| overlap(other, &range))
+            && preadv2(&self.file, &mut [io::IoSliceMut::new(buffer)], offset, ReadWriteFlags::NOWAIT) == Ok(len)
     }
 
     #[cfg(not(target_os = "linux"))]
-    fn try_read(&self, _: &Range<u64>) -> Option<Bytes> {
-        None
+    fn try_read(&self, _: u64, _: &mut [u8]) -> bool {
+        false
     }
 }
 
@@ -135,10 +136,14 @@ impl RealFile {
     /// Reads all ranges on the caller's thread if they are few, small and in the page cache.
     fn try_read(&self, ranges: &[Range<u64>]) -> Option<Vec<io::Result<Bytes>>> {
         let bytes = || ranges.iter().map(|range| range.end.saturating_sub(range.start)).sum::<u64>();
-        if TRIED_RANGES_MAX < ranges.len() || TRIED_BYTES_MAX < bytes() || !self.shared.pool.is_idle() {
+        if TRIED_RANGES_MAX < ranges.len() || TRIED_BYTES_MAX < bytes() {
             return None;
         }
-        ranges.iter().map(|range| self.inner.try_read(range).map(Ok)).collect()
+        let read = |range: &Range<u64>| {
+            let mut buffer = buffer(range).ok()?;
+            self.read_cached(range.start, &mut buffer).then(|| Ok(buffer.freeze()))
+        };
+        ranges.iter().map(read).collect()
     }
 }
 
@@ -158,7 +163,7 @@ impl File for RealFile {
         let (reply, outcomes) = oneshot::channel();
         let count = ranges.len();
         let reads = Reads {
-            _shared: self.shared.clone(),
+            shared: self.shared.clone(),
             inner: self.inner.clone(),
             ranges,
             next: AtomicUsize::new(0),
@@ -174,6 +179,10 @@ impl File for RealFile {
             let gone = |_| (0..count).map(|_| Err(io::Error::other("a disk I/O thread has exited"))).collect();
             outcomes.await.unwrap_or_else(gone)
         })
+    }
+
+    fn read_cached(&self, offset: u64, buffer: &mut [u8]) -> bool {
+        !self.shared.pool.is_stalled() && self.inner.try_read(offset, buffer)
     }
 
     fn write_at(&self, offset: u64, data: Bytes) -> Pending {
@@ -203,8 +212,8 @@ impl Drop for RealFile {
 
 /// Reads that one caller waits for.
 struct Reads {
-    /// Keeps the directory locked.
-    _shared: Arc<Shared>,
+    /// This also keeps the directory locked.
+    shared: Arc<Shared>,
     inner: Arc<Inner>,
     ranges: Vec<Range<u64>>,
     /// The index of the first range that no thread has started.
@@ -256,7 +265,7 @@ impl Pieces for Reads {
         while self.is_awaited() {
             let number = self.next.fetch_add(1, Ordering::Relaxed);
             let Some(range) = self.ranges.get(number) else { return false };
-            let outcome = self.inner.read(range);
+            let outcome = self.inner.read(range, &self.shared.pool);
             let now = Instant::now();
             self.slow.store(QUICK <= now - before, Ordering::Relaxed);
             self.finish(number, outcome);
@@ -280,7 +289,7 @@ mod tests {
         let disk = RealDisk::open(dir.path(), true).unwrap();
         let (reply, awaited) = oneshot::channel();
         let reads = Reads {
-            _shared: disk.shared.clone(),
+            shared: disk.shared.clone(),
             inner: Arc::new(Inner { file, queued: Mutex::default(), written: Condvar::new() }),
             ranges: vec![0..0; 1_000],
             next: AtomicUsize::new(0),

@@ -11,8 +11,13 @@
 #![allow(clippy::disallowed_methods)]
 
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 use std::{io, thread};
+
+/// The disk counts as stalled if it has finished none of the waiting jobs for this long.
+const STALL_MICROS: u64 = 20_000;
 
 /// The end of the queue at which a job is inserted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,6 +52,49 @@ struct Queue {
     state: Mutex<State>,
     filled: Condvar,
     idle: Condvar,
+    waits: DiskWaits,
+}
+
+/// Detects a disk that has stopped responding.
+struct DiskWaits {
+    /// The number of running jobs that may be waiting for the disk.
+    count: AtomicUsize,
+    created: Instant,
+    /// The last time at which a wait ended or the first of them began, in microseconds after `created`.
+    progress_at: AtomicU64,
+}
+
+impl Default for DiskWaits {
+    fn default() -> DiskWaits {
+        DiskWaits { count: 0.into(), created: Instant::now(), progress_at: 0.into() }
+    }
+}
+
+impl DiskWaits {
+    fn now(&self) -> u64 {
+        self.created.elapsed().as_micros() as u64
+    }
+
+    fn begin(&self) -> DiskWait<'_> {
+        if self.count.fetch_add(1, Relaxed) == 0 {
+            self.progress_at.store(self.now(), Relaxed);
+        }
+        DiskWait(self)
+    }
+
+    fn is_stalled(&self) -> bool {
+        0 < self.count.load(Relaxed) && self.progress_at.load(Relaxed) + STALL_MICROS < self.now()
+    }
+}
+
+/// Counts a job as waiting for the disk until it is dropped.
+pub(super) struct DiskWait<'a>(&'a DiskWaits);
+
+impl Drop for DiskWait<'_> {
+    fn drop(&mut self) {
+        self.0.progress_at.store(self.0.now(), Relaxed);
+        self.0.count.fetch_sub(1, Relaxed);
+    }
 }
 
 #[derive(Default)]
@@ -103,7 +151,10 @@ impl Queue {
     /// pool.
     fn turn(&self, place: QueueEnd, job: Job) {
         match job {
-            Job::Once(work) => work(),
+            Job::Once(work) => {
+                let _waiting = self.waits.begin();
+                work();
+            }
             Job::Pieces(work) => {
                 let shared = work.may_be_shared();
                 if shared {
@@ -133,10 +184,14 @@ impl Pool {
         self.0.put(place, job);
     }
 
-    /// Returns whether no job is queued or running.
-    pub fn is_idle(&self) -> bool {
-        // If the lock is held, another thread is adding or taking a job, so the pool is not idle.
-        self.0.state.try_lock().is_ok_and(|state| state.is_idle())
+    /// Marks a time slice as waiting for the disk. A job that runs to completion always counts as waiting.
+    pub fn wait_for_disk(&self) -> DiskWait<'_> {
+        self.0.waits.begin()
+    }
+
+    /// Returns whether jobs are waiting for the disk, and none of them has finished recently.
+    pub fn is_stalled(&self) -> bool {
+        self.0.waits.is_stalled()
     }
 
     /// Waits until nothing is left to do.
@@ -152,5 +207,22 @@ impl Drop for Pool {
     fn drop(&mut self) {
         self.0.lock().closed = true;
         self.0.filled.notify_all();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_disk_is_stalled_only_while_a_wait_lasts_long() {
+        let (waits, pause) = (DiskWaits::default(), std::time::Duration::from_micros(2 * STALL_MICROS));
+        let wait = waits.begin();
+        thread::sleep(pause);
+        let later = waits.begin();
+        assert!(waits.is_stalled());
+        drop((wait, later));
+        thread::sleep(pause);
+        assert!(!waits.is_stalled());
     }
 }

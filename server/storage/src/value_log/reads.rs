@@ -176,6 +176,34 @@ impl ValueLog {
         self.gather(wanted, purpose).await.into_values()
     }
 
+    /// Appends a value to `out` if it is in this cache or in the page cache, and its checksum matches. Otherwise it
+    /// returns false and leaves `out` unchanged; [`Self::read`] then reads the value or reports why that is impossible.
+    ///
+    /// This costs a system call for each value, but no allocation and no copy, so it suits large values.
+    pub fn append_if_cached(&self, ValueRequest { place, crc }: ValueRequest, out: &mut Vec<u8>) -> bool {
+        if let Some(value) = self.in_memory().get(place) {
+            out.extend_from_slice(value);
+            return true;
+        }
+        let file = {
+            let mut segments = lock(&self.segments);
+            let entry = segments.get(&place.segment).filter(|entry| range_of(place).end <= u64::from(entry.used));
+            let Some(file) = entry.and_then(|entry| entry.file.clone()) else { return false };
+            self.used_now(&mut segments, place.segment);
+            file
+        };
+        let start = out.len();
+        out.resize(start + place.len as usize, 0);
+        // A segment that was freed during the read may have been overwritten.
+        let is_valid = file.read_cached(place.offset.into(), &mut out[start..])
+            && value_crc(&out[start..]) == crc
+            && lock(&self.segments).contains_key(&place.segment);
+        if !is_valid {
+            out.truncate(start);
+        }
+        is_valid
+    }
+
     /// Like [`Self::read`], but cheaper for callers that only copy the values.
     pub async fn gather(&self, wanted: &[ValueRequest], purpose: Purpose) -> ValueBatch {
         let (mut gathered, mut missing) = self.recall(wanted, purpose);

@@ -11,7 +11,7 @@ use evenkeel_storage::checkpoint::newest;
 use evenkeel_storage::real::{OpenError, RealDisk};
 use evenkeel_storage::{
     Batch, CheckpointHeader, CheckpointWriter, Disk, LogStart, OPEN_SEGMENTS_MAX, OpenMode, Purpose, ReadPriority,
-    Release, ValueRequest, Wal, value_crc,
+    Release, ValueLocation, ValueRequest, Wal, value_crc,
 };
 
 use crate::common::{IDENTITY, entry, options, payload, run};
@@ -64,6 +64,41 @@ fn open_segments(dir: &tempfile::TempDir) -> usize {
     files.filter(|file| file.starts_with(dir.path()) && file.to_string_lossy().ends_with(".seg")).count()
 }
 
+/// Another thread closes the files, so this waits for it.
+#[cfg(target_os = "linux")]
+fn assert_open_at_most(dir: &tempfile::TempDir, most: usize) {
+    let began = std::time::Instant::now();
+    while most < open_segments(dir) {
+        assert!(began.elapsed().as_secs() < 10, "{} segments stay open", open_segments(dir));
+        std::thread::yield_now();
+    }
+}
+
+#[test]
+fn a_direct_read_appends_the_right_value_or_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    run(async {
+        let (mut wal, entries) = (Wal::create(open(&dir), options(64 << 10)).await.unwrap(), [entry(1, 1, 4_000, 0)]);
+        let place = wal.commit(Batch { entries: &entries, ..Batch::default() }).await.unwrap().places[0];
+        let right = ValueRequest { place, crc: value_crc(payload(&entries[0])) };
+        let appended = |wanted| {
+            let mut out = b"head".to_vec();
+            (wal.values().append_if_cached(wanted, &mut out), out)
+        };
+        let elsewhere = |segment, offset| ValueRequest { place: ValueLocation { segment, offset, ..place }, ..right };
+        let wrong = [
+            ValueRequest { crc: right.crc ^ 1, ..right },
+            elsewhere(place.segment, place.offset + 1),
+            elsewhere(place.segment, u32::MAX),
+            elsewhere(place.segment + 9, place.offset),
+        ];
+        assert_eq!(wrong.map(appended), [(); 4].map(|()| (false, b"head".to_vec())));
+        // Whether this succeeds depends on the file system and on the disk's background work.
+        let (is_appended, out) = appended(right);
+        assert_eq!(out, [&b"head"[..], if is_appended { payload(&entries[0]) } else { &[] }].concat());
+    });
+}
+
 #[cfg(target_os = "linux")]
 #[test]
 fn a_log_of_many_segments_keeps_few_of_them_open() {
@@ -76,7 +111,7 @@ fn a_log_of_many_segments_keeps_few_of_them_open() {
             let batch = Batch { entries: std::slice::from_ref(entry), ..Batch::default() };
             places.extend(wal.commit(batch).await.unwrap().places);
         }
-        assert!(open_segments(&dir) <= OPEN_SEGMENTS_MAX);
+        assert_open_at_most(&dir, OPEN_SEGMENTS_MAX);
     });
     run(async {
         let (wal, _) = Wal::open(open(&dir), options(4 << 10), LogStart::BEGINNING).await.unwrap();
@@ -90,7 +125,7 @@ fn a_log_of_many_segments_keeps_few_of_them_open() {
             wal.values().read(std::slice::from_ref(wanted), Purpose::PassOn).await.pop().unwrap().unwrap();
         }
         // The one being written has a second file, its writer's.
-        assert!(open_segments(&dir) <= OPEN_SEGMENTS_MAX + 1);
+        assert_open_at_most(&dir, OPEN_SEGMENTS_MAX + 1);
         for value in wal.values().read(&wanted, Purpose::PassOn).await {
             value.unwrap();
         }
