@@ -48,6 +48,9 @@ const LINGER: Duration = Duration::from_secs(1);
 const LINGER_BYTES: u64 = 1 << 20;
 /// The minimum and maximum size of a read. The size adapts to recent reads.
 const READ_BYTES: (usize, usize) = (2 << 10, 128 << 10);
+/// A turn keeps writing until it has written this much, which is about as much as it can build. If it wrote less, large
+/// responses would pile up in memory while newer calls overtake them.
+const WRITE_BYTES: usize = 4 << 20;
 /// While the member is overloaded, a turn reads about this much.
 const SHORT_READ_BYTES: usize = 8 << 10;
 /// Buffers that have grown beyond [`SHORT_READ_BYTES`] are freed after this long without a large read.
@@ -154,7 +157,7 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> Serving<Io> {
         if SHORT_READ_BYTES < self.calls.scratch_bytes() {
             self.shrink_at.get_or_insert(now + SHRINK_AFTER);
         }
-        let may_write = self.write(cx)?;
+        let may_write = self.write_all_possible(cx)?;
         if self.calls.http2.is_done() {
             return Poll::Ready(Err(End::Done));
         }
@@ -202,8 +205,20 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> Serving<Io> {
         Ok(true)
     }
 
-    /// Writes output. Returns true if output remains and the socket may accept more.
-    fn write(&mut self, cx: &mut Context<'_>) -> Result<bool, End> {
+    /// Writes output until the turn's limit. Returns true if output remains and the socket may accept more.
+    fn write_all_possible(&mut self, cx: &mut Context<'_>) -> Result<bool, End> {
+        let mut total = 0;
+        loop {
+            let Some(written) = self.write(cx)? else { return Ok(false) };
+            total += written;
+            if WRITE_BYTES <= total || self.listener.is_overloaded() {
+                return Ok(true);
+            }
+        }
+    }
+
+    /// Writes once. Returns the number of bytes if output remains and the socket may accept more.
+    fn write(&mut self, cx: &mut Context<'_>) -> Result<Option<usize>, End> {
         let output = self.calls.http2.output();
         let written = match output.is_empty() {
             true => 0,
@@ -217,7 +232,7 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> Serving<Io> {
         if is_all && matches!(Pin::new(&mut self.io).poll_flush(cx), Poll::Ready(Err(_))) {
             return Err(End::Lost);
         }
-        Ok(0 < written && !is_all)
+        Ok((0 < written && !is_all).then_some(written))
     }
 
     fn poll_timer(&mut self, cx: &mut Context<'_>, now: Duration) -> Poll<()> {
