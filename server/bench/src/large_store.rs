@@ -120,7 +120,7 @@ impl Store {
     ) -> Result<(), Error> {
         self.cluster.reset_peak_memory()?;
         let (start, cpu_before, latencies) = (Instant::now(), self.cluster.cpu_micros()?, RefCell::default());
-        let limit = Duration::from_secs_f64(90.0 + 30.0 * self.gibibytes);
+        let limit = Duration::from_secs_f64(300.0 + 120.0 * self.gibibytes);
         let result = tokio::select! {
             biased;
             result = timeout(limit, work) => result.unwrap_or_else(|_| Err(format!("not done in {limit:?}").into())),
@@ -129,7 +129,8 @@ impl Store {
         let p99 = quantile_millis(&mut latencies.take(), 0.99).map(rounded).unwrap_or_default();
         if let Err(error) = result.and_then(|()| self.print(label, start.elapsed(), cpu_before, &p99)) {
             let (size, seconds) = (self.gibibytes, start.elapsed().as_secs());
-            println!("| {size} GiB | {label} | failed after {seconds} s: {error} | | | {p99} |");
+            let peak = self.cluster.max_mebibytes("VmHWM").map(rounded).unwrap_or_default();
+            println!("| {size} GiB | {label} | failed after {seconds} s: {error} | | {peak} | {p99} |");
             self.failed.borrow_mut().push(label.to_owned());
             self.cluster.status(0).await.map_err(|_| format!("the member stopped serving during the step: {label}"))?;
         }

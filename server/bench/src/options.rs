@@ -93,6 +93,9 @@ pub struct Options {
     /// The number of pods that are stored for each node in the part `nodes` of --table
     #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = positive().range(1..=110))]
     pub pods_per_node: usize,
+    /// Omit the compaction from each trial of the part `nodes` of --table
+    #[arg(long)]
+    pub without_compaction: bool,
     /// Replace the generated sections of this Markdown file with the results of --table
     #[arg(long, value_name = "FILE")]
     pub write: Option<PathBuf>,

@@ -20,7 +20,7 @@ use traffic::{Store, Trial};
 /// The duration of a trial without `--seconds`, in which every node renews its Lease once.
 const DURATION: Duration = Duration::from_secs(10);
 /// One server's search starts no further trial after the duration of this many trials.
-const SEARCH_DURATIONS: u32 = 17;
+const SEARCH_DURATIONS: u32 = 15;
 const SETTLE_TIME_MAX: Duration = Duration::from_secs(4);
 const RATIO_GOAL: f64 = 5.0;
 
@@ -35,11 +35,12 @@ pub async fn run(options: &Options, environment: &str) -> Result<String, Error> 
     }
     let trials = results.iter().flat_map(|(_, trials)| trials.values());
     Ok(format!(
-        "{}\n{}\n{environment}\nEach trial lasted {} s. Stored pods per node: {}. \
+        "{}\n{}\n{environment}\nEach trial lasted {} s and had {} compaction. Stored pods per node: {}. \
          Other processes used at most {:.0}% of the CPU time in any trial.\n",
         capacity_table(&results),
         trial_table(&results),
         options.duration_or(DURATION).as_secs_f64(),
+        if options.without_compaction { "no" } else { "one" },
         options.pods_per_node,
         trials.map(|trial| trial.other_load_percent).fold(0.0, f64::max),
     ))
@@ -70,7 +71,7 @@ async fn measure(server: Server<'_>, options: &Options) -> Result<Trials, Error>
         }
         store.grow(&cluster, size(nodes)).await?;
         cluster.wait_until_idle(SETTLE_TIME_MAX).await?;
-        let trial = traffic::run(&cluster, &mut store, size(nodes), duration).await;
+        let trial = traffic::run(&cluster, &mut store, size(nodes), duration, !options.without_compaction).await;
         let trial = trial.map_err(|error| format!("{} with {nodes} nodes: {error}", server.name))?;
         eprintln!("[{} s] {}", start.elapsed().as_secs(), row(nodes, server.name, &trial).trim_end());
         // A single stall of the machine must not end the ascent, so its first failure is repeated.

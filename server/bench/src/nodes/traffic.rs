@@ -102,8 +102,14 @@ struct Traffic {
     event_lease: tokio::sync::Mutex<(i64, u64)>,
 }
 
-/// Runs the traffic for a warm-up and `duration`, with one compaction of the history before the trial.
-pub async fn run(cluster: &Cluster, store: &mut Store, size: Size, duration: Duration) -> Result<Trial, Error> {
+/// Runs the traffic for a warm-up and `duration`, and compacts the history before the trial if `compacts` is set.
+pub async fn run(
+    cluster: &Cluster,
+    store: &mut Store,
+    size: Size,
+    duration: Duration,
+    compacts: bool,
+) -> Result<Trial, Error> {
     let revision = cluster.status(0).await?.header.unwrap_or_default().revision;
     let watches = Watches::open(cluster, revision).await?;
     let connections = cluster.connect_all(model::API_SERVERS * (WATCHED.len() + 1)).await?;
@@ -114,6 +120,9 @@ pub async fn run(cluster: &Cluster, store: &mut Store, size: Size, duration: Dur
     let begin = start + warm_up(duration);
     let dispatcher = tokio::spawn(traffic.clone().dispatch(start, begin + duration));
     let compaction = async {
+        if !compacts {
+            return Ok(());
+        }
         sleep_until((begin + duration / 10).into()).await;
         traffic.connections[0].call::<()>(COMPACT, pb::CompactionRequest { revision, physical: false }).await
     };
