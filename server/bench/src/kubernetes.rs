@@ -64,11 +64,12 @@ impl Resource {
         }
     }
 
-    /// Reads a page from a resource with the objects `0..objects`, and checks the count in the response.
-    pub async fn read_page(self, connection: &Connection, first: u64, limit: u64, objects: u64) -> Result<(), Error> {
-        match self.read(connection, self.page(first, limit), limit.min(objects - first)).await? {
-            count if count == objects - first => Ok(()),
-            count => Err(format!("a page has the count {count}, expected {}", objects - first).into()),
+    /// Reads the objects `first..first + rows` with exact bounds, so that the server counts no further keys.
+    pub async fn read_range(self, connection: &Connection, first: u64, rows: u64) -> Result<(), Error> {
+        let request = pb::RangeRequest { range_end: self.key(first + rows), ..self.page(first, 0) };
+        match self.read(connection, request, rows).await? {
+            count if count == rows => Ok(()),
+            count => Err(format!("a range response has the count {count}, expected {rows}").into()),
         }
     }
 

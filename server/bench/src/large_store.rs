@@ -177,8 +177,7 @@ async fn verify(connection: &Connection, objects: u64) -> Result<(), Error> {
 
 async fn ranges(connection: &Connection, objects: u64) -> Result<(), Error> {
     for first in (0..RANGES).map(|range| objects / RANGES * range) {
-        let request = pb::RangeRequest { range_end: PODS.key(first + RANGE_KEYS), ..PODS.page(first, 0) };
-        PODS.read(connection, request, RANGE_KEYS).await?;
+        PODS.read_range(connection, first, RANGE_KEYS).await?;
     }
     Ok(())
 }

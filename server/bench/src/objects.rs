@@ -83,19 +83,12 @@ pub fn bare_io_rows(options: &Options) -> Result<[(&'static str, f64); 2], Error
     Ok([(RANGE_LABEL, per_value * RANGE_KEYS as f64), (PAGE_LABEL, per_value * PAGE_KEYS as f64)])
 }
 
-/// Reads `rows` consecutive objects at random positions for `duration`, and returns the CPU time per request. A page
-/// extends to the end of the prefix and has a limit, whereas a larger range has exact bounds.
+/// Reads `rows` consecutive objects at random positions for `duration`, and returns the CPU time per request.
 async fn read_cpu_millis(cluster: &Cluster, objects: u64, rows: u64, duration: Duration) -> Result<f64, Error> {
     let (connection, mut random) = (cluster.connect(0).await?, Random::new(rows));
     let (start, before, mut requests) = (Instant::now(), cluster.cpu_micros()?, 0.0);
     while start.elapsed() < duration {
-        let first = random.below(objects - rows + 1);
-        if rows == PAGE_KEYS {
-            PODS.read_page(&connection, first, rows, objects).await?;
-        } else {
-            let request = pb::RangeRequest { range_end: PODS.key(first + rows), ..PODS.page(first, 0) };
-            PODS.read(&connection, request, rows).await?;
-        }
+        PODS.read_range(&connection, random.below(objects - rows + 1), rows).await?;
         requests += 1.0;
     }
     Ok((cluster.cpu_micros()? - before) / 1e3 / requests)
@@ -139,7 +132,7 @@ async fn send(connection: &Connection, revisions: &[AtomicI64], random: &mut Ran
             let response: pb::PutResponse = connection.call(PUT, PODS.put(number, seed)).await?;
             known.fetch_max(response.header.unwrap_or_default().revision, Relaxed);
         }
-        _ => PODS.read_page(connection, random.below(objects - PAGE_KEYS + 1), PAGE_KEYS, objects).await?,
+        _ => PODS.read_range(connection, random.below(objects - PAGE_KEYS + 1), PAGE_KEYS).await?,
     }
     Ok(95 <= percent)
 }
