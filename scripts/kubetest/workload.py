@@ -20,6 +20,7 @@ DEPLOYMENTS_PER_NAMESPACE = 40
 # The next Deployment is changed only if no more than this number of pods would then be waiting for their change.
 PODS_IN_FLIGHT = 150
 POLL_S = 0.05
+RESYNC_S = 10
 
 
 @dataclass
@@ -48,6 +49,7 @@ class Workload:
         # The number of running pods of each version, and the startup latency of each pod by its UID.
         self.running: Counter[str] = Counter()
         self.startup_s: dict[str, float] = {}
+        self.resynced: set[str] = set()
         self.stopped = threading.Event()
         plane.case.callback(self.stopped.set)
         for namespace in {deployment.namespace for deployment in self.deployments}:
@@ -75,14 +77,27 @@ class Workload:
                         self.running[pod["labels"]["version"]] -= 1
 
     def converge(self, what: str, progress: Callable[[], int], goal: int) -> None:
-        best, since = progress(), time.monotonic()
+        best, since, last_resync = progress(), time.monotonic(), 0.0
         while (current := progress()) < goal:
             if current > best:
                 best, since = current, time.monotonic()
             if time.monotonic() - since > self.stall_timeout:
                 raise Failure(f"the workload has stalled for {self.stall_timeout} s at {current} of {goal} pods {what}")
+            if time.monotonic() - max(since, last_resync) > RESYNC_S:
+                last_resync = time.monotonic()
+                with contextlib.suppress(OSError):
+                    self.resync_pods()
             self.tick()
             time.sleep(POLL_S)
+
+    def resync_pods(self) -> None:
+        """Unlike a kubelet, kwok does not repeat a request that a failover has interrupted until the pod changes."""
+        for item in self.plane.api.send("GET", "/api/v1/pods?fieldSelector=spec.nodeName!=")["items"]:
+            pod = item["metadata"]
+            if item["status"]["phase"] == "Pending" or "deletionTimestamp" in pod:
+                patch = {"metadata": {"annotations": {"example.com/resync": str(time.time())}}}
+                self.plane.api.send("PATCH", f"/api/v1/namespaces/{pod['namespace']}/pods/{pod['name']}", patch)
+                self.resynced.add(pod["uid"])
 
     def change(
         self, what: str, targets: Sequence[Deployment], send: Callable[[Deployment], None], done: Callable[[], int]
