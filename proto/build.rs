@@ -22,7 +22,7 @@ const PROTOS: [&str; 14] = [
     "grpc/health.proto",
 ];
 
-const OURS: [&str; 2] = ["evenkeel/peer.proto", "evenkeel/store.proto"];
+const OURS: [&str; 3] = ["evenkeel/peer.proto", "evenkeel/store.proto", "evenkeel/top.proto"];
 
 /// Rare requests are boxed, so that they do not increase the in-memory size of every log entry.
 const RARE: [&str; 8] = [

@@ -5,7 +5,7 @@
 //! awkward in Rust (`peerURLs`) is renamed here and keeps etcd's name as its JSON name. All `bytes` fields are
 //! [`bytes::Bytes`], and all maps are `BTreeMap`s.
 //!
-//! [`peer`] and [`store`] are Evenkeel's own packages.
+//! [`peer`], [`store`] and [`top`] are Evenkeel's own packages.
 
 pub mod url;
 
@@ -59,12 +59,16 @@ mod evenkeel {
         /// The cluster metadata in checkpoints and membership changes.
         store, "evenkeel.store"
     );
+    package!(
+        /// The service behind `evenkeel top`.
+        top, "evenkeel.top"
+    );
 }
 
-pub use evenkeel::{peer, store};
+pub use evenkeel::{peer, store, top};
 
 /// The descriptors of everything above, encoded as a `google.protobuf.FileDescriptorSet`.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 
-/// The packages whose services a member's client port serves.
+/// The packages of etcd whose services a member's client port serves.
 pub const CLIENT_PACKAGES: [&str; 4] = ["etcdserverpb", "grpc.health.v1", "v3electionpb", "v3lockpb"];

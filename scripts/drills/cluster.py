@@ -101,6 +101,8 @@ class Cluster:
     def _use(self):
         self.call("Put", key=b"usual", value=b"value")
         self.call("Range", key=b"usual")
+        self.call("Put", key=b"/registry/pods/default/web", value=b"value")
+        self.call("Range", key=b"/registry/pods/default/web")
 
     def _watch(self):
         watch = self.call("Watch", create_request={"key": b"usual"})

@@ -51,6 +51,7 @@ const RPCS: &str = "\
 /evenkeel.peer.Peer/Ask
 /evenkeel.peer.Peer/Stream<
 /evenkeel.peer.Reverse/Receive>
+/evenkeel.top.Top/Sample
 /grpc.health.v1.Health/Check
 /grpc.health.v1.Health/List
 /grpc.health.v1.Health/Watch>

@@ -304,6 +304,12 @@ impl<O> Watchers<O> {
         self.watchers.get(id.0).is_some_and(|watcher| !watcher.behind)
     }
 
+    /// Returns the number of revisions from the watcher's next event to the newest revision, or 0 if it is synced.
+    pub fn lag(&self, id: WatcherId) -> u64 {
+        let behind = self.watchers.get(id.0).filter(|watcher| watcher.behind);
+        behind.map_or(0, |watcher| u64::try_from((self.log.head() + 1).saturating_sub(watcher.cursor)).unwrap_or(0))
+    }
+
     /// Continues with a store from a Raft snapshot, whose revisions were never published here. No watcher loses its
     /// position. Returns the watchers that were synced and may now have events to pull.
     pub fn reset(&mut self, store: &Store) -> Vec<WatcherId> {

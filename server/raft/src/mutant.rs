@@ -266,6 +266,7 @@ mutant_table! {
     RelayWithoutAgreement, "relay-without-agreement", "routes are used although a member does not support relaying";
     RelayHidesStepDown, "relay-hides-step-down", "followers ignore a leader's report that it has stepped down";
     RelayIsRemoved, "relay-is-removed", "a member can be removed although the quorum needs it as a relay";
+    TopOutlivesRole, "top-outlives-role", "`top` responds to a user who has lost the root role during its interval";
 }
 
 /// The set of mutants enabled in one member. Without the `mutants` feature, this type has no size.

@@ -114,6 +114,9 @@ pub struct Config {
     /// While this member cannot connect to a peer, use a connection that the peer has opened, or relay messages through
     /// other members.
     pub peer_indirect_paths: bool,
+    /// The key prefixes whose children get their own series in the metrics. `None` means `/registry/`, whose children
+    /// are then named only while authentication is disabled.
+    pub metrics_key_prefixes: Option<Vec<String>>,
     /// HTTP/2 streams per client connection.
     pub max_concurrent_streams: u32,
     /// The interval at which the server pings idle clients; zero means two hours.
@@ -256,6 +259,7 @@ impl Default for Config {
             watch_progress_notify_interval: Duration::from_secs(600),
             socket_reuse_port: false,
             peer_indirect_paths: true,
+            metrics_key_prefixes: None,
             max_concurrent_streams: u32::MAX,
             grpc_keepalive_interval: Duration::from_secs(7200),
             grpc_keepalive_timeout: Duration::from_secs(20),

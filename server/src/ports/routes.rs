@@ -9,6 +9,7 @@ use evenkeel_proto::etcdserverpb::kv_server::KvServer;
 use evenkeel_proto::etcdserverpb::lease_server::LeaseServer;
 use evenkeel_proto::etcdserverpb::maintenance_server::MaintenanceServer;
 use evenkeel_proto::health::health_server::HealthServer;
+use evenkeel_proto::top::top_server::TopServer;
 use tonic::Status;
 
 use crate::service::Services;
@@ -67,6 +68,7 @@ impl Router for ClientRoutes {
             "etcdserverpb.Cluster" => to!(ClusterServer, cluster),
             "etcdserverpb.Auth" => to!(AuthServer, auth),
             "grpc.health.v1.Health" => to!(HealthServer, health),
+            "evenkeel.top.Top" => to!(TopServer, top),
             "etcdserverpb.Watch" | "v3lockpb.Lock" | "v3electionpb.Election" => {
                 Route::Refused(generated::unknown_method(&path))
             }

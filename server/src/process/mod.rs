@@ -78,6 +78,9 @@ pub fn main() -> ExitCode {
     if arguments.first().is_some_and(|first| first == "util") {
         return util::main("evenkeel util", std::env::args_os().skip(1));
     }
+    if arguments.first().is_some_and(|first| first == "top") {
+        return util::main("evenkeel", std::env::args_os());
+    }
     if arguments.first().is_some_and(|first| first == "grpc-proxy" || first == "gateway") {
         return proxies::main(std::env::args_os());
     }

@@ -19,8 +19,10 @@ use super::middleware::relay;
 use super::middleware::relay::{Relay, forward_to_leader};
 use super::middleware::rpc;
 use super::middleware::rpc::{Gate, Method, ResponseStream};
+use super::middleware::stats::Counted;
 use super::range_stream::RangeStream;
 use super::sorted_stream::SortedStream;
+use super::top::traffic::Traffic;
 use crate::cluster::space_alarm::SpaceAlarm;
 use crate::consensus::waiters::Reply;
 use crate::consensus::{Consensus, Prepared};
@@ -80,12 +82,18 @@ pub struct KvService {
     gate: Arc<Gate>,
     relay: Arc<Relay>,
     long_reads: Arc<LongReads>,
+    traffic: Arc<Traffic>,
     /// The duration histograms of failed and of successful range requests, in that order.
     range_duration: [prometheus::Histogram; 2],
 }
 
 impl KvService {
-    pub(super) fn new(parts: &Dependencies<'_>, gate: &Arc<Gate>, relay: &Arc<Relay>) -> KvService {
+    pub(super) fn new(
+        parts: &Dependencies<'_>,
+        gate: &Arc<Gate>,
+        relay: &Arc<Relay>,
+        traffic: &Arc<Traffic>,
+    ) -> KvService {
         KvService {
             context: parts.context.clone(),
             shared: parts.shared.clone(),
@@ -94,6 +102,7 @@ impl KvService {
             gate: gate.clone(),
             relay: relay.clone(),
             long_reads: Arc::new(LongReads::new(parts.context, parts.shared)),
+            traffic: traffic.clone(),
             range_duration: ["false", "true"]
                 .map(|success| parts.context.metrics.range_duration.with_label_values(&[success])),
         }
@@ -178,8 +187,13 @@ impl KvService {
             RangeStream::check(&query)?;
             self.barrier(request.serializable).await?;
             self.context.metrics.ranges.inc();
+            let (traffic, caller, info) = (self.traffic.clone(), client.caller.clone(), call_info.clone());
+            let key = request.key.clone();
+            traffic.of(&caller, &info).read(&key, 0);
             let asked = (client.caller, request);
-            Ok(RangeStream::new(&self.context, &self.shared, &self.consensus, &call_info.allowance, query, asked))
+            let source =
+                RangeStream::new(&self.context, &self.shared, &self.consensus, &call_info.allowance, query, asked);
+            Ok(rpc::Inspected(source, move |piece: &Encoded| traffic.of(&caller, &info).sent(&key, piece.shared.len())))
         });
         opened.await
     }
@@ -198,6 +212,7 @@ impl KvService {
         caller: Caller,
         call_info: &CallInfo,
     ) -> impl Future<Output = Result<Responded<pb::PutResponse>, Status>> {
+        self.traffic.of(&caller, call_info).write(&request.key, &request.value);
         let request = Store::check_put(&from_wire::put(&request, &from_wire::unplaced)).map(|()| {
             self.consensus.prepare(&caller, pb::InternalRaftRequest { put: Some(request), ..Default::default() })
         });
@@ -219,6 +234,7 @@ impl KvService {
         caller: Caller,
         call_info: &CallInfo,
     ) -> Result<Responded<pb::DeleteRangeResponse>, Status> {
+        self.traffic.of(&caller, call_info).write(&request.key, &[]);
         let delete = from_wire::delete_range(&request);
         Store::check_delete(&delete).map_err(RequestError::from)?;
         let bytes = if delete.prev_kv { self.demand(call_info).deleted(&delete.interval).bytes() } else { 0 };
@@ -241,10 +257,18 @@ impl KvService {
         call_info: &CallInfo,
     ) -> Result<Responded<pb::TxnResponse>, Status> {
         let txn = from_wire::validate_txn(&mut request, self.context.config.max_txn_ops).map_err(RequestError::from)?;
+        let traffic = self.traffic.of(&caller, call_info);
+        let first_key = traffic.txn(&request);
+        let count_rows = |responded: &Responded<pb::TxnResponse>| match (&first_key, responded) {
+            (Some(key), Responded::Built(built)) => traffic.sent(key, built.len),
+            (Some(key), Responded::Message(message)) if 0 < message.rows() => traffic.sent(key, message.encoded_len()),
+            _ => {}
+        };
         // The read-only path and the warm-up are boxed, so that they do not enlarge the future of every update.
         if txn.is_read_only() {
             return Box::pin(self.timed(RequestKind::ReadonlyTxn, self.read_txn(&request, &txn, &caller, call_info)))
-                .await;
+                .await
+                .inspect(count_rows);
         }
         let bytes = self.demand(call_info).txn(&txn).bytes();
         let memory = call_info.allowance.rows(&self.context, bytes).await?;
@@ -255,11 +279,9 @@ impl KvService {
         let request =
             self.consensus.prepare(&caller, pb::InternalRaftRequest { txn: Some(request), ..Default::default() });
         let found = self.write(&request, memory).await?;
-        Ok(if found.is_small() {
-            self.small_txn(&found).await?
-        } else {
-            self.built_for_write(found, call_info).await?
-        })
+        let responded =
+            if found.is_small() { self.small_txn(&found).await } else { self.built_for_write(found, call_info).await };
+        Ok(responded.inspect(count_rows)?)
     }
 
     /// Serves a read-only transaction. If a value is freed or moved during the read, the read is retried once on the

@@ -25,6 +25,7 @@ mod range_stream;
 pub mod reachability;
 mod resources;
 mod sorted_stream;
+pub mod top;
 mod watch;
 
 #[cfg(all(test, not(madsim)))]
@@ -58,6 +59,7 @@ pub use kv::KvService;
 pub use lease::LeaseService;
 pub use maintenance::MaintenanceService;
 pub use peers::PeerService;
+pub use top::TopService;
 pub use watch::WatchService;
 
 /// The components that the services depend on. Each service keeps the handles that it needs.
@@ -109,6 +111,8 @@ pub struct Services {
     pub peers: Arc<PeerService>,
     /// Supplies the data for the plain HTTP endpoints.
     pub inspector: Arc<Inspector>,
+    /// The service behind `evenkeel top`.
+    pub top: TopService,
     /// The state of the Lock and Election services.
     concurrency: Concurrency,
     gate: Arc<Gate>,
@@ -120,8 +124,10 @@ impl Services {
     pub fn new(parts: &Dependencies<'_>) -> Services {
         resources::track(parts);
         let (gate, relay) = (Arc::new(Gate::new(parts)), Arc::new(Relay::new(parts)));
+        let top = TopService::new(parts, &gate);
         Services {
-            kv: KvService::new(parts, &gate, &relay),
+            kv: KvService::new(parts, &gate, &relay, &top.traffic),
+            top,
             watch: WatchService::new(parts, &gate),
             lease: LeaseService::new(parts, &gate, &relay),
             cluster: ClusterService::new(parts, &gate),

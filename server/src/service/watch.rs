@@ -24,7 +24,7 @@ use crate::member::budget::WatchCharge;
 use crate::metrics::limits::WATCH_STREAM_BYTES;
 use crate::state::auth::needs::StreamOfRequests;
 use crate::state::shared::Shared;
-use crate::transport::CallInfo;
+use crate::transport::{CallInfo, ClientName};
 use crate::watch::hub::Hub;
 use crate::watch::hub::feed::Feed;
 use crate::watch::response::Response;
@@ -95,10 +95,12 @@ impl WatchService {
         };
         let memory = self.context.budget.try_charge_watch(WATCH_STREAM_BYTES);
         let memory = memory.ok_or_else(|| Status::resource_exhausted(NO_MEMORY))?;
+        let stream = self.stream(call_info);
+        stream.name_client(ClientName::new(&client.caller, call_info));
         Ok(WatchSource {
             requests: Some(requests),
             ending,
-            stream: self.stream(call_info),
+            stream,
             gate: self.gate.clone(),
             client,
             _permit: permit,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use evenkeel_auth::Caller;
 use tonic::{Extensions, Request};
 
 use super::ResponseAllowance;
@@ -16,6 +17,31 @@ pub struct Origin {
     pub address: Option<IpAddr>,
     /// The common name in the verified client certificate.
     pub name: Option<Arc<str>>,
+}
+
+/// How a client is shown to operators. It has no port, because one program often has many connections.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ClientName {
+    /// The user, or else the common name in the client certificate.
+    name: Option<Arc<str>>,
+    address: Option<IpAddr>,
+}
+
+impl ClientName {
+    pub(crate) fn new(caller: &Caller, call_info: &CallInfo) -> ClientName {
+        let name = if let Caller::User(name, _) = caller { Some(name) } else { call_info.certified() };
+        ClientName { name: name.cloned(), address: call_info.remote.map(|remote| remote.ip().to_canonical()) }
+    }
+}
+
+impl std::fmt::Display for ClientName {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.name.iter().try_for_each(|name| write!(f, "{name}@"))?;
+        match self.address {
+            Some(address) => address.fmt(f),
+            None => f.write_str("local"),
+        }
+    }
 }
 
 /// The values of [`CallInfo::METADATA`].

@@ -28,5 +28,6 @@ pub mod tls;
 #[cfg(not(madsim))]
 pub mod websocket;
 
+pub(crate) use call_info::ClientName;
 pub use call_info::{CallInfo, Origin};
 pub use response_allowance::ResponseAllowance;

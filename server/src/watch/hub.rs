@@ -28,8 +28,10 @@ use crate::config::WatchLimits;
 use crate::config::capacity::Capacity;
 use crate::env::{Clock, block_in_place};
 use crate::member::resources::Usage;
+use crate::transport::ClientName;
 use crate::util::lock;
 
+mod census;
 pub mod feed;
 #[cfg(feature = "mutants")]
 mod mutants;
@@ -77,6 +79,7 @@ struct Stream {
     signal: Arc<Signal>,
     /// Set when the stream first delegates to the fast path.
     subscription: Option<feed::Subscription>,
+    client: ClientName,
 }
 
 impl Stream {

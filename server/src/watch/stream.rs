@@ -34,6 +34,7 @@ use crate::member::budget::{Account, Pool, Reservation, UNRESERVED_BYTES, WatchC
 use crate::member::{Context, failpoint};
 use crate::metrics::limits::WATCHER_BYTES;
 use crate::state::shared::Shared;
+use crate::transport::ClientName;
 use crate::util::random::RandomPurpose;
 
 /// The watch ID of responses that concern no watcher, or all watchers of the stream.
@@ -150,6 +151,11 @@ impl WatchStream {
             consensus: consensus.clone(),
             hub: hub.clone(),
         }
+    }
+
+    /// Records which client the stream belongs to.
+    pub(crate) fn name_client(&self, client: ClientName) {
+        self.hub.name_client(self.hub_stream, client);
     }
 
     /// Returns true on every second call, so that requests and events alternate.

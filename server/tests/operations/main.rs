@@ -10,4 +10,5 @@ mod membership;
 mod released;
 #[path = "../support/mod.rs"]
 mod support;
+mod top;
 mod versions;

@@ -11,10 +11,10 @@ use tonic::{Request, Status, Streaming};
 
 use super::TIMEOUT;
 
-/// Every call that a client may know, by name.
+/// Every call that a client of etcd may know, by name.
 pub static METHODS: LazyLock<Vec<(String, MethodDescriptor)>> = LazyLock::new(|| {
     let pool = DescriptorPool::decode(evenkeel_proto::DESCRIPTORS).unwrap();
-    let services: Vec<_> = pool.services().filter(|service| service.package_name() != "evenkeel.peer").collect();
+    let services: Vec<_> = pool.services().filter(|service| !service.package_name().starts_with("evenkeel.")).collect();
     let methods = services.iter().flat_map(|service| service.methods());
     methods.map(|method| (format!("{}/{}", method.parent_service().name(), method.name()), method)).collect()
 });

@@ -88,6 +88,7 @@ const DETECTIONS: &[(Mutant, u64, &str)] = &[
     (Mutant::RelayWithoutAgreement, 190, "single fault: no message is relayed"),
     (Mutant::RelayHidesStepDown, 130, "single fault: an election follows the step-down at once"),
     (Mutant::RelayIsRemoved, 160, "single fault: the removal is rejected"),
+    (Mutant::TopOutlivesRole, 49, "recovery"),
 ];
 
 /// Returns the first seed to try and the check that must fail, if the gate must detect this mutant.

@@ -130,6 +130,7 @@ pub const CATALOG: &[MutantInfo] = &[
     own(Mutant::RelayWithoutAgreement),
     own(Mutant::RelayHidesStepDown),
     own(Mutant::RelayIsRemoved),
+    own(Mutant::TopOutlivesRole),
     own(Mutant::BackupPassedByCompaction),
     own(Mutant::BackupWithoutDeletions),
     own(Mutant::ReadWithoutConfirm),

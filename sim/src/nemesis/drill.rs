@@ -15,6 +15,7 @@ mod lost_entries;
 mod members;
 mod memory;
 mod requests;
+mod top;
 
 use std::fmt::{Debug, Display};
 use std::ops::RangeBounds;

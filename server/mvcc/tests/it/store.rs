@@ -91,6 +91,13 @@ impl Pair {
         let value_bytes =
             |row: &VersionRow| if let VersionKind::Put(value) = row.kind { u64::from(value.len) } else { 0 };
         assert_eq!(usage.value_bytes, rows.iter().map(value_bytes).sum::<u64>());
+        let mut by_key = [0; 3];
+        store.each_key_usage(b"", |_, key| {
+            let keys = u64::from(key.current_bytes.is_some());
+            let more = [keys, keys + key.history_versions, key.current_bytes.unwrap_or(0) + key.history_bytes];
+            by_key.iter_mut().zip(more).for_each(|(sum, more)| *sum += more);
+        });
+        assert_eq!(by_key, [store.key_count(), usage.versions, store.live_bytes()]);
         let leases =
             store.leases().map(|(id, lease)| (id, (lease.ttl_seconds, lease.remaining_seconds, lease.granted_at)));
         assert!(leases.eq(model.leases.iter().map(|(id, lease)| (*id, *lease))));

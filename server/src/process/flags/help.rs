@@ -13,6 +13,9 @@ Usage:
   evenkeel util snapshot status|restore FILE
     Verify a snapshot file, or restore it to a new data directory. See `evenkeel util --help` for more commands.
 
+  evenkeel top [flags]
+    Show which key prefixes fill the store of a running cluster, and who causes its load. See `evenkeel top --help`.
+
   evenkeel grpc-proxy start [flags]
     Start a gRPC proxy, which coalesces watches. See `evenkeel grpc-proxy start --help`.
 

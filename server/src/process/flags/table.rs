@@ -235,6 +235,7 @@ const AUTH: &[Flag] = &[
 const MONITORING: &[Flag] = &[
     flag("enable-pprof", Bool, "false", Noop("Evenkeel has no Go runtime to profile; use perf"), "Serve Go profiling data at /debug/pprof."),
     flag("metrics", Text, "basic", Used, "Level of detail of the metrics: basic, or extensive to add a latency histogram for each gRPC method."),
+    flag("metrics-key-prefixes", Text, "auto", Own, "Comma-separated key prefixes whose children get size and rate metrics. Anyone who can read the metrics sees the children's names. auto means /registry/, without names while authentication is enabled. An empty value disables these metrics."),
     flag("listen-metrics-urls", Text, "", Used, "Comma-separated additional URLs to listen on that serve only the metrics and health endpoints."),
     flag("warning-apply-duration", Duration, "100ms", Used, "Log a warning when applying a request takes longer than this duration."),
     flag("warning-unary-request-duration", Duration, "300ms", Used, "Log a warning when a unary request takes longer than this duration."),

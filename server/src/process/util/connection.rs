@@ -1,6 +1,12 @@
 //! The flags of the commands that connect to a running cluster.
 
+use std::time::Duration;
+
 use evenkeel::config::tls::KeyFiles;
+use evenkeel_client::{Client, ConnectOptions, TlsOptions};
+
+/// Parts of etcd's errors which mean that the cluster could not be examined with these credentials.
+const NEEDS_LOGIN: [&str; 3] = ["user name is empty", "user name not found", "permission denied"];
 
 /// As with etcdctl, each of these flags can also be given as a variable, such as ETCDCTL_CACERT.
 #[derive(clap::Args)]
@@ -40,5 +46,42 @@ impl Connection {
             (None, None) => Ok(None),
             _ => Err("--cert and --key must be set together".into()),
         }
+    }
+}
+
+/// The credentials for a cluster with authentication.
+#[derive(clap::Args)]
+pub struct Login {
+    /// A user with the root role, as NAME:PASSWORD or as NAME with --password.
+    #[arg(long)]
+    user: Option<String>,
+    /// The password of the user.
+    #[arg(long)]
+    password: Option<String>,
+}
+
+impl Login {
+    /// Returns whether this error means that the credentials are missing or insufficient.
+    pub fn is_needed(error: &str) -> bool {
+        NEEDS_LOGIN.iter().any(|text| error.contains(text))
+    }
+
+    /// Connects and logs in. `timeout` applies to each request.
+    pub async fn connect(&self, connection: &Connection, timeout: Duration) -> Result<Client, String> {
+        let mut options = ConnectOptions::new().with_timeout(timeout);
+        let mut tls = connection.ca_file().map(|path| TlsOptions::new().ca_file(path));
+        if let Some(identity) = connection.identity()? {
+            tls = Some(tls.unwrap_or_default().identity_files(identity.cert, identity.key));
+        }
+        options = tls.into_iter().fold(options, ConnectOptions::with_tls);
+        if let Some(user) = setting(&self.user, "USER") {
+            let password = setting(&self.password, "PASSWORD");
+            let login = password.as_deref().map(|password| (&*user, password)).or(user.split_once(':'));
+            let (name, password) = login.ok_or("--user needs a password: write NAME:PASSWORD, or set --password")?;
+            options = options.with_user(name, password);
+        }
+        let endpoints = connection.endpoints();
+        let client = Client::connect(&endpoints, Some(options)).await;
+        client.map_err(|error| format!("cannot connect to {}: {error}", endpoints.join(",")))
     }
 }

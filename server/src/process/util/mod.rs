@@ -18,6 +18,7 @@ mod reachability;
 mod restore;
 mod status;
 mod table;
+mod top;
 mod wal;
 
 use std::ffi::OsString;
@@ -94,6 +95,9 @@ enum Command {
     /// Print which members of a running cluster reach each other directly, through other members or not at all. Exits
     /// with status 1 unless all links are direct.
     Reachability(connection::Connection),
+    /// Show which key prefixes fill the store of a running cluster, which prefixes, clients and keys cause its load, and
+    /// how far its watchers lag. With authentication, this needs the root role.
+    Top(Box<top::Top>),
     /// Print the hash of a snapshot file's key-value history, as `etcdctl endpoint hashkv` does for a member. Needs
     /// about as much memory as the size of the file.
     Hashkv {
@@ -195,6 +199,7 @@ async fn run(command: Command, called: &'static str, format: status::Format) -> 
         Command::PrepareImport(prepare) => prepare.run().await,
         Command::ExportEtcd(dir) => export::run(dir.path()).await,
         Command::Reachability(connection) => reachability::run(&connection, format).await,
+        Command::Top(top) => top.run(format).await,
         Command::Hashkv { file, rev } => status::print_hash(&file, rev, format).await,
         Command::Defrag { data_dir } => {
             let shown = data_dir.display();

@@ -79,6 +79,7 @@ impl KvService {
                 (self.ranged(&asked).await, Some(began))
             }
         };
+        self.traffic.of(&caller, call_info).read(&request.key, answer.as_ref().map_or(0, |built| built.len));
         let now = self.context.now();
         if let Some(began) = began {
             self.range_duration[usize::from(answer.is_ok())].observe(now.saturating_sub(began).as_secs_f64());

@@ -294,6 +294,17 @@ pub(in crate::service) trait Source: Send + 'static {
     fn next(&mut self) -> impl Future<Output = Result<Option<Self::Answer>, Status>> + Send;
 }
 
+/// A source whose responses are shown to a function before they are sent.
+pub(in crate::service) struct Inspected<S, F>(pub S, pub F);
+
+impl<S: Source, F: FnMut(&S::Answer) + Send + 'static> Source for Inspected<S, F> {
+    type Answer = S::Answer;
+
+    async fn next(&mut self) -> Result<Option<S::Answer>, Status> {
+        Ok(self.0.next().await?.inspect(&mut self.1))
+    }
+}
+
 /// The response stream that is passed to the transport.
 pub(in crate::service) type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 

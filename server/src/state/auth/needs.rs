@@ -5,7 +5,7 @@
 
 use evenkeel_auth::{Keys, Operation};
 use evenkeel_proto::store::membership_change::Change;
-use evenkeel_proto::{etcdserverpb as pb, health, v3electionpb, v3lockpb};
+use evenkeel_proto::{etcdserverpb as pb, health, top, v3electionpb, v3lockpb};
 use pb::request_op::Request as Op;
 
 /// A client request that can be authorized.
@@ -29,7 +29,7 @@ always!(Named: pb::StatusRequest, pb::MemberListRequest, pb::LeaseGrantRequest);
 always!(ShowLeases: pb::LeaseLeasesRequest);
 always!(Admin:
     pb::CompactionRequest, pb::DefragmentRequest, pb::HashRequest, pb::HashKvRequest, pb::SnapshotRequest,
-    pb::MoveLeaderRequest, pb::DowngradeRequest,
+    pb::MoveLeaderRequest, pb::DowngradeRequest, top::SampleRequest,
     pb::MemberAddRequest, pb::MemberRemoveRequest, pb::MemberUpdateRequest, pb::MemberPromoteRequest, Change,
     pb::AuthEnableRequest, pb::AuthDisableRequest,
     pb::AuthUserAddRequest, pb::AuthUserListRequest, pb::AuthUserDeleteRequest, pb::AuthUserChangePasswordRequest,

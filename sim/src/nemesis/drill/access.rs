@@ -191,7 +191,7 @@ pub async fn restricted_user(side: &SideCluster<'_>) -> Result<(), String> {
         // The user may have revoked it already.
         _ = root.lease_revoke(lease).await;
     }
-    Ok(())
+    super::top::needs_root(&cluster, &root, (USER, &user)).await
 }
 
 /// Use extends a simple token, but not a JWT. A new password invalidates both, and the client library replaces them.

@@ -18,7 +18,7 @@ use crate::nemesis::side_cluster::SideCluster;
 const PUTS: &str = "etcd_mvcc_put_total";
 const RANGES: &str = "etcd_mvcc_range_total";
 
-/// A client sends random requests, and the metrics must count exactly those.
+/// A client sends random requests, and the metrics and `top` must count exactly those.
 pub async fn mixed_load(side: &SideCluster<'_>) -> Result<(), String> {
     const REQUESTS: u64 = 60;
     /// The documented memory of a watch stream with one watcher.
@@ -87,7 +87,7 @@ pub async fn mixed_load(side: &SideCluster<'_>) -> Result<(), String> {
         ];
         cluster.await_metrics(0, &gauges).await?;
     }
-    Ok(())
+    super::top::counts_exactly(side, &cluster).await
 }
 
 /// A member with the default settings gets enough writes for two checkpoints within a second. It defers the second checkpoint,

@@ -15,13 +15,13 @@ use evenkeel::etcd_data::source::{Database, EtcdDirectory};
 use evenkeel::offline::Directory;
 use evenkeel::release::Release;
 use evenkeel::restore::{Options, restore};
-use evenkeel_client::{Client, ConnectOptions, TlsOptions};
+use evenkeel_client::Client;
 use evenkeel_storage::Disk;
 use evenkeel_storage::real::RealDisk;
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::connection::{Connection, setting};
+use super::connection::{Connection, Login};
 use super::status::{Format, keys_at, size};
 use super::table::{Align, printable, table};
 use crate::process::import::bulk;
@@ -37,20 +37,14 @@ const SWITCH_SECONDS: f64 = 1.0;
 const INDEX_PASSES: f64 = 3.0;
 /// The free space that an import needs besides that for the data: the current WAL segment, a spare and checkpoints.
 const SPARE_BYTES: u64 = 256 << 20;
-/// Parts of etcd's errors which mean that the cluster could not be examined with these credentials.
-const NEEDS_LOGIN: [&str; 3] = ["user name is empty", "user name not found", "permission denied"];
 
 /// As with etcdctl, each connection flag can also be given as a variable, such as ETCDCTL_CACERT.
 #[derive(clap::Args)]
 pub struct Preflight {
     #[command(flatten)]
     connection: Connection,
-    /// A user with the root role, as NAME:PASSWORD or as NAME with --password.
-    #[arg(long)]
-    user: Option<String>,
-    /// The password of the user.
-    #[arg(long)]
-    password: Option<String>,
+    #[command(flatten)]
+    login: Login,
     /// Path to the data directory of the etcd member on this machine, whose WAL and file system are then checked too.
     #[arg(long)]
     data_dir: Option<PathBuf>,
@@ -134,7 +128,7 @@ impl Preflight {
         if let Some(layout) = layout.as_ref().filter(|layout| !layout.is_etcds()) {
             return Err(format!("{} does not hold etcd's files; check --data-dir", layout.member.display()));
         }
-        let client = self.connect().await?;
+        let client = self.login.connect(&self.connection, TIMEOUT).await?;
         let parent = self.scratch_dir.clone().or_else(|| Some(layout.as_ref()?.member.parent()?.to_owned()));
         let scratch = parent.unwrap_or_else(std::env::temp_dir).join(format!("preflight-{}", std::process::id()));
         let listen = |kind| signal(kind).map_err(|error| format!("cannot listen for signals: {error}"));
@@ -154,31 +148,13 @@ impl Preflight {
             (Ok(_), None) => report
                 .differences
                 .push("No data directory was checked, so v2 keys would go unnoticed. Run this on each member, with --data-dir.".into()),
-            (Err(problem), _) if NEEDS_LOGIN.iter().any(|text| problem.contains(text)) => {
+            (Err(problem), _) if Login::is_needed(&problem) => {
                 return Err(format!("{problem}; set --user to a user with the root role"));
             }
             (Err(problem), _) => report.check("rehearsal", Err(problem)),
         }
         super::print(&report.render(format))?;
         if report.can_move() { Ok(()) } else { Err("this cluster cannot move to Evenkeel as it is".into()) }
-    }
-
-    async fn connect(&self) -> Result<Client, String> {
-        let mut options = ConnectOptions::new().with_timeout(TIMEOUT);
-        let mut tls = self.connection.ca_file().map(|path| TlsOptions::new().ca_file(path));
-        if let Some(identity) = self.connection.identity()? {
-            tls = Some(tls.unwrap_or_default().identity_files(identity.cert, identity.key));
-        }
-        options = tls.into_iter().fold(options, ConnectOptions::with_tls);
-        if let Some(user) = setting(&self.user, "USER") {
-            let password = setting(&self.password, "PASSWORD");
-            let login = password.as_deref().map(|password| (&*user, password)).or(user.split_once(':'));
-            let (name, password) = login.ok_or("--user needs a password: write NAME:PASSWORD, or set --password")?;
-            options = options.with_user(name, password);
-        }
-        let endpoints = self.connection.endpoints();
-        let client = Client::connect(&endpoints, Some(options)).await;
-        client.map_err(|error| format!("cannot connect to {}: {error}", endpoints.join(",")))
     }
 }
 

@@ -1,0 +1,145 @@
+//! Sums by name in bounded memory, and the grouping of keys into prefixes.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use evenkeel_proto::top::{self, Row};
+
+/// The number of rows that a table keeps. It holds at most twice as many between two evictions.
+pub const ROWS_MAX: usize = 256;
+/// Longer names are truncated.
+pub const NAME_BYTES_MAX: usize = 256;
+/// When rows are ranked, an operation or a watcher counts as much as this many bytes.
+const OPERATION_BYTES: u64 = 4 << 10;
+
+/// Rows by name. When there are too many, the smallest are added to `other`, so the total is always exact. A name that
+/// returns after its eviction starts from zero again.
+#[derive(Clone, Default)]
+pub struct Table {
+    rows: BTreeMap<Bytes, Row>,
+    other: Row,
+}
+
+/// Adds the numbers of `more` to `sum`. The lag is the larger of the two.
+pub fn add(sum: &mut Row, more: &Row) {
+    macro_rules! add {
+        ($($field:ident),*) => { $(sum.$field = sum.$field.saturating_add(more.$field);)* };
+    }
+    add!(keys, bytes, history_versions, history_bytes, reads, writes, received_bytes, sent_bytes, watchers);
+    sum.watch_lag = sum.watch_lag.max(more.watch_lag);
+}
+
+fn weight(row: &Row) -> u64 {
+    let operations = [row.reads, row.writes, row.watchers, row.watch_lag].map(|it| it.saturating_mul(OPERATION_BYTES));
+    let bytes = [row.bytes, row.history_bytes, row.received_bytes, row.sent_bytes];
+    operations.into_iter().chain(bytes).fold(0, u64::saturating_add)
+}
+
+impl Table {
+    /// Adds `more` to the row with this name.
+    pub fn add(&mut self, name: &[u8], more: &Row) {
+        let name = &name[..name.len().min(NAME_BYTES_MAX)];
+        if let Some(row) = self.rows.get_mut(name) {
+            return add(row, more);
+        }
+        if 2 * ROWS_MAX <= self.rows.len() {
+            self.evict();
+        }
+        self.rows.insert(Bytes::copy_from_slice(name), Row { name: Bytes::new(), ..*more });
+    }
+
+    /// Adds all rows of another table.
+    pub fn merge(&mut self, table: &top::Table) {
+        table.rows.iter().for_each(|row| self.add(&row.name, row));
+        table.other.iter().for_each(|other| add(&mut self.other, other));
+    }
+
+    fn evict(&mut self) {
+        let mut weights = Vec::from_iter(self.rows.values().map(weight));
+        let (heavier, &mut least, _) = weights.select_nth_unstable_by_key(ROWS_MAX - 1, |weight| Reverse(*weight));
+        let mut ties = 1 + heavier.iter().filter(|weight| **weight == least).count();
+        self.rows.retain(|_, row| {
+            let is_kept = least < weight(row) || least == weight(row) && 0 < ties;
+            ties -= usize::from(is_kept && least == weight(row));
+            if !is_kept {
+                add(&mut self.other, row);
+            }
+            is_kept
+        });
+    }
+
+    /// Returns the `most` largest rows in descending order, and the sum of the rest.
+    pub fn finish(self, most: usize) -> top::Table {
+        let Table { rows, mut other } = self;
+        let mut rows = Vec::from_iter(rows.into_iter().map(|(name, row)| Row { name, ..row }));
+        rows.sort_by_key(|row| Reverse(weight(row)));
+        rows.drain(most.min(rows.len())..).for_each(|row| add(&mut other, &row));
+        top::Table { rows, other: Some(other) }
+    }
+}
+
+/// Which keys are reported, and how they are grouped.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Grouping {
+    pub prefix: Bytes,
+    pub depth: usize,
+}
+
+impl Grouping {
+    /// Returns the start of `key` up to the slash that ends the segment `depth` after the prefix, or up to its last
+    /// slash if it has fewer segments. Returns `None` if the key does not have the prefix.
+    pub fn group<'a>(&self, key: &'a [u8]) -> Option<&'a [u8]> {
+        let rest = key.strip_prefix(&self.prefix[..])?;
+        let (mut end, mut segments) = (0, 0);
+        for (at, _) in rest.iter().enumerate().take(NAME_BYTES_MAX).filter(|(_, byte)| **byte == b'/') {
+            // A leading slash ends no segment.
+            (end, segments) = (at + 1, segments + usize::from(0 < at));
+            if segments == self.depth {
+                break;
+            }
+        }
+        Some(&key[..self.prefix.len() + end])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_are_grouped_by_their_leading_segments() {
+        for (prefix, depth, key, expected) in [
+            ("", 2, "/registry/pods/default/web", Some("/registry/pods/")),
+            ("", 2, "/registry/pods/", Some("/registry/pods/")),
+            ("", 1, "/registry/pods/", Some("/registry/")),
+            ("", 2, "service/db/leader", Some("service/db/")),
+            ("", 2, "/registry/health", Some("/registry/")),
+            ("", 2, "/key", Some("/")),
+            ("", 2, "compact_rev_key", Some("")),
+            ("/registry/pods/", 1, "/registry/pods/default/web", Some("/registry/pods/default/")),
+            ("/registry/pods", 1, "/registry/pods/default/web", Some("/registry/pods/default/")),
+            ("/registry/pods/", 1, "/registry/nodes/a", None),
+        ] {
+            let grouping = Grouping { prefix: prefix.into(), depth };
+            assert_eq!(grouping.group(key.as_bytes()), expected.map(str::as_bytes), "{prefix} {depth} {key}");
+        }
+    }
+
+    #[test]
+    fn a_table_keeps_its_size_its_total_and_its_largest_rows() {
+        let (mut table, read) = (Table::default(), Row { reads: 1, ..Row::default() });
+        for number in 0..100_000 {
+            table.add(format!("{number:0300}").as_bytes(), &read);
+            table.add(format!("{number}").as_bytes(), &read);
+            if number % 50 == 0 {
+                table.add(b"hot", &read);
+            }
+            assert!(table.rows.len() <= 2 * ROWS_MAX);
+        }
+        let top::Table { rows, other } = table.finish(2);
+        let found = Vec::from_iter(rows.iter().map(|row| (row.name.len(), row.reads)));
+        assert_eq!(found, [(NAME_BYTES_MAX, 100_000), (3, 2_000)]);
+        assert_eq!(other.unwrap().reads, 100_000);
+    }
+}
