@@ -10,9 +10,9 @@ use crate::env::block_in_place;
 use crate::member::Context;
 use crate::state::shared::Shared;
 
-/// A scan is reused for this long for each stored version. It takes about 100 ns for each, so repeated scans use about
-/// half a percent of a core, however large the store is.
-const REUSE_PER_VERSION: Duration = Duration::from_micros(20);
+/// A scan is reused for this long for each stored version. It takes about 150 ns for each, so repeated scans use about
+/// a quarter of a percent of a core, however large the store is.
+const REUSE_PER_VERSION: Duration = Duration::from_micros(60);
 /// Scanning more versions than this takes a millisecond or longer.
 const QUICKLY_SCANNED_VERSIONS: u64 = 16_384;
 

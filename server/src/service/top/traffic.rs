@@ -21,7 +21,7 @@ use crate::transport::{CallInfo, ClientName};
 /// The maximum number of samples that a member takes at the same time.
 pub(super) const SAMPLES_MAX: usize = 8;
 /// So many operations are counted exactly after a sample has started.
-const EXACT_OPERATIONS: u64 = 8_192;
+const EXACT_OPERATIONS: u64 = 2_048;
 /// An operation with so many bytes is always counted, because a few of them can make up most of the traffic.
 const LARGE_BYTES: u64 = 32 << 10;
 
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_heavy_periodic_load_is_estimated_within_five_percent() {
+    fn a_heavy_periodic_load_is_estimated_within_ten_percent() {
         let (traffic, call_info) = (Traffic::new(Arc::new(PrefixMetrics::new(&[]))), CallInfo::default());
         let (sampling, call) = (traffic.start(all_keys()).unwrap(), traffic.of(&Caller::Nobody, &call_info));
         for number in 0..1_000_000 {
@@ -228,8 +228,8 @@ mod tests {
         let sample = sampling.finish();
         let rows = sample.prefixes.finish(3).rows;
         assert!(sample.is_estimate);
-        assert!(rows[0].name == "b/" && rows[0].reads.abs_diff(750_000) < 37_500, "{rows:?}");
-        assert!(rows[1].name == "a/" && rows[1].writes.abs_diff(250_000) < 12_500, "{rows:?}");
+        assert!(rows[0].name == "b/" && rows[0].reads.abs_diff(750_000) < 75_000, "{rows:?}");
+        assert!(rows[1].name == "a/" && rows[1].writes.abs_diff(250_000) < 25_000, "{rows:?}");
         assert_eq!((rows[2].reads, rows[2].sent_bytes), (1, 1 << 20));
     }
 
