@@ -31,7 +31,8 @@ function zoom(by, around = middle()) {
   look(around - (around - view.from) * by, around + (view.to - around) * by);
 }
 const pan = (share) => look(view.from + share * (view.to - view.from), view.to + share * (view.to - view.from));
-const lookAll = () => look(WHOLE[0], WHOLE[1]);
+// `look` reduces this to the run and its margins. Without them, the last events would lie on the edge, out of the pointer's reach.
+const lookAll = () => look(-WHOLE[1], 2 * WHOLE[1]);
 
 const FEWEST = 24;
 
