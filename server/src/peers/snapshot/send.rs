@@ -57,6 +57,8 @@ const PIECES_PER_SECOND_MIN: u64 = 4;
 const PIECE_BYTES_MIN: usize = 1024;
 /// The maximum number of records whose values are read in one batch.
 const RECORDS_MAX: usize = 256;
+/// The interval at which a long transfer logs its progress.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 /// The maximum time that a sender waits before it checks its leadership and its timeout again.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -225,6 +227,7 @@ impl Sender {
         let records = records::of(state, level);
         let mut stream = Stream::new(records, self.meta.index, piece_bytes);
         let began = self.context.now();
+        let mut report_at = began + PROGRESS_INTERVAL;
         loop {
             while self.window.has_room()
                 && let Some(piece) =
@@ -233,6 +236,11 @@ impl Sender {
                 self.window.push(piece);
             }
             let now = self.context.now();
+            if report_at <= now {
+                report_at = now + PROGRESS_INTERVAL;
+                let (bytes, store_bytes) = (stream.offset, state.store.live_bytes());
+                tracing::info!(remote_peer_id = %self.to, bytes, store_bytes, "still sending database snapshot");
+            }
             if self.heard + STALL_MAX <= now {
                 self.pause = SILENCE_PAUSE;
                 return Err(format!("the receiver acknowledged nothing new for {} s", STALL_MAX.as_secs()));
