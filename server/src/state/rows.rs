@@ -39,7 +39,7 @@ const LARGE_VALUE_BYTES: usize = 1_536;
 /// The bytes of large values to read before yielding to other tasks. This takes about a millisecond.
 const LARGE_BYTES_PER_TURN: usize = 2_560 << 10;
 /// After this many large values of one batch were not in the page cache, the others are not tried. A failed attempt
-/// starts a disk read, which takes ten times the CPU time of a successful one.
+/// starts a disk read, which belongs on the disk's threads.
 const MISSES_MAX: usize = 32;
 /// Large values that come from the disk are cached only if a batch has at most this many. More would only evict others.
 const CACHED_MISSES_MAX: usize = 16;

@@ -91,6 +91,29 @@ async fn a_report_says_so_if_the_other_members_cannot_be_discovered() {
 }
 
 #[tokio::test]
+async fn every_kind_of_read_counts_the_size_of_its_response() {
+    let cluster = Cluster::serving(1);
+    let endpoint = &cluster.nodes[0].endpoint;
+    let rpc = Rpc::to(endpoint);
+    // A transaction returns the small value as a message, and the large one in an encoded buffer.
+    for bytes in [1_000, 20_000] {
+        let key = format!("key: '/registry/{bytes}/k'");
+        rpc.ok("KV/Put", &format!("{key} value: '{}'", "v".repeat(bytes))).await;
+        let count = |name: &str| -> usize {
+            let series = format!("evenkeel_prefix_{name}_total{{prefix=\"/registry/{bytes}/\"}} ");
+            page(endpoint, "/metrics").lines().find_map(|line| line.strip_prefix(&series)).unwrap().parse().unwrap()
+        };
+        let txn = format!("success {{ request_range {{ {key} }} }}");
+        for (method, request) in [("KV/Range", &key), ("KV/RangeStream", &key), ("KV/Txn", &txn)] {
+            let (reads, sent) = (count("reads"), count("sent_bytes"));
+            rpc.ok(method, request).await;
+            assert_eq!(count("reads") - reads, 1, "{method}");
+            assert!((bytes..bytes + 200).contains(&(count("sent_bytes") - sent)), "{method} of {bytes} bytes");
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_watcher_that_does_not_read_shows_its_lag() {
     let cluster = Cluster::serving(1);
     let endpoint = &cluster.nodes[0].endpoint;

@@ -11,7 +11,7 @@ use evenkeel_storage::checkpoint::newest;
 use evenkeel_storage::real::{OpenError, RealDisk};
 use evenkeel_storage::{
     Batch, CheckpointHeader, CheckpointWriter, Disk, LogStart, OPEN_SEGMENTS_MAX, OpenMode, Purpose, ReadPriority,
-    Release, ValueLocation, ValueRequest, Wal, value_crc,
+    Release, ValueRequest, Wal, value_crc,
 };
 
 use crate::common::{IDENTITY, entry, options, payload, run};
@@ -74,6 +74,17 @@ fn assert_open_at_most(dir: &tempfile::TempDir, most: usize) {
     }
 }
 
+/// Returns whether this file system can read from the page cache without waiting. tmpfs, for example, may not.
+#[cfg(target_os = "linux")]
+fn supports_cached_reads(dir: &tempfile::TempDir) -> bool {
+    use rustix::io::{Errno, ReadWriteFlags, preadv2};
+    let path = dir.path().join("probe");
+    std::fs::write(&path, "x").unwrap();
+    let (file, mut byte) = (std::fs::File::open(path).unwrap(), [0]);
+    preadv2(file, &mut [std::io::IoSliceMut::new(&mut byte)], 0, ReadWriteFlags::NOWAIT) != Err(Errno::OPNOTSUPP)
+}
+
+#[cfg(target_os = "linux")]
 #[test]
 fn a_direct_read_appends_the_right_value_or_nothing() {
     let dir = tempfile::tempdir().unwrap();
@@ -85,7 +96,10 @@ fn a_direct_read_appends_the_right_value_or_nothing() {
             let mut out = b"head".to_vec();
             (wal.values().append_if_cached(wanted, &mut out), out)
         };
-        let elsewhere = |segment, offset| ValueRequest { place: ValueLocation { segment, offset, ..place }, ..right };
+        let elsewhere = |segment, offset| ValueRequest {
+            place: evenkeel_storage::ValueLocation { segment, offset, ..place },
+            ..right
+        };
         let wrong = [
             ValueRequest { crc: right.crc ^ 1, ..right },
             elsewhere(place.segment, place.offset + 1),
@@ -93,9 +107,12 @@ fn a_direct_read_appends_the_right_value_or_nothing() {
             elsewhere(place.segment + 9, place.offset),
         ];
         assert_eq!(wrong.map(appended), [(); 4].map(|()| (false, b"head".to_vec())));
-        // Whether this succeeds depends on the file system and on the disk's background work.
-        let (is_appended, out) = appended(right);
-        assert_eq!(out, [&b"head"[..], if is_appended { payload(&entries[0]) } else { &[] }].concat());
+        // An attempt can fail while the disk is busy with the next segment, or if the page has been evicted.
+        let (began, is_supported) = (std::time::Instant::now(), supports_cached_reads(&dir));
+        while is_supported && appended(right) != (true, [&b"head"[..], payload(&entries[0])].concat()) {
+            assert!(began.elapsed().as_secs() < 30, "the value is never read from the page cache");
+            wal.values().read(&[right], Purpose::Verify).await.pop().unwrap().unwrap();
+        }
     });
 }
 
