@@ -5,16 +5,21 @@
 
 mod access;
 mod audit;
+mod budget;
 mod cluster;
 mod connections;
 mod corruption;
 mod disk;
+mod import;
 mod leases;
 mod load;
 mod lost_entries;
 mod members;
 mod memory;
+mod proxy;
+mod replication;
 mod requests;
+mod slow_client;
 mod top;
 
 use std::fmt::{Debug, Display};
@@ -25,11 +30,12 @@ use evenkeel_check::suite::RECOVERY;
 use evenkeel_scenario::Word;
 use evenkeel_scenario::verb::{self, Incident};
 use futures_util::FutureExt;
+use tracing::Level;
 
 use super::recover::require;
 use super::side_cluster::SideCluster;
 use super::steps::Nemesis;
-use crate::observe::server_log::take_warnings;
+use crate::observe::server_log::take_messages;
 use crate::record::trace::Value;
 use crate::record::{DRILL_ACTION, DRILL_BEGINS, DRILL_FAILURE};
 
@@ -40,7 +46,7 @@ const WATCH: &str = "/etcdserverpb.Watch/Watch";
 impl Nemesis {
     pub(super) async fn drill(&self, step: &verb::Drill, id: &str) {
         let side = &SideCluster::new(self, id).await;
-        take_warnings();
+        take_messages(Level::WARN);
         log_action(side, DRILL_BEGINS);
         let drill = match step.incident {
             Incident::RolledBackQuorum => corruption::rolled_back_quorum(side).boxed(),
@@ -91,6 +97,28 @@ impl Nemesis {
             Incident::CorruptWal => lost_entries::corrupt_wal(side).boxed(),
             Incident::DataAudit => audit::data_audit(side).boxed(),
             Incident::TornWrite => lost_entries::torn_write(side).boxed(),
+            Incident::UnreadKinds => memory::unread_kinds(side).boxed(),
+            Incident::FullPool => budget::full_pool(side).boxed(),
+            Incident::CloggedWatches => budget::clogged_watches(side).boxed(),
+            Incident::RepeatedHeaders => connections::repeated_headers(side).boxed(),
+            Incident::ManyPrefixes => top::many_prefixes(side).boxed(),
+            Incident::LaggingFollower => replication::lagging_follower(side).boxed(),
+            Incident::HungLeader => replication::hung_leader(side).boxed(),
+            Incident::FullFollower => disk::full_follower(side).boxed(),
+            Incident::ManySegments => disk::many_segments(side).boxed(),
+            Incident::CorruptHeader => lost_entries::corrupt_header(side).boxed(),
+            Incident::NamespacedProxy => proxy::namespaced_proxy(side).boxed(),
+            Incident::ImportedLog => import::imported_log(side).boxed(),
+            Incident::RunningTransactions => memory::running_transactions(side).boxed(),
+            Incident::CrowdedBudget => budget::crowded_budget(side).boxed(),
+            Incident::DistantClient => budget::distant_client(side).boxed(),
+            Incident::InheritedLeases => leases::inherited_leases(side).boxed(),
+            Incident::RevokedWatch => access::revoked_watch(side).boxed(),
+            Incident::DivergedCheckpoint => corruption::diverged_checkpoint(side).boxed(),
+            Incident::DivergedLog => replication::diverged_log(side).boxed(),
+            Incident::RestartedSnapshot => replication::restarted_snapshot(side).boxed(),
+            Incident::ToleratedGarbage => disk::tolerated_garbage(side).boxed(),
+            Incident::WrongBackups => import::wrong_backups(side).boxed(),
         };
         let timeout = verb::Drill::TIMEOUT.to_std();
         let outcome = tokio::select! {
@@ -171,7 +199,7 @@ fn require_warning(parts: &[&str]) -> Result<(), String> {
 }
 
 fn require_warnings(expected: &[&[&str]]) -> Result<(), String> {
-    let warnings = take_warnings();
+    let warnings = take_messages(Level::WARN);
     expected.iter().try_for_each(|parts| {
         let is_logged = warnings.iter().any(|warning| parts.iter().all(|part| warning.contains(part)));
         require(is_logged, || format!("no warning contains {parts:?}; the last one is {:?}", warnings.last()))
@@ -180,6 +208,12 @@ fn require_warnings(expected: &[&[&str]]) -> Result<(), String> {
 
 /// Requires that no member has logged a warning with this text since the previous check of the warnings.
 fn require_no_warning(text: &str) -> Result<(), String> {
-    let found = take_warnings().into_iter().find(|warning| warning.contains(text));
+    let found = take_messages(Level::WARN).into_iter().find(|warning| warning.contains(text));
     found.map_or(Ok(()), |warning| Err(format!("a member logs a warning without a cause: {warning}")))
+}
+
+/// Requires that the members have logged so many messages with this text, at any level, since the previous check of the warnings.
+fn require_logged(text: &str, count: impl RangeBounds<usize> + Debug) -> Result<(), String> {
+    let found = take_messages(Level::INFO).iter().filter(|message| message.contains(text)).count();
+    require_within(&format!("the number of log messages with {text:?}"), found, count)
 }

@@ -61,7 +61,7 @@ impl Output for Image {
     }
 }
 
-async fn files_of(export: &Export) -> Result<BTreeMap<String, Bytes>, String> {
+pub(super) async fn files_of(export: &Export) -> Result<BTreeMap<String, Bytes>, String> {
     let mut image = Image::default();
     export.write(&mut image).await?;
     Ok(image.0.into_iter().map(|(path, bytes)| (path, bytes.into())).collect())
@@ -275,6 +275,10 @@ impl Conversion<'_> {
         let overwritten = self.draw("overwritten", first, first + export.entries.len() as u64);
         let stray =
             |index, term| messages::Entry { kind: messages::Entry::NORMAL, term, index, data: vec![0xee; 700].into() };
+        // etcd records a snapshot of its own after the entries that have arrived in the meantime.
+        let index = self.draw("snapshot", first - 1, stored.min(export.hard_state.commit));
+        let snapshot = export.entries.iter().find(|entry| entry.index == index);
+        let snapshot = snapshot.map(|entry| messages::SnapshotRecord { index, term: entry.term, conf_state: None });
         for mut entry in export.entries {
             if entry.index == overwritten {
                 (0..3).for_each(|ahead| wal.push(Record::ENTRY, &stray(entry.index + ahead, entry.term)));
@@ -284,6 +288,7 @@ impl Conversion<'_> {
             }
             wal.push(Record::ENTRY, &entry);
         }
+        snapshot.iter().for_each(|snapshot| wal.push(Record::SNAPSHOT, snapshot));
         wal.push(Record::STATE, &export.hard_state);
         if self.draw("torn", 0, 1) == 1 {
             let written = (wal.bytes.len() + 1).next_multiple_of(SECTOR);

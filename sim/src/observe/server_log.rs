@@ -20,13 +20,14 @@ struct ServerLog {
     run_log: RunLog,
     machines: Mutex<Vec<String>>,
     current: AtomicU64,
-    warnings: Mutex<VecDeque<String>>,
+    /// The newest messages of the machines outside the main cluster.
+    messages: Mutex<VecDeque<(Level, String)>>,
 }
 
 /// The ID of the spans that belong to no known machine.
 const UNKNOWN: u64 = u64::MAX;
-/// The maximum number of warnings that are kept.
-const WARNINGS_MAX: usize = 256;
+/// The maximum number of messages that are kept.
+const MESSAGES_MAX: usize = 1_024;
 
 /// Sends this thread's log messages to the trace from now on. Call this before the machines are created.
 pub fn capture(run_log: &RunLog) {
@@ -34,15 +35,18 @@ pub fn capture(run_log: &RunLog) {
         run_log: run_log.clone(),
         machines: Mutex::default(),
         current: AtomicU64::new(UNKNOWN),
-        warnings: Mutex::default(),
+        messages: Mutex::default(),
     };
     // The thread ends with the run.
     std::mem::forget(tracing::subscriber::set_default(log));
 }
 
-/// Returns the warnings and errors that the machines outside the main cluster have logged since the previous call.
-pub fn take_warnings() -> Vec<String> {
-    let take = |log: &ServerLog| log.warnings.lock().expect("one thread").drain(..).collect();
+/// Returns the messages of at least this severity that the machines outside the main cluster have logged since the previous call.
+pub fn take_messages(severity: Level) -> Vec<String> {
+    let take = |log: &ServerLog| {
+        let messages = std::mem::take(&mut *log.messages.lock().expect("one thread"));
+        messages.into_iter().filter(|(level, _)| *level <= severity).map(|(_, text)| text).collect()
+    };
     tracing::dispatcher::get_default(|dispatch| dispatch.downcast_ref().map(take)).expect("the log is captured")
 }
 
@@ -91,13 +95,15 @@ impl Subscriber for ServerLog {
         let (level, text) = (*event.metadata().level(), fields.message + &fields.others);
         self.run_log.aside("log", || json!({"machine": machine, "level": level.as_str(), "text": text}));
         let number = machine.as_ref().and_then(|name| name.strip_prefix('n')?.parse().ok());
-        if level <= Level::WARN && machine.as_ref().is_some_and(|name| name.starts_with(SIDE_MACHINE)) {
-            self.run_log.aside(SIDE_WARNING, || json!({"machine": machine, "text": text}));
-            let mut warnings = self.warnings.lock().expect("one thread");
-            if warnings.len() == WARNINGS_MAX {
-                warnings.pop_front();
+        if machine.as_ref().is_some_and(|name| name.starts_with(SIDE_MACHINE)) {
+            if level <= Level::WARN {
+                self.run_log.aside(SIDE_WARNING, || json!({"machine": machine, "text": text}));
             }
-            warnings.push_back(text.clone());
+            let mut messages = self.messages.lock().expect("one thread");
+            if messages.len() == MESSAGES_MAX {
+                messages.pop_front();
+            }
+            messages.push_back((level, text.clone()));
         }
         if level <= Level::WARN && self.run_log.wants(WARNING) {
             self.run_log.note_quietly(WARNING, number, Default::default());

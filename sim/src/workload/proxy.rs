@@ -23,9 +23,10 @@ const CONNECTION_BYTES: usize = 16 << 10;
 const BUDGET_BYTES: usize = 256 << 20;
 
 /// A running proxy.
-pub(super) struct Sidecar {
+pub(crate) struct Sidecar {
     /// The proxy's channel to the members.
     pub members: Channel,
+    pub proxy: Arc<Proxy>,
     listener: Arc<ListenerConfig>,
     /// Never set, because the proxy ends with its process.
     stop: watch::Sender<bool>,
@@ -33,14 +34,17 @@ pub(super) struct Sidecar {
 
 impl Sidecar {
     pub(super) fn start(urls: &[String], options: ConnectOptions, mutants: Mutants, time: &Time) -> Arc<Sidecar> {
-        let members = Channel::balanced(urls, options);
         let config = ProxyConfig { mutants, budget_bytes: BUDGET_BYTES, ..ProxyConfig::default() };
-        let listener = Proxy::new(config, members.clone(), Arc::new(RunClock(time.clone()))).listener();
-        Arc::new(Sidecar { members, listener: Arc::new(listener), stop: watch::Sender::new(false) })
+        Sidecar::new(config, Channel::balanced(urls, options), time)
+    }
+
+    pub(crate) fn new(config: ProxyConfig, members: Channel, time: &Time) -> Arc<Sidecar> {
+        let proxy = Proxy::new(config, members.clone(), Arc::new(RunClock(time.clone())));
+        Arc::new(Sidecar { members, listener: Arc::new(proxy.listener()), proxy, stop: watch::Sender::new(false) })
     }
 
     /// Returns a channel from one client to this proxy.
-    pub(super) fn channel(self: &Arc<Self>, options: ConnectOptions) -> Channel {
+    pub(crate) fn channel(self: &Arc<Self>, options: ConnectOptions) -> Channel {
         Channel::balanced(&["http://proxy:23790".to_owned()], options.with_connector(self.clone()))
     }
 }

@@ -138,6 +138,50 @@ words! {
         DataAudit = "data-audit",
         /// The only member loses power during a write.
         TornWrite = "torn-write",
+        /// A client leaves each kind of large response unread.
+        UnreadKinds = "unread-kinds",
+        /// Reads need more memory than their pool has.
+        FullPool = "full-pool",
+        /// Unread watch responses fill their connection.
+        CloggedWatches = "clogged-watches",
+        /// Headers repeat a large field of the dynamic table.
+        RepeatedHeaders = "repeated-headers",
+        /// The store has more prefixes than `top` and the metrics can list.
+        ManyPrefixes = "many-prefixes",
+        /// A follower is down until it needs a Raft snapshot.
+        LaggingFollower = "lagging-follower",
+        /// The leader's disk hangs after the last write has arrived.
+        HungLeader = "hung-leader",
+        /// A follower's WAL is full while authentication is enabled.
+        FullFollower = "full-follower",
+        /// The WAL has more segments than the process may open.
+        ManySegments = "many-segments",
+        /// A segment's header has a flipped bit.
+        CorruptHeader = "corrupt-header",
+        /// A proxy with a namespace registers itself, and reaches its memory budget.
+        NamespacedProxy = "namespaced-proxy",
+        /// etcd's log has entries that its database file lacks.
+        ImportedLog = "imported-log",
+        /// Transactions wait for a slow disk.
+        RunningTransactions = "running-transactions",
+        /// Connections fill the memory budget with unfinished requests.
+        CrowdedBudget = "crowded-budget",
+        /// A client with a long round trip sends large requests.
+        DistantClient = "distant-client",
+        /// A new leader takes over many leases after a downgrade.
+        InheritedLeases = "inherited-leases",
+        /// One of two watchers on a stream loses its permission.
+        RevokedWatch = "revoked-watch",
+        /// A follower restarts from a checkpoint of a diverged state.
+        DivergedCheckpoint = "diverged-checkpoint",
+        /// A former leader returns with many uncommitted entries.
+        DivergedLog = "diverged-log",
+        /// The leader changes during a Raft snapshot.
+        RestartedSnapshot = "restarted-snapshot",
+        /// A few segments are mostly dead, and then most are.
+        ToleratedGarbage = "tolerated-garbage",
+        /// An operator restores different, corrupt and foreign files.
+        WrongBackups = "wrong-backups",
     }
 }
 

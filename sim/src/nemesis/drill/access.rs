@@ -14,7 +14,8 @@ use evenkeel_client::{
 use evenkeel_proto::etcdserverpb as pb;
 
 use super::cluster::{DrillCluster, key};
-use super::{MustSucceed, require_equal, require_rejection, require_verdict, require_warning, require_within};
+use super::slow_client::watch;
+use super::{MustSucceed, WATCH, require_equal, require_rejection, require_verdict, require_warning, require_within};
 use crate::cluster::connection::ROOT;
 use crate::nemesis::recover::require;
 use crate::nemesis::side_cluster::SideCluster;
@@ -272,4 +273,30 @@ pub async fn failed_logins(side: &SideCluster<'_>) -> Result<(), String> {
     }
     cluster.start(1, |_| {}).await?;
     cluster.retry("a put with a quorum", || root.put("key", "", None)).await.map(drop)
+}
+
+/// A watcher whose permission is revoked is canceled at its next event. The other watchers of its stream continue.
+pub async fn revoked_watch(side: &SideCluster<'_>) -> Result<(), String> {
+    let cluster = DrillCluster::bootstrap(side, 1, |_| {}).await?;
+    let (root, revoked) = (secure(&cluster).await?, side.below("key", 2));
+    root.role_add("reader").await.must_succeed("`role add`")?;
+    root.user_grant_role(USER, "reader").await.must_succeed("`user grant-role`")?;
+    let user = cluster.client_with(0, |options| options.with_user(USER, PASSWORD));
+    let (requests, mut responses) = user.channel().stream(&Call::write(WATCH)).await.must_succeed("a watch stream")?;
+    let mut next = async || {
+        let response = cluster.promptly("the wait for a watch response", responses.message()).await?;
+        let pb::WatchResponse { watch_id, events, cancel_reason, .. } = response.ok_or("a watch stream ends")?;
+        Ok::<_, String>((watch_id as u64, events.len(), cancel_reason.contains(PermissionDenied.text())))
+    };
+    for number in 0..2 {
+        root.role_grant_permission("reader", Permission::read(key(number))).await.must_succeed("a grant")?;
+        requests.send(&watch(&key(number))).must_succeed("a watch request")?;
+        require_equal("the response to a new watch", next().await?, (number, 0, false))?;
+    }
+    root.role_revoke_permission("reader", key(revoked), None).await.must_succeed("`role revoke-permission`")?;
+    for (number, expected) in [(revoked, (revoked, 0, true)), (1 - revoked, (1 - revoked, 1, false))] {
+        root.put(key(number), "", None).await.must_succeed("a put")?;
+        require_equal("the watcher, the number of events and whether it is denied", next().await?, expected)?;
+    }
+    Ok(())
 }

@@ -6,11 +6,13 @@ use evenkeel_proto::mvccpb::KeyValue;
 use prost::Message;
 
 use super::cluster::{DrillCluster, key, value};
-use super::{MustSucceed, require_equal, require_no_warning};
+use super::{MustSucceed, require_equal, require_no_warning, require_within};
 use crate::nemesis::recover::require;
 use crate::nemesis::side_cluster::SideCluster;
 
 const KEYS: u64 = 4;
+/// The range of the memory that a recent event with a short key may need. Its values stay in the WAL.
+const EVENT_BYTES: std::ops::Range<u64> = 64..512;
 
 /// One revision, as etcd stores it. A deletion has only its key.
 struct Row {
@@ -57,18 +59,24 @@ pub async fn data_audit(side: &SideCluster<'_>) -> Result<(), String> {
             (kv.create_revision, kv.version) =
                 before.map_or((revision, 1), |row| (row.kv.create_revision, row.kv.version + 1));
             (kv.mod_revision, kv.lease) = (revision, lease * side.below("lease", 2) as i64);
-            kv.value = value(number).repeat(side.below("size", 3) as usize).into();
+            let repeats = [0, 1, side.below("size", 1_500) as usize][side.below("size", 3) as usize];
+            kv.value = value(number).repeat(repeats).into();
             let options = Some(PutOptions::new().with_lease(kv.lease));
             client.put(key(number), kv.value.to_vec(), options).await.must_succeed("a put")?;
         }
         history.push(Row { revision, kv });
     }
-    for compacted in [0, newest / 3, 2 * newest / 3] {
+    let (events, memory) = (history.len() as u64, cluster.metric(0, "evenkeel_memory_bytes{part=\"events\"")?);
+    require_within("the memory of the recent events", memory, events * EVENT_BYTES.start..events * EVENT_BYTES.end)?;
+    for (previous, compacted) in [(0, 0), (0, newest / 3), (newest / 3, 2 * newest / 3)] {
         if 0 < compacted {
             client
                 .compact(compacted, Some(CompactionOptions::new().with_physical()))
                 .await
                 .must_succeed("a compaction")?;
+            // The member remembers this hash from before the compaction, and computes it without reading the values.
+            let hash = client.hash_kv(compacted).await.must_succeed("HashKV")?.hash();
+            require_equal("the hash of a compaction", hash, hash_kv(&history, compacted, previous))?;
         }
         for revision in [compacted + 2 + side.below("revision", (newest - compacted - 2) as u64) as i64, newest] {
             let what = format!("the hash at revision {revision} with the compact revision {compacted}");
@@ -106,6 +114,8 @@ pub async fn data_audit(side: &SideCluster<'_>) -> Result<(), String> {
     let member = Some(AlarmOptions::new().with_member(cluster.id(0).0));
     let raised = client.alarm(AlarmAction::Activate, AlarmType::Nospace, member).await.must_succeed("an alarm")?;
     require_current("an alarm", true, raised.header())?;
+    let alarms = Vec::from_iter(raised.alarms().iter().map(|alarm| (alarm.member_id(), alarm.alarm())));
+    require_equal("the response to an alarm", alarms, vec![(cluster.id(0).0, AlarmType::Nospace)])?;
 
     let (version, _) = cluster.backup(0).await.must_succeed("a backup")?;
     require_equal("the storage version of a backup", &version[..], "3.7.0")?;

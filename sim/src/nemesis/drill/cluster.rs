@@ -254,17 +254,24 @@ impl<'a> DrillCluster<'a> {
         checkpoints.for_each(|(file, len)| _ = self.disk(member).rot(&file, len - 1, 1));
     }
 
+    /// Returns the file and the offset of each copy of a value on the member's disk.
+    pub fn copies(&self, member: usize, value: &str) -> Vec<(String, u64)> {
+        let (disk, mut copies) = (self.disk(member), Vec::new());
+        for (file, len) in disk.files() {
+            let bytes = disk.peek(&file, 0, len as usize).unwrap_or_default();
+            let offsets = (0..).zip(bytes.windows(value.len())).filter(|(_, window)| *window == value.as_bytes());
+            copies.extend(offsets.map(|(offset, _)| (file.clone(), offset)));
+        }
+        copies
+    }
+
     /// Flips a bit of a value in the member's WAL.
     pub fn corrupt(&self, member: usize, value: &str) -> Result<(), String> {
         self.log(member, &format!("gets a flipped bit in the value \"{value}\""));
-        let disk = self.disk(member);
-        let locate = |(file, len): (String, u64)| {
-            let bytes = disk.peek(&file, 0, len as usize)?;
-            Some((file, bytes.windows(value.len()).position(|window| window == value.as_bytes())? as u64))
-        };
-        let (file, offset) =
-            disk.files().into_iter().find_map(locate).ok_or("an acknowledged value is not on the disk")?;
-        disk.rot(&file, offset + self.side.below("offset", value.len() as u64), 1 << self.side.below("bit", 8));
+        let copies = self.copies(member, value);
+        let (file, offset) = copies.first().ok_or("an acknowledged value is not on the disk")?;
+        let offset = offset + self.side.below("offset", value.len() as u64);
+        self.disk(member).rot(file, offset, 1 << self.side.below("bit", 8));
         Ok(())
     }
 

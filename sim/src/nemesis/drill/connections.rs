@@ -146,6 +146,12 @@ pub async fn busy_connection(side: &SideCluster<'_>) -> Result<(), String> {
     require_equal("the first reset", (reset.stream, number(&reset.payload)), (2 * limit + 1, REFUSED_STREAM))?;
 
     let mut peer = greeted(&cluster).await?;
+    let trailers = frame(HEADERS, END_HEADERS | END_STREAM, 1, &literal(":path", HEALTH));
+    peer.send([request(1, WATCH, &[]), trailers]).await.ok_or(CLOSED)?;
+    let reaction = cluster.within(PROMPT, peer.reaction(1)).await.flatten();
+    require_equal("the reaction to trailers with a pseudo-header", reaction, Some(Reaction::Reset(PROTOCOL_ERROR)))?;
+
+    let mut peer = greeted(&cluster).await?;
     ping(&cluster, &mut peer, PINGS.0).await?;
     for stream in (0..10).map(|call| 2 * call + 1) {
         peer.send([request(stream, HEALTH, &[]), data(stream, END_STREAM, &grpc_message(0, &[]))])
@@ -211,4 +217,29 @@ pub async fn dead_connection(side: &SideCluster<'_>) -> Result<(), String> {
         require_equal(&format!("the error for a value of {size} bytes and a limit of 1,000"), code, expected)?;
     }
     Ok(())
+}
+
+/// Headers may repeat a large field of the dynamic table, until they add up to the limit for input that decompresses that much.
+pub async fn repeated_headers(side: &SideCluster<'_>) -> Result<(), String> {
+    const LIMIT_BYTES: usize = 32 << 20;
+    const CALLS: u32 = 16;
+    /// A field of this size fills the dynamic table, and has the first index in it.
+    const FIELD: (usize, u8) = (4_096, 0x80 | 62);
+    let cluster = DrillCluster::bootstrap(side, 1, |_| {}).await?;
+    let mut peer = greeted(&cluster).await?;
+    let mut indexed = literal("x", &".".repeat(FIELD.0 - 33));
+    indexed[0] = 0x40;
+    let repeats = vec![FIELD.1; LIMIT_BYTES / CALLS as usize / FIELD.0];
+    for call in 0..=CALLS {
+        let (stream, fields) =
+            (2 * call + 1, [block(HEALTH, &[]), std::mem::take(&mut indexed), repeats.clone()].concat());
+        let frames = [frame(HEADERS, END_HEADERS, stream, &fields), data(stream, END_STREAM, &grpc_message(0, &[]))];
+        peer.send(frames).await.ok_or(CLOSED)?;
+        match peer.reaction(stream).await {
+            Some(Reaction::Status(0)) => {}
+            Some(Reaction::GoAway(ENHANCE_YOUR_CALM)) if call == CALLS => return Ok(()),
+            other => return Err(format!("call {call} of {CALLS} within the limit on headers ends with {other:?}")),
+        }
+    }
+    Err("the member accepts more repeated headers than its limit".into())
 }

@@ -11,7 +11,7 @@ use evenkeel_client::{AlarmAction, AlarmType, Compare, CompareOp, GetOptions, Tx
 use tonic::Code;
 
 use super::cluster::{DrillCluster, key, value};
-use super::{MustSucceed, require_equal, require_rejection, require_warning, writes};
+use super::{MustSucceed, require_equal, require_rejection, require_warnings, writes};
 use crate::env::net::Kinds;
 use crate::nemesis::recover::{check, require};
 use crate::nemesis::side_cluster::SideCluster;
@@ -242,7 +242,11 @@ pub async fn stalled_repair(side: &SideCluster<'_>) -> Result<(), String> {
     }
     // The member waits for the request timeout, which is 7 s.
     cluster.sleep(Duration::from_secs(9)).await;
-    require_warning(&["the Raft snapshot for the repair has stalled"])?;
+    let name = cluster.listing(follower).1;
+    require_warnings(&[
+        &["the Raft snapshot for the repair has stalled"],
+        &["another member has corrupt data", &name],
+    ])?;
     cluster.heal(lost);
     cluster.require_keys(follower, 4).await?;
     cluster.await_metrics(follower, &[(CORRUPT, 0), ("evenkeel_repairs_total", 1)]).await?;
@@ -255,4 +259,17 @@ pub async fn stalled_repair(side: &SideCluster<'_>) -> Result<(), String> {
     cluster.await_metrics(follower, &[(CORRUPT, 1)]).await?;
     cluster.sleep(6 * CHECK_INTERVAL).await;
     require_rejection("a read on a member that may not repair itself", read().await, RequestError::MemberDamaged)
+}
+
+/// A follower has saved a diverged state in a checkpoint. After a restart, it must not serve that state even once.
+pub async fn diverged_checkpoint(side: &SideCluster<'_>) -> Result<(), String> {
+    const KEYS: u64 = 12;
+    let mut cluster = DrillCluster::bootstrap(side, 3, |config| config.snapshot_count = 5).await?;
+    let [_, follower, _] = cluster.leader_first().await?;
+    cluster.inject(follower, InjectedFault::LostWrite);
+    cluster.write(follower, 0..KEYS).await?;
+    cluster.stop(follower).await;
+    cluster.start(follower, |_| {}).await?;
+    cluster.require_keys(follower, KEYS).await?;
+    cluster.await_metrics(follower, &[("evenkeel_repairs_total", 1)]).await
 }

@@ -2,17 +2,18 @@
 
 use std::time::Duration;
 
+use evenkeel::config::Config;
 use evenkeel::error::RequestError;
 use evenkeel::restore::{Options, restore};
 use evenkeel_client::raw::Call;
 use evenkeel_client::{
-    AlarmAction, AlarmOptions, AlarmType, CompactionOptions, Compare, CompareOp, GetOptions, Txn, TxnOp,
+    AlarmAction, AlarmOptions, AlarmType, CompactionOptions, Compare, CompareOp, DeleteOptions, GetOptions, Txn, TxnOp,
 };
 use evenkeel_proto::etcdserverpb as pb;
 use prost::Message;
 use tonic::Code;
 
-use super::cluster::{DrillCluster, key, value};
+use super::cluster::{DrillCluster, PROMPT, key, value};
 use super::{MustSucceed, require_equal, require_rejection, require_warning, require_within, writes};
 use crate::cluster::connection::ROOT;
 use crate::env::disk::SimDisk;
@@ -44,6 +45,7 @@ pub async fn full_disk(side: &SideCluster<'_>) -> Result<(), String> {
     cluster.require_metrics(0, &[(DISK_FULL, 1), ("evenkeel_wal_full", 0)])?;
     client.delete(key(keys - 1), None).await.must_succeed("a delete on a full disk")?;
     client.compact(keys as i64, None).await.must_succeed("a compaction on a full disk")?;
+    require_rejection("a put after the delete", client.put("rejected", "", None).await, RequestError::NoSpace)?;
     cluster.require_keys(0, keys - 1).await?;
 
     cluster.disk(0).set_faults(|faults| faults.full = false);
@@ -163,4 +165,93 @@ pub async fn hung_disk(side: &SideCluster<'_>) -> Result<(), String> {
     cluster.sleep(NOTICED).await;
     require_warning(&["users or roles have changed"])?;
     require_rejection("a read after the disk has recovered", read().await, RequestError::UserEmpty)
+}
+
+/// A follower whose WAL is full keeps authorizing requests for as long as the users are unchanged, and stops as soon as they change.
+pub async fn full_follower(side: &SideCluster<'_>) -> Result<(), String> {
+    const PASSWORD: &str = "a long password";
+    let cluster = DrillCluster::bootstrap(side, 3, |config| config.wal_segment_bytes = 8 << 10).await?;
+    let [leader, follower, _] = cluster.leader_first().await?;
+    let operator = cluster.client(leader);
+    operator.user_add(ROOT, PASSWORD, None).await.must_succeed("`user add`")?;
+    operator.user_grant_role(ROOT, ROOT).await.must_succeed("`user grant-role`")?;
+    operator.auth_enable().await.must_succeed("`auth enable`")?;
+    cluster.sleep(PROMPT).await;
+    let [root, reader] =
+        [leader, follower].map(|member| cluster.client_with(member, |it| it.with_user(ROOT, PASSWORD)));
+    let read = || reader.get(key(0), Some(GetOptions::new().with_serializable()));
+    read().await.must_succeed("a read")?;
+
+    cluster.disk(follower).set_faults(|faults| faults.full = true);
+    for number in 0..12 {
+        root.put(key(number), vec![b'.'; 4_000], None).await.must_succeed("a put")?;
+    }
+    cluster.await_metrics(follower, &[("evenkeel_wal_full", 1)]).await?;
+    cluster.promptly("a read on the full member", read()).await?;
+    root.role_add("new").await.must_succeed("`role add`")?;
+    require_equal(
+        "the error of a read after `role add`",
+        read().await.err().map(|it| it.code()),
+        Some(Code::Unavailable),
+    )?;
+    cluster.disk(follower).set_faults(|faults| faults.full = false);
+    cluster.retry("a read after the disk has recovered", read).await.map(drop)
+}
+
+/// A member closes segments that it has not used recently, so it can write, read and restart with a low limit on open files.
+pub async fn many_segments(side: &SideCluster<'_>) -> Result<(), String> {
+    /// The default number of open segments, and a few other files.
+    const FILES_MAX: usize = 32 + 10;
+    const KEYS: u64 = 60;
+    let flags = |config: &mut Config| (config.wal_segment_bytes, config.value_cache_bytes) = (4 << 10, 0);
+    let mut cluster = DrillCluster::bootstrap(side, 1, flags).await?;
+    cluster.disk(0).limit_files(FILES_MAX);
+    let large = |number| value(number).repeat(250);
+    for number in 0..KEYS {
+        cluster.client(0).put(key(number), large(number), None).await.must_succeed("a put")?;
+    }
+    for _ in 0..2 {
+        let (client, first) = (cluster.client(0), side.below("key", KEYS));
+        for number in (first..KEYS).chain(0..first) {
+            let read = client.get(key(number), None).await.must_succeed("a read")?;
+            require_equal("a value", read.kvs().first().map(|kv| kv.value()), Some(large(number).as_bytes()))?;
+        }
+        cluster.power_off(0);
+        cluster.start(0, |_| {}).await?;
+        cluster.retry("a read after a restart", || client.get(key(0), None)).await?;
+    }
+    Ok(())
+}
+
+/// Garbage collection leaves mostly dead segments alone until the WAL is twice as large as the values that are in use.
+pub async fn tolerated_garbage(side: &SideCluster<'_>) -> Result<(), String> {
+    const SEGMENT: u64 = 64 << 10;
+    const SIZE: u64 = 7_000;
+    const KEPT: u64 = 64;
+    let flags = |config: &mut Config| {
+        (config.snapshot_count, config.limits.collect_slack, config.limits.collect_look) = (5, 0, PROMPT / 3);
+    };
+    let cluster = DrillCluster::bootstrap(side, 1, flags).await?;
+    let client = cluster.client(0);
+    let put = async |key: String, value: String| {
+        client.put(key, value + &".".repeat(SIZE as usize), None).await.must_succeed("a put")
+    };
+    // Two segments have one value each that stays, and the segments after them are full of such values.
+    for number in 0..2 * SEGMENT / SIZE {
+        let prefix = if number % (SEGMENT / SIZE) == 2 { "kept" } else { "garbage" };
+        put(format!("{prefix}/{number}"), value(number)).await?;
+    }
+    for number in 0..KEPT + side.below("keys", 10) {
+        put(format!("later/{number}"), String::new()).await?;
+    }
+    let written = cluster.copies(0, &value(2));
+    for (prefix, is_moved) in [("garbage/", false), ("later/", true)] {
+        let deleted = client.delete(prefix, Some(DeleteOptions::new().with_prefix())).await.must_succeed("a delete")?;
+        let revision = deleted.header().map_or(0, |header| header.revision());
+        client.compact(revision, None).await.must_succeed("a compaction")?;
+        cluster.sleep(Duration::from_secs(10)).await;
+        let what = format!("whether a value is moved after the deletion of {prefix}");
+        require_equal(&what, cluster.copies(0, &value(2)) != written, is_moved)?;
+    }
+    Ok(())
 }

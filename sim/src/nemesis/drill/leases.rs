@@ -6,9 +6,10 @@ use std::time::Duration;
 use evenkeel::config::Config;
 use evenkeel::error::RequestError::*;
 use evenkeel_client::{
-    Error, EventType, GetOptions, LeaseGrantOptions, LockOptions, LockResponse, ProclaimOptions, PutOptions,
-    ResignOptions, Session, Txn, WatchFilterType, WatchOptions,
+    DowngradeAction, Error, EventType, GetOptions, LeaseGrantOptions, LockOptions, LockResponse, ProclaimOptions,
+    PutOptions, ResignOptions, Session, Txn, WatchFilterType, WatchOptions,
 };
+use futures_util::future::try_join_all;
 
 use super::cluster::{DrillCluster, PROMPT, key, value};
 use super::{MustSucceed, require_equal, require_rejection, require_within, writes};
@@ -179,4 +180,29 @@ pub async fn failed_candidate(side: &SideCluster<'_>) -> Result<(), String> {
         late.as_deref(),
         Some("the lease could not be renewed in time"),
     )
+}
+
+/// A new leader spreads the deadlines of leases that would otherwise expire faster than it may revoke them. A downgrade to etcd 3.6
+/// keeps their checkpoints.
+pub async fn inherited_leases(side: &SideCluster<'_>) -> Result<(), String> {
+    /// The leader may revoke 200 leases per second, and plans with three quarters of that.
+    const PER_SECOND: u64 = 150;
+    const TTL: i64 = 100;
+    let flags = |config: &mut Config| {
+        (config.limits.revoked_per_look, config.lease_checkpoint_interval) = (100, Some(2 * SECOND));
+    };
+    let cluster = DrillCluster::bootstrap(side, 3, flags).await?;
+    let ([first, second, third], count) = (cluster.leader_first().await?, PER_SECOND + 1 + side.below("leases", 20));
+    let client = cluster.client(third);
+    let granted =
+        try_join_all((0..count).map(|_| client.lease_grant(TTL, None))).await.must_succeed("`lease grant`")?;
+    cluster.sleep(9 * SECOND / 2).await;
+    client.downgrade(DowngradeAction::Enable, "3.6").await.must_succeed("`downgrade enable`")?;
+    cluster.await_metrics(second, &[("etcd_cluster_version{cluster_version=\"3.6\"", 1)]).await?;
+    cluster.transfer(first, second).await?;
+    let remaining = try_join_all(granted.iter().map(|lease| client.lease_time_to_live(lease.id(), None))).await;
+    let mut remaining = Vec::from_iter(remaining.must_succeed("`timetolive`")?.iter().map(|it| it.ttl()));
+    remaining.sort_unstable();
+    require_within("the shortest TTL under a new leader", remaining[0], TTL - 8..=TTL - 2)?;
+    require_within("the TTL after a second's worth of leases", remaining[PER_SECOND as usize], remaining[0] + 1..)
 }

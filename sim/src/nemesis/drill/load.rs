@@ -17,6 +17,13 @@ use crate::nemesis::side_cluster::SideCluster;
 
 const PUTS: &str = "etcd_mvcc_put_total";
 const RANGES: &str = "etcd_mvcc_range_total";
+/// The histograms on which etcd's alerts and dashboards depend, with the number of etcd's finite buckets and the last of them.
+const BUCKETS: [(&str, usize, &str); 4] = [
+    ("etcd_disk_wal_fsync_duration_seconds", 14, "8.192"),
+    ("etcd_disk_backend_commit_duration_seconds", 14, "8.192"),
+    ("etcd_disk_backend_snapshot_duration_seconds", 17, "655.36"),
+    ("etcd_debugging_lease_ttl_total", 24, "8388608"),
+];
 
 /// A client sends random requests, and the metrics and `top` must count exactly those.
 pub async fn mixed_load(side: &SideCluster<'_>) -> Result<(), String> {
@@ -69,6 +76,12 @@ pub async fn mixed_load(side: &SideCluster<'_>) -> Result<(), String> {
     while chunks.message().await.must_succeed("a backup")?.is_some() {}
     count("evenkeel_backups_sent_total", 1);
     cluster.await_metrics(0, &Vec::from_iter(due.iter().map(|(name, value)| (&name[..], *value)))).await?;
+    let scrape = cluster.scrape(0);
+    for (histogram, count, last) in BUCKETS {
+        let buckets = scrape.count(&format!("{histogram}_bucket"));
+        require_equal(&format!("the number of buckets of {histogram}"), buckets, count + 1)?;
+        scrape.sum(&format!("{histogram}_bucket{{le=\"{last}\"")).ok_or(format!("{histogram} lacks le={last}"))?;
+    }
     let entries = cluster.metric(0, "evenkeel_memory_bytes{part=\"entries\"")?;
     require_within("the memory of the Raft log", entries, 100..REQUESTS * 500)?;
 

@@ -4,10 +4,15 @@ use std::time::Duration;
 
 use evenkeel::config::Config;
 use evenkeel::offline::Directory;
+use evenkeel::offline::check::Verdict;
+use evenkeel_storage::wal::{Dump, Dumped};
 
 use super::cluster::{DrillCluster, key, value};
-use super::{MustSucceed, require_equal, require_no_warning, require_warning, require_warnings, writes};
+use super::{
+    MustSucceed, require_equal, require_logged, require_no_warning, require_warning, require_warnings, writes,
+};
 use crate::cluster::simulated::observer::segment_file;
+use crate::env::disk::SimDisk;
 use crate::nemesis::recover::{check, require};
 use crate::nemesis::side_cluster::SideCluster;
 
@@ -29,15 +34,23 @@ pub async fn corrupt_last_write(side: &SideCluster<'_>) -> Result<(), String> {
     let (_, report) = check(cluster.disk(follower)).await?;
     require_equal("the range of lost entries", report.lost_entries, Some((last, last)))?;
 
+    // This file keeps older builds from starting, because they would vote as if nothing were missing.
+    let has_fence =
+        |cluster: &DrillCluster<'_>| cluster.disk(follower).files().iter().any(|it| it.0 == segment_file(0));
     let partition = cluster.isolate(follower);
     for _ in 0..=side.below("restarts", 2) {
         cluster.power_off(follower);
         cluster.start(follower, |_| {}).await?;
         cluster.await_metrics(follower, &[(MISSING, 1)]).await?;
+        require_equal("whether older builds are kept from starting", has_fence(&cluster), true)?;
     }
     cluster.heal(partition);
     cluster.require_keys(follower, keys).await?;
-    cluster.await_metrics(follower, &[(MISSING, 0)]).await
+    cluster.await_metrics(follower, &[(MISSING, 0)]).await?;
+    cluster.stop(follower).await;
+    require_equal("whether older builds are kept from starting after the repair", has_fence(&cluster), false)?;
+    let (_, report) = check(cluster.disk(follower)).await?;
+    require_equal("the verdict after the repair", (report.verdict, report.awaits_entries), (Verdict::Intact, false))
 }
 
 /// A follower's disk is rolled back. It and the leader must report the loss, and the leader must send the entries again.
@@ -59,6 +72,7 @@ pub async fn rolled_back_follower(side: &SideCluster<'_>) -> Result<(), String> 
 /// write too, only the operator may decide to continue.
 pub async fn last_copy(side: &SideCluster<'_>) -> Result<(), String> {
     const ELECTIONS: Duration = Duration::from_secs(8);
+    const NO_LEADER: &str = "all voters respond, but no leader is elected";
     let (mut cluster, mut keys) = (DrillCluster::bootstrap(side, 3, never_rejoins).await?, 0);
     for is_lost_twice in [false, true] {
         let [leader, follower, lagging] = cluster.leader_first().await?;
@@ -73,10 +87,16 @@ pub async fn last_copy(side: &SideCluster<'_>) -> Result<(), String> {
             cluster.corrupt(leader, &value(keys))?;
             cluster.start(leader, |_| {}).await?;
         }
-        cluster.sleep(ELECTIONS).await;
+        cluster.sleep(ELECTIONS / 2).await;
+        if is_lost_twice {
+            // An ordinary election can still succeed this early.
+            require_no_warning(NO_LEADER)?;
+        }
+        cluster.sleep(ELECTIONS / 2).await;
         cluster.require_metrics(lagging, &[("etcd_server_leader_changes_seen_total", 0)])?;
         if is_lost_twice {
-            require_warning(&["all voters respond, but no leader is elected", "accept-loss --force"])?;
+            // Each of the two members logs this once in 30 s.
+            require_logged(NO_LEADER, 1..=2)?;
             for member in [leader, follower] {
                 cluster.power_off(member);
                 Directory::read(cluster.disk(member).mount()).await?.accept_loss(true).await?;
@@ -92,25 +112,52 @@ pub async fn last_copy(side: &SideCluster<'_>) -> Result<(), String> {
     Ok(())
 }
 
+/// Reads the WAL as `evenkeel util dump` does.
+async fn dump_shows_corruption(disk: &SimDisk) -> Result<bool, String> {
+    let (mut dump, mut is_corrupt) = (Dump::open(disk.mount(), 0).await.must_succeed("a dump")?, false);
+    while let Some((_, item)) = dump.next_item().await.must_succeed("a dump")? {
+        is_corrupt |= matches!(item, Dumped::Corruption(_));
+    }
+    Ok(is_corrupt || dump.corrupt_end().await.must_succeed("a dump")?.is_some())
+}
+
 /// The WAL of the only member is corrupt. It must not start until the operator has accepted the loss, which needs `--force` only if
 /// it undoes a change of users.
 pub async fn corrupt_wal(side: &SideCluster<'_>) -> Result<(), String> {
     let mut cluster = DrillCluster::bootstrap(side, 1, |_| {}).await?;
     let (client, mut kept) = (cluster.client(0), 0);
     client.role_add("first").await.must_succeed("`role add`")?;
-    for changes_users in [false, true] {
+    // After a membership change, the WAL describes its last write, as it does for a member with peers.
+    client.member_update(cluster.id(0).0, cluster.peer_urls(0)).await.must_succeed("`member update`")?;
+    // The first loss is of only the last write, which a member with peers could get back.
+    for (round, (more, changes_users)) in
+        [(1, false), (1 + writes(side), false), (writes(side), true)].into_iter().enumerate()
+    {
         cluster.leader_first().await?;
-        let (lost, more) = (kept + writes(side), writes(side));
+        let lost = kept + writes(side);
         cluster.write(0, kept..lost).await?;
-        let unique = format!("the lost value {changes_users}");
+        // The values differ in more than the flipped bit.
+        let unique = format!("the lost value {round}{round}");
         client.put(key(lost), &*unique, None).await.must_succeed("a put")?;
         cluster.write(0, lost + 1..lost + more).await?;
         if changes_users {
             client.role_add("second").await.must_succeed("`role add`")?;
         }
         cluster.stop(0).await;
+        if round == 0 {
+            require_equal(
+                "whether a dump of an intact WAL shows corruption",
+                dump_shows_corruption(cluster.disk(0)).await?,
+                false,
+            )?;
+        }
         cluster.corrupt(0, &unique)?;
         cluster.require_refusal(0, |_| {}, "accept-loss").await?;
+        require_equal(
+            "whether a dump of the WAL shows corruption",
+            dump_shows_corruption(cluster.disk(0)).await?,
+            true,
+        )?;
         let (directory, report) = check(cluster.disk(0)).await?;
         require(matches!(&report.problems[..], [first, ..] if first.contains(".seg")), || {
             format!("`check` must name the corrupt file, but it reports {report:?}")
@@ -160,4 +207,42 @@ pub async fn torn_write(side: &SideCluster<'_>) -> Result<(), String> {
         cluster.require_keys(0, 1).await?;
     }
     require_no_warning(TORN)
+}
+
+/// A flipped bit in the header of a segment loses nothing, even if the segment begins with a new term.
+pub async fn corrupt_header(side: &SideCluster<'_>) -> Result<(), String> {
+    /// The header has checksummed fields in this range.
+    const FIELDS: std::ops::Range<u64> = 16..40;
+    const COMMITTED: &str = "etcd_server_proposals_committed_total";
+    let mut cluster = DrillCluster::bootstrap(side, 1, |config| config.wal_segment_bytes = 4 << 10).await?;
+    let keys = writes(side);
+    cluster.write(0, 0..keys).await?;
+    cluster.leader_first().await?;
+    let newest = |cluster: &DrillCluster<'_>| {
+        cluster.disk(0).files().into_iter().map(|(file, _)| file).filter(|file| file.ends_with(".seg")).max()
+    };
+    // Each start appends one entry in a new term.
+    let before = newest(&cluster);
+    while newest(&cluster) == before {
+        let entries = cluster.metric(0, COMMITTED)?;
+        cluster.power_off(0);
+        cluster.start(0, |_| {}).await?;
+        cluster.require_keys(0, keys).await?;
+        cluster.require_metrics(0, &[(COMMITTED, entries + 1)])?;
+    }
+    let file = newest(&cluster).ok_or("the WAL has no segment")?;
+    cluster.write(0, keys..keys + 1).await?;
+    cluster.power_off(0);
+    cluster.disk(0).rot(
+        &file,
+        FIELDS.start + side.below("offset", FIELDS.end - FIELDS.start),
+        1 << side.below("bit", 8),
+    );
+
+    cluster.require_refusal(0, |_| {}, "accept-loss").await?;
+    let (directory, report) = check(cluster.disk(0)).await?;
+    require_equal("the range of lost entries", report.lost_entries, None)?;
+    directory.accept_loss(false).await.must_succeed("`accept-loss`")?;
+    cluster.start(0, |_| {}).await?;
+    cluster.require_keys(0, keys + 1).await
 }

@@ -8,7 +8,7 @@ use evenkeel::error::RequestError::*;
 use evenkeel_client::{AlarmAction, AlarmType, Client, DowngradeAction, Error, GetOptions, Member, MemberAddOptions};
 
 use super::cluster::{DrillCluster, PROMPT, key, value};
-use super::{MustSucceed, require_equal, require_rejection, require_warning, require_within, writes};
+use super::{MustSucceed, require_equal, require_logged, require_rejection, require_warning, require_within, writes};
 use crate::env::net::Kinds;
 use crate::nemesis::recover::{check, require};
 use crate::nemesis::side_cluster::{QUICK_DISK, SideCluster};
@@ -38,6 +38,8 @@ pub async fn lost_quorum(side: &SideCluster<'_>) -> Result<(), String> {
         async { client.sync_endpoints().await.ok().map(|_| "a linearizable member list") },
         async { client.alarm(AlarmAction::Get, AlarmType::None, None).await.ok().map(|_| "`alarm list`") },
         async { client.downgrade(DowngradeAction::Validate, "3.6").await.ok().map(|_| "`downgrade validate`") },
+        // The member's list may be outdated, so it must not claim that an ID is unknown.
+        async { require_rejection("", client.member_remove(1).await, MemberNotFound).ok().map(|()| "an ID's lookup") },
     );
     require(succeeded == Default::default(), || format!("requests succeed without a quorum: {succeeded:?}"))?;
     require_within(
@@ -45,13 +47,14 @@ pub async fn lost_quorum(side: &SideCluster<'_>) -> Result<(), String> {
         cluster.now() - began,
         TIMEOUT..TIMEOUT + Duration::from_secs(1),
     )?;
+    require_rejection("`member add` without a quorum", client.member_add([SPARE_URL], None).await, Unhealthy)?;
     cluster.backup(0).await.must_succeed("a backup without a quorum")?;
     require_warning(&["the snapshot may lack the latest writes"])?;
     // Even a client that requires a leader for its other calls is served.
     let local = cluster.client(0).get("", Some(GetOptions::new().with_all_keys().with_serializable())).await;
     require_equal("the number of keys", local.must_succeed("a serializable read")?.count(), keys as i64)?;
     cluster.sleep(Duration::from_secs(1)).await;
-    require_equal("the number of parked requests", cluster.resource(0, "parked"), 0)?;
+    cluster.require_released(0, &["parked", "parked_bytes"])?;
 
     cluster.start(1, |_| {}).await?;
     cluster.write(0, keys..keys + 1).await?;
@@ -138,13 +141,14 @@ async fn require_members(cluster: &DrillCluster<'_>, member: usize, expected: &[
 }
 
 /// A single member grows to three. The learner serves only serializable reads, and the third member starts only once both others
-/// have confirmed that its ID is unused.
+/// have confirmed that its ID is unused. `--force-new-cluster` then drops both new members.
 pub async fn growing_cluster(side: &SideCluster<'_>) -> Result<(), String> {
     let mut cluster = DrillCluster::bootstrap(side, 1, connects_at_once).await?;
     let (client, keys) = (cluster.client(0), writes(side));
     cluster.write(0, 0..keys).await?;
     cluster.add_member(0, true).await?;
-    cluster.start(1, |_| {}).await?;
+    // A learner that has never started has lost nothing, so it keeps its ID even with `--replace`.
+    cluster.start(1, |config| config.replace = true).await?;
     let learner = cluster.client(1);
     let read = || learner.get("", Some(GetOptions::new().with_all_keys().with_serializable()));
     require_equal(
@@ -179,7 +183,12 @@ pub async fn growing_cluster(side: &SideCluster<'_>) -> Result<(), String> {
     cluster.start(1, |_| {}).await?;
     cluster.start(2, |_| {}).await?;
     cluster.require_keys(2, keys).await?;
-    require_members(&cluster, 2, &[0, 1, 2]).await
+    require_members(&cluster, 2, &[0, 1, 2]).await?;
+
+    // The first member's checkpoint still has it as the only member.
+    cluster.force_new_cluster(0).await?;
+    cluster.require_keys(0, keys).await?;
+    require_members(&cluster, 0, &[0]).await
 }
 
 /// A cluster with a dead voter rejects the changes that would cost it its quorum. It then shrinks to one member, which can add a
@@ -237,7 +246,7 @@ pub async fn discarded_addition(side: &SideCluster<'_>) -> Result<(), String> {
     let [successor, ..] = cluster.leader_first().await?;
     cluster.transfer(successor, leader).await?;
     require_members(&cluster, leader, &[0, 1, 2]).await?;
-    cluster.retry("a second `member add`", || client.member_add([SPARE_URL], None)).await.map(drop)
+    cluster.promptly("a `member add` under a new leader", client.member_add([SPARE_URL], None)).await.map(drop)
 }
 
 /// Transfers and downgrades with a wrong target are rejected. A canceled downgrade restores the cluster version.
@@ -245,6 +254,7 @@ pub async fn canceled_downgrade(side: &SideCluster<'_>) -> Result<(), String> {
     use DowngradeAction::{Cancel, Enable, Validate};
     let cluster = DrillCluster::bootstrap(side, 3, |_| {}).await?;
     let [leader, follower, _] = cluster.leader_first().await?;
+    require_logged("set initial cluster version", 3..=3)?;
     let client = &cluster.client(follower);
     require_rejection("`move-leader` on a follower", client.move_leader(cluster.id(follower).0).await, NotLeader)?;
     require_rejection(
@@ -271,6 +281,10 @@ pub async fn canceled_downgrade(side: &SideCluster<'_>) -> Result<(), String> {
         cluster
             .await_metrics(follower, &[(&format!("etcd_cluster_version{{cluster_version=\"{version}\""), 1)])
             .await?;
+        // Each member logs a change, and nothing else.
+        cluster.sleep(PROMPT).await;
+        let changes = if action == Validate { 0 } else { 3 };
+        require_logged("updated cluster version", changes..=changes)?;
     }
     Ok(())
 }
@@ -290,6 +304,7 @@ pub async fn slow_snapshot(side: &SideCluster<'_>) -> Result<(), String> {
     let [leader, lagging, failed] = cluster.leader_first().await?;
     let (client, term) =
         (cluster.client_with(leader, |it| it.with_timeout(Duration::MAX)), cluster.metric(leader, TERM)?);
+    let sent = cluster.snapshots_sent(leader);
     cluster.power_off(lagging);
     for number in 0..4 * SECONDS {
         client.put(key(number), vec![b'.'; rate as usize / 4], None).await.must_succeed("a put")?;
@@ -304,6 +319,6 @@ pub async fn slow_snapshot(side: &SideCluster<'_>) -> Result<(), String> {
         (cluster.now() - began).as_secs(),
         SECONDS - 1..=SECONDS,
     )?;
-    cluster.await_metrics(leader, &[(TERM, term), ("etcd_network_snapshot_send_success", 1)]).await?;
+    cluster.await_metrics(leader, &[(TERM, term), ("etcd_network_snapshot_send_success", sent + 1)]).await?;
     cluster.require_metrics(lagging, &[("etcd_network_snapshot_receive_success", 1)])
 }

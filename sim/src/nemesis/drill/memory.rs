@@ -1,106 +1,26 @@
 //! Drills with slow clients. The `resources` check compares the memory budget with the member's own counters. These drills
 //! compare those counters with the bytes that the member is known to hold.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use evenkeel::config::Config;
-use evenkeel_client::CompactionOptions;
+use evenkeel_client::{CompactionOptions, Compare, CompareOp, PutOptions, Txn, TxnOp};
 use evenkeel_proto::etcdserverpb as pb;
 use prost::Message;
 use tonic::Code;
 
 use super::cluster::{DrillCluster, key};
+use super::slow_client::{REACTION, SlowClient, get, watch};
 use super::{MustSucceed, require_equal, require_within};
-use crate::nemesis::misbehave::frames::*;
+use crate::nemesis::misbehave::frames::grpc_message;
 use crate::nemesis::side_cluster::SideCluster;
 
-/// The member has reacted to a client after this time.
-const REACTION: Duration = Duration::from_millis(100);
 /// A connection has shrunk its buffers after this time.
 const IDLE: Duration = Duration::from_secs(11);
 /// The most memory that the idle connections of a drill may hold.
 const IDLE_BYTES: u64 = 80 << 10;
 /// The most memory that a call may need in addition to its messages.
 const CALL_BYTES: u64 = 8 << 10;
-const OPEN_WINDOW: u32 = 1 << 30;
-/// The initial window of an HTTP/2 connection.
-const CONNECTION_WINDOW: usize = 65_535;
-
-/// What the member has sent on a stream.
-#[derive(Default)]
-struct Received {
-    body: Vec<u8>,
-    status: Option<Code>,
-    window: u64,
-}
-
-/// A connection whose streams have no window for responses at first.
-struct SlowClient<'a> {
-    cluster: &'a DrillCluster<'a>,
-    peer: Peer,
-    streams: u32,
-}
-
-impl<'a> SlowClient<'a> {
-    async fn connect(cluster: &'a DrillCluster<'a>) -> Result<Self, String> {
-        let mut peer = cluster.connect(0).await?;
-        peer.greet(&[(INITIAL_WINDOW_SIZE, 0)]).await.ok_or(CLOSED)?;
-        Ok(SlowClient { cluster, peer, streams: 0 })
-    }
-
-    /// Starts a call of the KV service, and sends these bytes of its request.
-    async fn send(&mut self, method: &str, bytes: &[u8]) -> Result<(), String> {
-        let stream = 2 * self.streams + 1;
-        self.streams += 1;
-        let mut frames = vec![request(stream, &format!("/etcdserverpb.KV/{method}"), &[])];
-        frames.extend(bytes.chunks(16 << 10).map(|chunk| data(stream, 0, chunk)));
-        Ok(self.peer.send(frames).await.ok_or(CLOSED)?)
-    }
-
-    /// Announces a request of `len` bytes, and sends only `sent` of them.
-    async fn leave_unfinished(&mut self, len: u64, sent: u64) -> Result<(), String> {
-        self.send("Put", &[&[0][..], &(len as u32).to_be_bytes(), &vec![0; sent as usize]].concat()).await
-    }
-
-    /// Opens the windows, and reads until the member falls silent. The connection's window is renewed only when it is used up.
-    async fn read(&mut self) -> Result<Vec<Received>, String> {
-        self.peer.send([settings(&[(INITIAL_WINDOW_SIZE, OPEN_WINDOW)])]).await.ok_or(CLOSED)?;
-        let mut streams = BTreeMap::from_iter((0..self.streams).map(|call| (2 * call + 1, Received::default())));
-        let mut window = CONNECTION_WINDOW;
-        loop {
-            let frame = tokio::select! {
-                biased;
-                frame = self.peer.read() => frame.ok_or(CLOSED)?,
-                () = self.cluster.sleep(REACTION) => return Ok(streams.into_values().collect()),
-            };
-            match (frame.kind, streams.get_mut(&frame.stream)) {
-                (DATA, Some(stream)) => {
-                    window =
-                        window.checked_sub(frame.payload.len()).ok_or("the member exceeds the connection's window")?;
-                    stream.body.extend(frame.payload);
-                    if window == 0 {
-                        window = CONNECTION_WINDOW;
-                        self.peer.send([window_update(0, window as u32)]).await.ok_or(CLOSED)?;
-                    }
-                }
-                (WINDOW_UPDATE, Some(stream)) => stream.window += u64::from(number(&frame.payload)),
-                (HEADERS, Some(stream)) => {
-                    self.peer.trailers = frame.payload;
-                    stream.status = self.peer.field("grpc-status").map(|code| Code::from_bytes(code.as_bytes()));
-                }
-                _ => {}
-            }
-        }
-    }
-}
-
-impl Received {
-    fn response<T: Message + Default>(&self) -> Result<T, String> {
-        require_equal("the status of a call that is read late", self.status.ok_or("a call does not end")?, Code::Ok)?;
-        T::decode(self.body.get(5..).unwrap_or_default()).must_succeed("decoding a response")
-    }
-}
 
 /// Returns the used part of the memory budget after `delay`.
 async fn used_after(cluster: &DrillCluster<'_>, delay: Duration) -> u64 {
@@ -112,10 +32,11 @@ async fn used_after(cluster: &DrillCluster<'_>, delay: Duration) -> u64 {
 /// A response that is built in parts keeps its values while they are compacted and their segments become unused.
 pub async fn unread_responses(side: &SideCluster<'_>) -> Result<(), String> {
     const ALLOWANCE: u64 = 256 << 10;
+    const PART: u64 = 128 << 10;
     const KEYS: u64 = 48;
     let flags = |config: &mut Config| {
         config.capacity.bytes_per_connection = 16 * ALLOWANCE as usize;
-        (config.snapshot_count, config.value_cache_bytes, config.limits.whole_list_bytes) = (5, 0, 128 << 10);
+        (config.snapshot_count, config.value_cache_bytes, config.limits.whole_list_bytes) = (5, 0, PART as usize);
     };
     let cluster = DrillCluster::bootstrap(side, 1, flags).await?;
     let (client, size) = (cluster.client(0), 30_000 + side.below("size", 30_000));
@@ -125,10 +46,9 @@ pub async fn unread_responses(side: &SideCluster<'_>) -> Result<(), String> {
     }
     require_within("the memory of an idle connection", used_after(&cluster, IDLE).await, ..IDLE_BYTES)?;
 
-    let mut reader = SlowClient::connect(&cluster).await?;
+    let mut reader = SlowClient::connect(&cluster, 0).await?;
     for number in 0..KEYS {
-        let get = pb::RangeRequest { key: key(number).into(), ..Default::default() };
-        reader.send("Range", &grpc_message(0, &get.encode_to_vec())).await?;
+        reader.call("KV/Range", &get(&key(number))).await?;
     }
     // The calls that wait hold about half of `CALL_BYTES` each.
     let held = ALLOWANCE - size + KEYS * CALL_BYTES / 3..2 * ALLOWANCE + KEYS * CALL_BYTES + IDLE_BYTES;
@@ -140,10 +60,13 @@ pub async fn unread_responses(side: &SideCluster<'_>) -> Result<(), String> {
     }
     require_within("the memory after all responses are read", used_after(&cluster, IDLE).await, ..IDLE_BYTES)?;
 
-    let mut deleter = SlowClient::connect(&cluster).await?;
+    let mut deleter = SlowClient::connect(&cluster, 0).await?;
     let delete = pb::DeleteRangeRequest { key: key(0).into(), range_end: key(KEYS).into(), prev_kv: true };
-    deleter.send("DeleteRange", &grpc_message(0, &delete.encode_to_vec())).await?;
+    deleter.call("KV/DeleteRange", &delete).await?;
     cluster.sleep(REACTION).await;
+    // Two parts are built ahead, and each ends with the row that fills it.
+    let parts = PART..3 * (PART + size);
+    require_within("the memory of a response in parts", cluster.resource(0, "reserved_bytes") as u64, parts)?;
     cluster.write(0, 0..1).await?;
     client
         .compact(KEYS as i64 + 3, Some(CompactionOptions::new().with_physical()))
@@ -165,7 +88,7 @@ pub async fn unfinished_requests(side: &SideCluster<'_>) -> Result<(), String> {
     };
     let cluster = DrillCluster::bootstrap(side, 1, flags).await?;
     for size in [4_000 + side.below("size", 4_000), 30_000 + side.below("size", 30_000)] {
-        let mut writer = SlowClient::connect(&cluster).await?;
+        let mut writer = SlowClient::connect(&cluster, 0).await?;
         for _ in 0..2 * LIMIT / size {
             writer.leave_unfinished(size + 1, size).await?;
         }
@@ -185,7 +108,7 @@ pub async fn unfinished_requests(side: &SideCluster<'_>) -> Result<(), String> {
 
     let mut writers = Vec::new();
     for _ in 0..4 {
-        let mut writer = SlowClient::connect(&cluster).await?;
+        let mut writer = SlowClient::connect(&cluster, 0).await?;
         writer.leave_unfinished(1_400_000, 0).await?;
         writers.push(writer);
     }
@@ -194,4 +117,80 @@ pub async fn unfinished_requests(side: &SideCluster<'_>) -> Result<(), String> {
     let (began, size) = (cluster.now(), 70_000 + side.below("size", 500_000));
     cluster.client(0).put("medium", vec![b'.'; size as usize], None).await.must_succeed("a put")?;
     require_within("the latency of a smaller request", cluster.now() - began, ..5 * REACTION)
+}
+
+/// Every kind of large response has a reservation until it is read, and small ones are charged to their connection.
+pub async fn unread_kinds(side: &SideCluster<'_>) -> Result<(), String> {
+    const WATCH_WINDOW: u32 = 1_000;
+    const SMALL_CALLS: u64 = 50;
+    const SMALL_BYTES: u64 = 3_500;
+    let cluster = DrillCluster::bootstrap(side, 1, |_| {}).await?;
+    let (client, size) = (cluster.client(0), 70_000 + side.below("size", 50_000) as usize);
+    let lease = client.lease_grant(1_000, None).await.must_succeed("`lease grant`")?.id();
+    let leased =
+        |number| TxnOp::put(format!("{number}{}", ".".repeat(size / 4)), "", Some(PutOptions::new().with_lease(lease)));
+    client.txn(Txn::new().and_then(Vec::from_iter((0..4).map(leased)))).await.must_succeed("a transaction")?;
+    let range = pb::RequestOp { request: Some(pb::request_op::Request::RequestRange(get("large"))) };
+    let requests = [
+        ("KV/Range", get("large").encode_to_vec()),
+        ("KV/RangeStream", get("large").encode_to_vec()),
+        ("KV/Txn", pb::TxnRequest { success: vec![range], ..Default::default() }.encode_to_vec()),
+        ("KV/Put", pb::PutRequest { key: "large".into(), prev_kv: true, ..Default::default() }.encode_to_vec()),
+        (
+            "KV/DeleteRange",
+            pb::DeleteRangeRequest { key: "large".into(), prev_kv: true, ..Default::default() }.encode_to_vec(),
+        ),
+        ("Lease/LeaseTimeToLive", pb::LeaseTimeToLiveRequest { id: lease, keys: true }.encode_to_vec()),
+    ];
+    let put = async |size| client.put("large", vec![b'.'; size], None).await.must_succeed("a put");
+    let reserved = async || {
+        cluster.sleep(REACTION).await;
+        cluster.resource(0, "reserved_bytes")
+    };
+    for (method, request) in requests {
+        put(size).await?;
+        let mut reader = SlowClient::connect(&cluster, 0).await?;
+        reader.send(method, &grpc_message(0, &request)).await?;
+        // A reused buffer can be an eighth larger than its contents.
+        require_within(&format!("the reservation of an unread {method}"), reserved().await, size * 9 / 8..3 * size)?;
+        drop(reader);
+        require_equal(&format!("the reservation of an abandoned {method}"), reserved().await, 0)?;
+    }
+
+    let mut watcher = SlowClient::connect(&cluster, WATCH_WINDOW).await?;
+    watcher.call("Watch/Watch", &watch("large")).await?;
+    cluster.sleep(REACTION).await;
+    put(size).await?;
+    require_within("the reservation of an unread watch response", reserved().await, size..3 * size)?;
+    drop(watcher);
+
+    put(SMALL_BYTES as usize).await?;
+    let (before, mut reader) = (used_after(&cluster, IDLE).await, SlowClient::connect(&cluster, 0).await?);
+    for _ in 0..SMALL_CALLS {
+        reader.call("KV/Range", &get("large")).await?;
+    }
+    let held = before + SMALL_CALLS * SMALL_BYTES..SMALL_CALLS * (SMALL_BYTES + CALL_BYTES) + IDLE_BYTES;
+    require_within("the memory of small unread responses", used_after(&cluster, REACTION).await, held)
+}
+
+/// A running transaction is charged for each of its operations, and for two copies of the values that it compares.
+pub async fn running_transactions(side: &SideCluster<'_>) -> Result<(), String> {
+    const OPERATION_BYTES: u64 = 512;
+    let cluster = DrillCluster::bootstrap(side, 1, |config| config.value_cache_bytes = 0).await?;
+    let (client, size, count) =
+        (cluster.client(0), 100_000 + side.below("size", 100_000), 64 + side.below("count", 64));
+    client.put("large", vec![b'.'; size as usize], None).await.must_succeed("a put")?;
+    let idle = used_after(&cluster, IDLE).await;
+    let slow = Some(2 * REACTION..3 * REACTION);
+    cluster.disk(0).set_faults(|faults| (faults.slow_sync, faults.slow_read) = (slow.clone(), slow));
+    let txns = [
+        (Txn::new().and_then(vec![TxnOp::delete("k", None); count as usize]), count * OPERATION_BYTES),
+        (Txn::new().when([Compare::value("large", CompareOp::Greater, "a")]), 2 * size),
+    ];
+    for (txn, bytes) in txns {
+        let (outcome, used) = tokio::join!(client.txn(txn), used_after(&cluster, REACTION));
+        outcome.must_succeed("a transaction")?;
+        require_within("the memory of a running transaction", used - idle, bytes..bytes + 2 * CALL_BYTES)?;
+    }
+    Ok(())
 }

@@ -6,11 +6,12 @@ use std::time::Duration;
 use evenkeel::config::Config;
 use evenkeel::error::RequestError::*;
 use evenkeel_client::raw::{Call, Receiver, Sender};
-use evenkeel_client::{Compare, CompareOp, DeleteOptions, Txn, TxnOp, WatchOptions};
+use evenkeel_client::{Compare, CompareOp, DeleteOptions, Error, Txn, TxnOp, WatchOptions};
 use evenkeel_mvcc::TXN_DEPTH_MAX;
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_proto::etcdserverpb::watch_request::RequestUnion;
 use prost::Message;
+use tonic::Code;
 
 use super::cluster::{DrillCluster, PROMPT, key, value};
 use super::{MustSucceed, WATCH, require_equal, require_rejection, require_verdict, require_within};
@@ -20,6 +21,7 @@ use crate::nemesis::side_cluster::SideCluster;
 /// A transaction is rejected exactly if it changes a key twice or exceeds a limit.
 pub async fn invalid_requests(side: &SideCluster<'_>) -> Result<(), String> {
     const KEYS: u64 = 12;
+    const UNDECODABLE: &str = "grpc: error unmarshalling request";
     let (ops_max, bytes_max) = (10 + side.below("ops", 10) as usize, 20_000 + side.below("bytes", 20_000) as usize);
     let flags = |config: &mut Config| (config.max_txn_ops, config.max_request_bytes) = (ops_max, bytes_max);
     let cluster = DrillCluster::bootstrap(side, 1, flags).await?;
@@ -61,6 +63,22 @@ pub async fn invalid_requests(side: &SideCluster<'_>) -> Result<(), String> {
             let request = format!("a transaction with {excess} more {items} than the limit");
             require_verdict(&request, client.txn(txn).await, excess == 0, TooManyOps)?;
         }
+    }
+    for method in ["KV/Range", "KV/Txn", "KV/Compact", "Lease/LeaseGrant", "Cluster/MemberAdd", "Auth/UserAdd"] {
+        let path = format!("/etcdserverpb.{method}");
+        let error = client.channel().unary_bytes(&Call::write(&path), &[0xff]).await.err();
+        let is_right = |it: &Error| it.code() == Code::Internal && it.message().starts_with(UNDECODABLE);
+        require(error.as_ref().is_some_and(is_right), || format!("an undecodable {method} ends with {error:?}"))?;
+    }
+    for service in ["KV", "Watch", "Lease", "Cluster", "Maintenance", "Auth"] {
+        let error =
+            client.channel().unary_bytes(&Call::write(&format!("/etcdserverpb.{service}/Other")), &[]).await.err();
+        let expected = (Code::Unimplemented, format!("unknown method Other for service etcdserverpb.{service}"));
+        require_equal(
+            "the error of an unknown method",
+            error.map(|it| (it.code(), it.message().to_owned())),
+            Some(expected),
+        )?;
     }
     // The limit applies to the Raft entry, which has a small header.
     for (size, is_valid) in [(bytes_max - 64, true), (bytes_max, false)] {
@@ -139,15 +157,18 @@ pub async fn many_watchers(side: &SideCluster<'_>) -> Result<(), String> {
         .map(|limit| format!("evenkeel_limit_reached_total{{limit=\"{limit}\""));
     cluster.require_metrics(0, &reached.each_ref().map(|name| (&name[..], 1)))?;
 
-    let canceled = first.send(RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id: 0 })).await?;
-    require_equal("the response to a cancellation", (canceled.watch_id, canceled.canceled), (0, true))?;
-    require_equal("the next ID after a cancellation", first.create(watch_with_id(0)).await?, Ok(3))?;
+    // An ID is not used again, not even the newest.
+    for (watch_id, next) in [(0, 3), (3, 4)] {
+        let canceled = first.send(RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id })).await?;
+        require_equal("the response to a cancellation", (canceled.watch_id, canceled.canceled), (watch_id, true))?;
+        require_equal("the next ID after a cancellation", first.create(watch_with_id(0)).await?, Ok(next))?;
+    }
     let (keys, size) = (10 + side.below("keys", 20), 200 + side.below("size", 600) as usize);
     let puts = Vec::from_iter((0..keys).map(|number| TxnOp::put(key(number), vec![b'.'; size], None)));
     client.txn(Txn::new().and_then(puts)).await.must_succeed("a transaction")?;
     let responses = [first.next().await?, first.next().await?, first.next().await?];
     let events = BTreeSet::from_iter(responses.map(|it| (it.watch_id, it.events.len() as u64)));
-    require_equal("the number of events for each watcher", events, [1, 2, 3].map(|id| (id, keys)).into())?;
+    require_equal("the number of events for each watcher", events, [1, 2, 4].map(|id| (id, keys)).into())?;
     let progress = first.send(RequestUnion::ProgressRequest(Default::default())).await?;
     require_equal(
         "the progress of a stream",
@@ -167,7 +188,7 @@ pub async fn many_watchers(side: &SideCluster<'_>) -> Result<(), String> {
 }
 
 /// Only an idle watch gets periodic progress notifications. The client library resumes a watch without a gap or a repetition, and
-/// ends it if a compaction has removed its events.
+/// ends it if a compaction has removed its events. The event at the compact revision has lost its previous value.
 pub async fn idle_watches(side: &SideCluster<'_>) -> Result<(), String> {
     let interval = Duration::from_millis(500 + side.below("interval", 1_000));
     let mut cluster = DrillCluster::bootstrap(side, 1, |it| it.watch_progress_notify_interval = interval).await?;
@@ -210,10 +231,16 @@ pub async fn idle_watches(side: &SideCluster<'_>) -> Result<(), String> {
     cluster.start(0, |_| {}).await?;
     cluster.write(0, 6..7).await?;
     require_equal("the first response after a restart", next().await?, (1, 9))?;
-    for _ in 0..2 {
+    for _ in 0..3 {
         writer.put(key(100), value(100), None).await.must_succeed("a put")?;
     }
     writer.compact(11, None).await.must_succeed("a compaction")?;
     let last = unread.message().await.must_succeed("a watch")?.map(|it| (it.canceled(), it.compact_revision()));
-    require_equal("the response to a watch that resumes after a compaction", last, Some((true, 11)))
+    require_equal("the response to a watch that resumes after a compaction", last, Some((true, 11)))?;
+
+    let options = WatchOptions::new().with_start_revision(11).with_prev_key();
+    let (_, mut responses) = writer.watch(key(100), Some(options)).await.must_succeed("a watch")?;
+    let response = cluster.promptly("the wait for old events", responses.message()).await?.ok_or("a watch ends")?;
+    let has_previous = Vec::from_iter(response.events().iter().map(|event| event.prev_kv().is_some()));
+    require_equal("the events from the compact revision that have a previous value", has_previous, vec![false, true])
 }

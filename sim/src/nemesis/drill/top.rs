@@ -1,4 +1,4 @@
-//! Checks the reports of the Top service and the metrics by prefix, at the end of other drills.
+//! Checks the reports of the Top service and the metrics by prefix, mostly at the end of other drills.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -148,4 +148,36 @@ pub async fn needs_root(
     revoked?;
     require_rejection("`top` of a user who lost the root role meanwhile", report, PermissionDenied)?;
     cluster.require_metrics(0, &[("evenkeel_prefix_keys", 1), ("evenkeel_prefix_keys{prefix=\"other\"", 1)])
+}
+
+/// With more prefixes than rows, the largest are listed and the rest add up. The metrics stop naming them as soon as authentication
+/// is enabled.
+pub async fn many_prefixes(side: &SideCluster<'_>) -> Result<(), String> {
+    const ROWS: usize = 256;
+    const SERIES: usize = 100;
+    const KEYS: &str = "evenkeel_prefix_keys";
+    let cluster = DrillCluster::bootstrap(side, 1, |_| {}).await?;
+    let (client, count) = (cluster.client(0), 2 * ROWS + 1 + side.below("count", 100) as usize);
+    // The sizes differ, and the largest prefixes are among those that fill the table before its first eviction.
+    let step = 1 + 2 * side.below("order", ROWS as u64) as usize;
+    let size = |number| if number < 2 * ROWS { 1 + number * step % (2 * ROWS) } else { 0 };
+    let prefix = |number| format!("{PARENT}{number:03}/");
+    let puts = Vec::from_iter((0..count).map(|number| TxnOp::put(prefix(number), vec![b'.'; size(number)], None)));
+    for puts in puts.chunks(128) {
+        client.txn(Txn::new().and_then(puts)).await.must_succeed("a transaction")?;
+    }
+    let report = sample(&client, Duration::ZERO).await.must_succeed("`top`")?;
+    let largest = (0..count).filter(|number| ROWS < size(*number)).map(|number| (prefix(number), [1]));
+    let expected = BTreeMap::from_iter(largest.chain([(String::new(), [(count - ROWS) as u64])]));
+    require_equal("the keys in `top`", numbers(&report.stored, |row| [row.keys]), expected)?;
+
+    client.user_add(ROOT, "a long password", None).await.must_succeed("`user add`")?;
+    client.user_grant_role(ROOT, ROOT).await.must_succeed("`user grant-role`")?;
+    let series = || {
+        let scrape = cluster.scrape(0);
+        (scrape.count(KEYS), scrape.sum(KEYS))
+    };
+    require_equal("the number and the sum of the series", series(), (SERIES + 1, Some(count as u64)))?;
+    client.auth_enable().await.must_succeed("`auth enable`")?;
+    require_equal("the series after `auth enable`", series(), (1, Some(count as u64)))
 }

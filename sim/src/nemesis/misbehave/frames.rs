@@ -3,6 +3,8 @@
 use evenkeel_client::Duplex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+
 // Frame types.
 pub const DATA: u8 = 0;
 pub const HEADERS: u8 = 1;
@@ -154,7 +156,7 @@ impl Peer {
     /// Sends the preface. It disables the member's dynamic table, so that its header blocks contain plain strings.
     pub async fn greet(&mut self, more: &[(u16, u32)]) -> Option<()> {
         let values = [&[(HEADER_TABLE_SIZE, 0)], more].concat();
-        self.send([b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), settings(&values), frame(SETTINGS, ACK, 0, &[])]).await
+        self.send([PREFACE.to_vec(), settings(&values), frame(SETTINGS, ACK, 0, &[])]).await
     }
 
     pub async fn read(&mut self) -> Option<Frame> {

@@ -33,14 +33,22 @@ impl DrillCluster<'_> {
         self.inspector(member).resources().iter().find(|usage| usage.name == name).expect("the resource exists").value
     }
 
+    /// Requires that the member holds nothing of these resources.
+    pub fn require_released(&self, member: usize, names: &[&str]) -> Result<(), String> {
+        let check =
+            |name: &&str| require_equal(&format!("{name} of {}", label(member)), self.resource(member, name), 0);
+        names.iter().try_for_each(check)
+    }
+
     /// Returns the member's counters, which is much cheaper than a scrape.
     pub fn metrics(&self, member: usize) -> &Metrics {
         self.inspector(member).metrics()
     }
 
-    /// Returns the two hashes of the member's state.
+    /// Returns the two hashes of the member's state, without the effect of its applied index, which every entry changes.
     pub fn state_hashes(&self, member: usize) -> (u128, u128) {
-        let state = self.inspector(member).shared().state();
+        let mut state = self.inspector(member).shared().state().clone();
+        state.store.note_applied(u64::MAX, u64::MAX);
         (state.hash(), state.content_hash())
     }
 
@@ -54,6 +62,11 @@ impl DrillCluster<'_> {
 
     pub fn metric(&self, member: usize, name: &str) -> Result<u64, String> {
         self.scrape(member).sum(name).ok_or_else(|| format!("{} lacks the metric {name}", label(member)))
+    }
+
+    /// Returns how many Raft snapshots the member has sent. With a short Raft log, even the bootstrap can need some.
+    pub fn snapshots_sent(&self, member: usize) -> u64 {
+        self.scrape(member).sum("etcd_network_snapshot_send_success").unwrap_or(0)
     }
 
     pub fn require_metrics(&self, member: usize, expected: &[(&str, u64)]) -> Result<(), String> {

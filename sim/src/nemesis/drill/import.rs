@@ -1,0 +1,131 @@
+//! Drills that read etcd's file formats. The steps `move` and `restore` have only the files that a running member writes.
+
+use std::fmt::Display;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use evenkeel::etcd_data::DATABASE;
+use evenkeel::etcd_data::export::{Export, known_committed};
+use evenkeel::etcd_data::import::{import, prepare};
+use evenkeel::etcd_data::messages::{Entry, HardState, Record};
+use evenkeel::etcd_data::source::{Database, EtcdDirectory};
+use evenkeel::etcd_data::wal::FIRST_FILE;
+use evenkeel::offline::Directory;
+use evenkeel::restore::{Options, restore};
+use evenkeel_proto::etcdserverpb as pb;
+use evenkeel_storage::bbolt::{Layout, Writer};
+use pb::request_op::Request as Op;
+use prost::Message;
+
+use super::cluster::{DrillCluster, key, value};
+use super::{MustSucceed, require_equal, writes};
+use crate::env::disk::SimDisk;
+use crate::nemesis::migrate::files_of;
+use crate::nemesis::recover::require;
+use crate::nemesis::side_cluster::{MACHINES, QUICK_DISK, SideCluster};
+
+/// etcd is killed before it has applied a transaction. The import applies it, unless the releases of etcd disagree on its outcome.
+/// It keeps the earlier entries, including a compaction, for members that lag.
+pub async fn imported_log(side: &SideCluster<'_>) -> Result<(), String> {
+    const FUTURE: i64 = 1_000;
+    let (mut cluster, keys) = (DrillCluster::bootstrap(side, 1, |_| {}).await?, writes(side));
+    cluster.leader_first().await?;
+    cluster.write(0, 0..keys).await?;
+    cluster.client(0).compact(2, None).await.must_succeed("a compaction")?;
+    cluster.stop(0).await;
+    let directory = Directory::read(cluster.disk(0).mount()).await?;
+    let export = Export::of(&directory, known_committed(&directory, None)).await?;
+    let (files, mut config) = (files_of(&export).await?, side.config(MACHINES[0]));
+    config.initial_cluster.truncate(1);
+
+    for revision in [FUTURE, 0] {
+        let mut wal = export.wal_head();
+        for entry in &export.entries {
+            // Decoding drops the copy of Evenkeel's entry, which etcd's own entries do not have.
+            let request = pb::InternalRaftRequest::decode(entry.data.clone()).must_succeed("decoding an entry")?;
+            wal.push(Record::ENTRY, &Entry { data: request.encode_to_vec().into(), ..entry.clone() });
+        }
+        let put = pb::PutRequest { key: key(keys).into(), value: value(keys).into(), ..Default::default() };
+        let range = pb::RangeRequest { key: key(0).into(), revision, ..Default::default() };
+        let success = [Op::RequestPut(put), Op::RequestRange(range)].map(|op| pb::RequestOp { request: Some(op) });
+        let txn = Some(pb::TxnRequest { success: success.into(), ..Default::default() });
+        let data = pb::InternalRaftRequest { id: 1, txn, ..Default::default() }.encode_to_vec().into();
+        let (index, term) = (export.hard_state.commit + 1, export.hard_state.term);
+        wal.push(Record::ENTRY, &Entry { kind: Entry::NORMAL, term, index, data });
+        wal.push(Record::STATE, &HardState { commit: index, ..export.hard_state });
+        // The file ends in the middle of a further write, which is possible only after etcd has repaired its WAL.
+        wal.push(Record::ENTRY, &Entry { kind: Entry::NORMAL, term, index: index + 1, data: vec![1; 100].into() });
+        wal.bytes.truncate(wal.bytes.len() - 16 - side.below("cut", 80) as usize);
+        let (mut files, path) = (files.clone(), format!("wal/{FIRST_FILE}"));
+        files.insert(path.clone(), wal.bytes.into());
+        require_failure("reading a truncated WAL", EtcdDirectory::read(&config, &files, 0), "truncated")?;
+        files.insert(format!("{path}.broken"), Bytes::new());
+
+        let (source, disk) = (EtcdDirectory::read(&config, &files, 0)?, empty_disk(side));
+        let outcome = import(&config, &source, &disk.mount(), false).await;
+        if revision == FUTURE {
+            require_failure("the import of a transaction that reads a future revision", outcome, "another outcome")?;
+            continue;
+        }
+        outcome.must_succeed("the import")?;
+        let directory = Directory::read(disk.mount()).await?;
+        let entries = directory.wal.as_ref().must_succeed("reading the WAL")?.entries();
+        require_equal("the number of entries in the imported log", entries.len(), export.entries.len() + 1)?;
+
+        let backup = Database::read(Arc::new(files[DATABASE].clone()))?;
+        let (live, disk) = (EtcdDirectory::read_live(&config, &files, backup)?, empty_disk(side));
+        prepare(&config, &live, &disk.mount()).await.must_succeed("`prepare-import`")?;
+        import(&config, &source, &disk.mount(), true).await.must_succeed("the import into a prepared directory")?;
+        cluster.disk(0).replace_with(&disk);
+    }
+    cluster.start(0, |_| {}).await?;
+    cluster.require_keys(0, keys + 1).await
+}
+
+/// Members that are restored from different backups get different cluster IDs, even at the same revision. A file that is corrupt,
+/// truncated or not etcd's is rejected.
+pub async fn wrong_backups(side: &SideCluster<'_>) -> Result<(), String> {
+    let (cluster, config) = (DrillCluster::bootstrap(side, 1, |_| {}).await?, side.config(MACHINES[0]));
+    cluster.write(0, 0..writes(side)).await?;
+    let (_, first) = cluster.backup(0).await.must_succeed("a backup")?;
+    cluster.client(0).lease_grant(100, None).await.must_succeed("`lease grant`")?;
+    let (_, second) = cluster.backup(0).await.must_succeed("a backup")?;
+    let restored = async |file: &Bytes, skip_hash_check| {
+        let options = Options { skip_hash_check, ..Options::default() };
+        restore(&config, &empty_disk(side).mount(), file, options).await.map(|restored| restored.ids.cluster)
+    };
+    let id = restored(&first, false).await.must_succeed("a restore")?;
+    for (file, is_same) in [(&first, true), (&second, false)] {
+        let has_same_id = restored(file, false).await.must_succeed("a restore")? == id;
+        require_equal("whether two restores have the same cluster ID", has_same_id, is_same)?;
+    }
+
+    let (mut corrupt, offset) = (first.to_vec(), side.below("offset", first.len() as u64) as usize);
+    corrupt[offset] ^= 1 << side.below("bit", 8);
+    require_failure("the restore of a corrupt file", restored(&corrupt.into(), false).await, "")?;
+    require_failure("the restore of a truncated file", restored(&first.slice(..offset), false).await, "")?;
+    let mut writer = Writer::new(Layout::default());
+    writer.put(b"name", b"value");
+    writer.close_bucket("another program");
+    let layout = writer.finish();
+    let (mut foreign, head) = (writer.take().to_vec(), Writer::new(layout).take());
+    foreign[..head.len()].copy_from_slice(&head);
+    require_failure(
+        "the restore of another program's file",
+        restored(&foreign.into(), true).await,
+        "not an etcd database",
+    )
+}
+
+fn empty_disk(side: &SideCluster<'_>) -> SimDisk {
+    SimDisk::new("staging", &side.nemesis.draws, QUICK_DISK)
+}
+
+fn require_failure<T>(action: &str, outcome: Result<T, impl Display>, cause: &str) -> Result<(), String> {
+    match outcome.map_err(|error| error.to_string()) {
+        Err(error) => {
+            require(error.contains(cause), || format!("{action} must fail with {cause:?}, not with {error:?}"))
+        }
+        Ok(_) => Err(format!("{action} must fail, but it succeeds")),
+    }
+}

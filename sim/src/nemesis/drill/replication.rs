@@ -1,0 +1,108 @@
+//! Drills in which one member stops receiving or storing the log.
+
+use std::time::Duration;
+
+use evenkeel::config::Config;
+use evenkeel::env::MessageKind;
+use futures_util::future::join_all;
+
+use super::cluster::{DrillCluster, PROMPT, key, value};
+use super::{MustSucceed, require_equal, require_within};
+use crate::nemesis::side_cluster::SideCluster;
+
+const IS_LEADER: &str = "etcd_server_is_leader";
+
+/// The leader sends no entries to a follower that it knows to be down. Once the follower has its Raft snapshot, both release what
+/// they held for the transfer, even if nothing more is written.
+pub async fn lagging_follower(side: &SideCluster<'_>) -> Result<(), String> {
+    const KEYS: u64 = 20;
+    let flags = |config: &mut Config| (config.snapshot_count, config.snapshot_catchup_entries) = (5, 0);
+    let mut cluster = DrillCluster::bootstrap(side, 3, flags).await?;
+    let ([leader, lagging, _], size) = (cluster.leader_first().await?, 2_000 + side.below("size", 2_000));
+    let (client, sent) = (cluster.client(leader), || side.net.counters().of(MessageKind::Append).sent_bytes);
+    cluster.power_off(lagging);
+    cluster.sleep(PROMPT).await;
+    let (before, snapshots) = (sent(), cluster.snapshots_sent(leader));
+    for number in 0..KEYS {
+        client.put(key(number), vec![b'.'; size as usize], None).await.must_succeed("a put")?;
+    }
+    require_within("the size of the appends", sent() - before, KEYS * size..KEYS * size * 9 / 8)?;
+
+    cluster.start(lagging, |_| {}).await?;
+    cluster.await_metrics(lagging, &[("etcd_debugging_mvcc_keys_total", KEYS)]).await?;
+    cluster.sleep(PROMPT).await;
+    cluster.require_metrics(leader, &[("etcd_network_snapshot_send_success", snapshots + 1)])?;
+    cluster.require_released(leader, &["outgoing_snapshots", "snapshot_receivers"])?;
+    cluster.require_released(lagging, &["received_snapshots", "received_snapshot_values"])
+}
+
+/// The leader's disk hangs during a write that was queued behind another. The leader must hand over without a further write.
+pub async fn hung_leader(side: &SideCluster<'_>) -> Result<(), String> {
+    const TIMEOUT: Duration = Duration::from_secs(2);
+    const FSYNC: Duration = Duration::from_millis(200);
+    let cluster = DrillCluster::bootstrap(side, 3, |config| config.limits.disk_patience = TIMEOUT).await?;
+    let [leader, follower, _] = cluster.leader_first().await?;
+    cluster.disk(leader).set_faults(|faults| faults.slow_sync = Some(FSYNC..FSYNC * 11 / 10));
+    let began = cluster.now();
+    // The followers are a quorum, so neither write waits for the leader's disk.
+    cluster.write(follower, 0..2).await?;
+    cluster.sleep((began + FSYNC * 3 / 2).saturating_sub(cluster.now())).await;
+    cluster.disk(leader).set_faults(|faults| faults.stuck = true);
+    cluster.sleep(TIMEOUT - FSYNC).await;
+    cluster.require_metrics(leader, &[(IS_LEADER, 1)])?;
+    cluster.sleep(FSYNC + 2 * PROMPT).await;
+    cluster.require_metrics(leader, &[(IS_LEADER, 0)])?;
+    cluster.require_keys(follower, 2).await
+}
+
+/// A former leader has many entries that were never committed. A later leader finds where their logs agree in a few messages.
+pub async fn diverged_log(side: &SideCluster<'_>) -> Result<(), String> {
+    const APPENDS_MAX: u64 = 20;
+    let cluster = DrillCluster::bootstrap(side, 3, |_| {}).await?;
+    let ([old, other, third], keys) = (cluster.leader_first().await?, 40 + side.below("keys", 20));
+    let (client, partition) = (cluster.client(old), cluster.isolate(old));
+    cluster
+        .require_waiting(
+            "a put on an isolated leader",
+            PROMPT,
+            join_all((0..keys).map(|_| client.put("lost", "", None))),
+        )
+        .await?;
+    cluster.write(other, 0..keys).await?;
+    // A leader that is elected now begins its search after all of these entries.
+    let is_leader = cluster.metric(other, IS_LEADER)? == 1;
+    cluster.transfer(if is_leader { other } else { third }, if is_leader { third } else { other }).await?;
+    cluster.sleep(PROMPT).await;
+    let delivered = || side.net.counters().of(MessageKind::Append).delivered;
+    let before = delivered();
+    cluster.heal(partition);
+    cluster.require_keys(old, keys).await?;
+    require_within("the number of appends and their responses", delivered() - before, ..=APPENDS_MAX)
+}
+
+/// The leader changes in the middle of a Raft snapshot. The follower gets the values again, but stores each of them only once.
+pub async fn restarted_snapshot(side: &SideCluster<'_>) -> Result<(), String> {
+    const KEYS: u64 = 20;
+    // A snapshot is decoded in blocks of 64 KiB, so it needs several.
+    let size = 10_000 + side.below("size", 4_000);
+    let flags = |config: &mut Config| {
+        (config.snapshot_count, config.snapshot_catchup_entries, config.limits.snapshot_store_bytes) = (5, 0, 1);
+        (config.snapshot_transfer_rate, config.snapshot_piece_bytes) = (KEYS * size / 3, 4_096);
+    };
+    let mut cluster = DrillCluster::bootstrap(side, 3, flags).await?;
+    let [leader, lagging, successor] = cluster.leader_first().await?;
+    cluster.power_off(lagging);
+    for number in 0..KEYS {
+        let value = value(number) + &".".repeat(size as usize);
+        cluster.client(leader).put(key(number), value, None).await.must_succeed("a put")?;
+    }
+    cluster.sleep(PROMPT).await;
+    cluster.start(lagging, |_| {}).await?;
+    for (sender, next) in [(leader, successor), (successor, leader)] {
+        // Each transfer gets halfway.
+        cluster.sleep(Duration::from_millis(1_500)).await;
+        require_equal("the number of copies of the first value", cluster.copies(lagging, &value(0)).len(), 1)?;
+        cluster.transfer(sender, next).await?;
+    }
+    cluster.await_metrics(lagging, &[("etcd_debugging_mvcc_keys_total", KEYS)]).await
+}
