@@ -40,6 +40,8 @@ pub const NAME: &str = "rejections";
 
 /// Responses and buffers can take this many times the size of the store and of the requests in flight.
 const MEMORY_FACTOR: u64 = 64;
+/// The size of the request in [`Condition::LargeRequest`].
+const LARGE_BYTES: u64 = 1 << 20;
 /// The maximum number of closed watches that are remembered.
 const WATCHES_KEPT: usize = 1 << 12;
 
@@ -79,6 +81,8 @@ pub enum Condition {
     Corrupt,
     /// Some fault is active, or the membership changes.
     Fault,
+    /// A client whose calls are not part of the history sends it a request of about 1 MiB.
+    LargeRequest,
 }
 
 /// An error that a client has received.
@@ -328,7 +332,8 @@ impl Rejections {
             let streams: BTreeSet<_> = self.watches_on(member, now).collect();
             (self.limits.watch_streams < streams.len() as u64, "there are no more streams than the limit allows")
         } else if says("bytes in flight") || says("memory") {
-            (self.limits.memory_bytes <= MEMORY_FACTOR * self.costs.0, "the clients have sent too little data for that")
+            let sent = self.costs.0 + u64::from(self.has_held(Condition::LargeRequest, member, sent)) * LARGE_BYTES;
+            (self.limits.memory_bytes <= MEMORY_FACTOR * sent, "the clients have sent too little data for that")
         } else if says("etcdserver: no leader") {
             (held(Condition::Leaderless, member) || was_full, "the member had a leader during the whole call")
         } else if says("server stopped") {

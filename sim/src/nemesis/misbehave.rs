@@ -12,7 +12,9 @@ mod valid;
 use std::time::Duration;
 
 use evenkeel::error::RequestError;
+use evenkeel_check::rejections::Condition;
 use evenkeel_check::suite::PROTOCOL;
+use evenkeel_check::{MemberId, Observation};
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_scenario::verb::{Misbehave, Misbehavior};
 use futures_util::future::join_all;
@@ -101,6 +103,8 @@ impl Nemesis {
         }
         let key = vec![b'k'; REQUEST_BYTES.1].into();
         let large = pb::RangeRequest { key, serializable: true, ..Default::default() };
+        let (member, condition) = (MemberId(number), Condition::LargeRequest);
+        self.run_log.observe(Observation::Condition { member, condition, holds: true });
         let served = async {
             self.run_log.time().sleep(POLL_INTERVAL).await;
             tokio::join!(self.connections[number as usize - 1].range(large), self.run_log.time().sleep(STALL_MIN))
@@ -110,6 +114,7 @@ impl Nemesis {
             _ = served => false,
             is_overdue = self.request_is_overdue() => is_overdue,
         };
+        self.run_log.observe(Observation::Condition { member, condition, holds: false });
         if !self.is_quiesced() {
             self.fault_ended();
         }

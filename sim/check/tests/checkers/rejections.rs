@@ -13,7 +13,7 @@ const LIMITS: Limits = Limits {
     watchers: 10,
     watchers_per_stream: 10,
     watch_streams: 10,
-    memory_bytes: 1 << 30,
+    memory_bytes: 8 << 20,
     settle_nanos: 10,
     is_lossy: false,
 };
@@ -44,6 +44,7 @@ fn an_error_needs_its_cause() {
     for (message, cause) in [
         ("etcdserver: mvcc: database space exceeded", condition(N2, Condition::DiskFull, true)),
         ("etcdserver: too many requests", condition(N1, Condition::Backlog, true)),
+        ("evenkeel: too many bytes in flight on this connection", condition(N1, Condition::LargeRequest, true)),
         ("etcdserver: no leader", condition(N1, Condition::Leaderless, true)),
         ("etcdserver: server stopped", Observation::Stopping { member: N1 }),
         ("etcdserver: corrupt cluster", condition(N1, Condition::Corrupt, true)),
