@@ -112,6 +112,8 @@ pub async fn crowded_budget(side: &SideCluster<'_>) -> Result<(), String> {
         let (free, mut writer) = ((BUDGET * 3 / 4).saturating_sub(used()), SlowClient::connect(&cluster, 0).await?);
         for _ in 0..free.max(2 * SHARE_MIN) / size {
             writer.leave_unfinished(size + 1, size).await?;
+            // A connection learns its share once per turn, so requests that arrive together could exceed it.
+            cluster.sleep(REACTION / 10).await;
         }
         let admitted = writer.read().await?.into_iter().filter(|it| it.status != Some(Code::ResourceExhausted)).count();
         let due = SHARE_MIN.max(free / 4) - size..=SHARE_MIN.max(free / 2) + size;

@@ -30,6 +30,8 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// A rejoin changes the list of files about this often.
 const FILE_CHANGES_MAX: u64 = 14;
+/// No drill writes a value further into a file, although `accept-loss` creates a much larger segment.
+const SEARCHED_BYTES: u64 = 256 << 10;
 
 pub fn key(number: u64) -> String {
     format!("key/{number:03}")
@@ -258,7 +260,7 @@ impl<'a> DrillCluster<'a> {
     pub fn copies(&self, member: usize, value: &str) -> Vec<(String, u64)> {
         let (disk, mut copies) = (self.disk(member), Vec::new());
         for (file, len) in disk.files() {
-            let bytes = disk.peek(&file, 0, len as usize).unwrap_or_default();
+            let bytes = disk.peek(&file, 0, len.min(SEARCHED_BYTES) as usize).unwrap_or_default();
             let offsets = (0..).zip(bytes.windows(value.len())).filter(|(_, window)| *window == value.as_bytes());
             copies.extend(offsets.map(|(offset, _)| (file.clone(), offset)));
         }
