@@ -72,6 +72,8 @@ pub(super) struct State {
     revisions: VecDeque<(i64, Bytes)>,
     bytes: usize,
     memory: Reservation,
+    /// The start revision that was sent to the member.
+    requested: i64,
     /// 0 until the member has reported where a watch without a start revision begins.
     from: i64,
     pub next: i64,
@@ -95,9 +97,11 @@ pub(super) struct State {
 #[derive(Default)]
 pub(super) struct Inbox(pub Mutex<(Vec<i64>, Option<Waker>)>);
 
-/// The means to wake one watcher.
+/// What a feed knows of one watcher, and the means to wake it.
 pub(super) struct Signal {
     pub watch_id: i64,
+    /// The start revision that the client has requested, or 0.
+    pub start: i64,
     pub inbox: Arc<Inbox>,
     /// Whether the watcher has read everything and waits for more.
     pub is_waiting: AtomicBool,
@@ -120,9 +124,12 @@ impl State {
         self.created.is_some_and(|created| created.revision < self.next)
     }
 
-    /// Whether a watcher at `cursor` can continue here, without waiting for history that it does not need.
-    fn suits(&self, cursor: i64) -> bool {
-        self.end.is_none() && (1..=cursor).contains(&self.from) && (self.is_live() || cursor <= self.next)
+    /// Whether a watcher with this start revision can continue here at `cursor`, without waiting for history that it does not need.
+    fn suits(&self, start: i64, cursor: i64) -> bool {
+        // A member reports no progress until the feed's start revision exists. The watcher must not have to wait for that.
+        let reports_progress = self.requested <= start.max(cursor - 1);
+        let has_cursor = (1..=cursor).contains(&self.from) && (self.is_live() || cursor <= self.next);
+        self.end.is_none() && reports_progress && has_cursor
     }
 
     pub fn create(&mut self, header: pb::ResponseHeader) {
@@ -315,7 +322,7 @@ impl Feeds {
 
     fn join(&self, feed: &Arc<Feed>, cursor: i64, signal: &Arc<Signal>) -> Option<Subscription> {
         let mut state = feed.state();
-        state.suits(cursor).then(|| self.subscribe(feed, &mut state, signal))
+        state.suits(signal.start, cursor).then(|| self.subscribe(feed, &mut state, signal))
     }
 
     /// Joins any feed that contains `cursor`. The newest are tried first, because the watchers of a failed feed all need
@@ -334,7 +341,10 @@ impl Feeds {
         start: Start,
         signal: &Arc<Signal>,
     ) -> Subscription {
-        let (this, state) = (&proxy.feeds, State { from: start.from, next: start.from, ..State::default() });
+        let (this, state) = (
+            &proxy.feeds,
+            State { requested: start.requested, from: start.from, next: start.from, ..State::default() },
+        );
         let mut groups = locked(&this.groups);
         let (id, group) = (this.serial.fetch_add(1, Relaxed), groups.entry(interest.clone()).or_default().clone());
         let feed = Arc::new(Feed { id, interest, group, state: Mutex::new(state), changed: Notify::new() });

@@ -51,8 +51,6 @@ const NOT_RESUMED: &str = "evenkeel: the proxy could not resume a watch; watch a
 struct Watcher {
     subscription: Subscription,
     signal: Arc<Signal>,
-    /// The start revision that the client has requested, or 0.
-    start: i64,
     /// The first revision that the watcher has not read. It is 0 until a member has decided where the watcher starts.
     cursor: i64,
     /// The newest revision that has been reported to the client.
@@ -209,12 +207,11 @@ impl WatchStream {
             self.next_auto_id = watch_id + 1;
         }
         let (is_waiting, awaits_progress) = (false.into(), false.into());
-        let signal = Arc::new(Signal { watch_id, inbox: self.inbox.clone(), is_waiting, awaits_progress });
+        let signal = Arc::new(Signal { watch_id, start, inbox: self.inbox.clone(), is_waiting, awaits_progress });
         let at = Start { from: start, requested: start, delay: Duration::ZERO };
         let watcher = Watcher {
             subscription: Feeds::open(&self.proxy, interest, at, &signal),
             signal,
-            start,
             cursor: start,
             reported: 0,
             fragment: create.fragment,
@@ -256,7 +253,7 @@ impl WatchStream {
         };
         match (created, end) {
             (Some(header), _) => {
-                if watcher.start == 0 {
+                if watcher.signal.start == 0 {
                     (watcher.cursor, watcher.reported) = (header.revision + 1, header.revision);
                 }
                 (self.header, self.opening) = (header, None);
@@ -276,7 +273,11 @@ impl WatchStream {
                 if FAILURES_MAX <= watcher.failures {
                     return Err(status);
                 }
-                let at = Start { from: watcher.start, requested: watcher.start, delay: RETRY_PAUSE * watcher.failures };
+                let at = Start {
+                    from: watcher.signal.start,
+                    requested: watcher.signal.start,
+                    delay: RETRY_PAUSE * watcher.failures,
+                };
                 watcher.move_to(Feeds::open(
                     &self.proxy,
                     watcher.subscription.feed.interest.clone(),
@@ -310,7 +311,10 @@ impl WatchStream {
                 true => self.outbox.extend(fragments(response, self.proxy.message_bytes_max())),
                 false => self.outbox.push_back(response),
             }
-        } else if is_notified && matches!(read.position, Position::Waiting { .. }) && watcher.start < watcher.cursor {
+        } else if is_notified
+            && matches!(read.position, Position::Waiting { .. })
+            && watcher.signal.start < watcher.cursor
+        {
             watcher.reported = target.unwrap_or(i64::MAX).min(watcher.cursor - 1);
             self.outbox.push_back(response(watcher.reported));
         }
@@ -408,8 +412,9 @@ impl WatchStream {
                 let reached = self.watchers.values().map(|watcher| watcher.subscription.feed.state().next - 1).min();
                 let reported = self.watchers.values().map(|watcher| watcher.reported).max();
                 // As on a member, there is no response while the start revision of a watcher does not exist.
-                let target =
-                    reached.max(reported).filter(|it| self.watchers.values().all(|watcher| watcher.start <= *it));
+                let target = reached
+                    .max(reported)
+                    .filter(|it| self.watchers.values().all(|watcher| watcher.signal.start <= *it));
                 self.progress = target.map(|target| {
                     for watcher in self.watchers.values_mut() {
                         watcher.signal.awaits_progress.store(true, Relaxed);

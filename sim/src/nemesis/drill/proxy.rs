@@ -62,6 +62,7 @@ pub async fn namespaced_proxy(side: &SideCluster<'_>) -> Result<(), String> {
         let registered = Vec::from_iter(contents(&client).await?.into_keys());
         require_equal("the keys in the namespace", registered, vec![format!("proxies/{ADDRESS}").into()])?;
         keys_have_no_prefix(&cluster, &client).await?;
+        progress_is_not_shared_with_a_future_watch(&cluster, &client).await?;
         watchers_are_limited(side, &cluster, &client).await
     };
     join(operator, sidecar.proxy.run(async { _ = stopped.await })).await.0?;
@@ -104,6 +105,26 @@ async fn keys_have_no_prefix(cluster: &DrillCluster<'_>, client: &Client) -> Res
     require_key("the key of a lease", listed.keys.first().map(|key| &key[..]))?;
     let deleted = client.delete(key(1), Some(DeleteOptions::new().with_range("l").with_prev_key())).await;
     require_key("a deleted key", deleted.must_succeed("a delete")?.prev_kvs().first().map(|kv| kv.key()))
+}
+
+/// A watch of the next revision gets no progress responses yet. A watcher that has caught up with it must still get its own.
+async fn progress_is_not_shared_with_a_future_watch(cluster: &DrillCluster<'_>, client: &Client) -> Result<(), String> {
+    let written = client.put(key(0), value(0), None).await.must_succeed("a put")?;
+    let revision = written.header().map_or(0, |header| header.revision());
+    cluster.sleep(PROMPT).await;
+    let watch = |start| client.watch(key(0), Some(WatchOptions::new().with_start_revision(start)));
+    let _future = watch(revision + 1).await.must_succeed("a watch")?;
+    let (watcher, mut responses) = watch(revision).await.must_succeed("a watch")?;
+    cluster.promptly("the wait for an event", responses.message()).await?;
+    cluster.sleep(PROMPT).await;
+    let (requested, progress) =
+        join(watcher.request_progress(), cluster.promptly("a progress request", responses.message())).await;
+    requested.must_succeed("a progress request")?;
+    require_equal(
+        "the progress after catching up",
+        progress?.and_then(|it| Some(it.header()?.revision())),
+        Some(revision),
+    )
 }
 
 /// The proxy keeps two copies of each watcher's keys and token, and about 2 KiB besides.
