@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use evenkeel_proto::peer::Query;
 use evenkeel_raft::mutant;
-use evenkeel_storage::OpenMode;
+use evenkeel_storage::{Disk, OpenMode};
 use futures_util::future::join_all;
 
 use super::query;
@@ -34,8 +34,21 @@ fn file(id: u64) -> String {
 
 /// The members whose start is recorded in the data directory.
 pub async fn recorded(context: &Context) -> io::Result<BTreeSet<u64>> {
-    let names = context.env.disk.list("").await?;
+    recorded_on(&*context.env.disk).await
+}
+
+pub(crate) async fn recorded_on(disk: &dyn Disk) -> io::Result<BTreeSet<u64>> {
+    let names = disk.list("").await?;
     Ok(names.iter().filter_map(|name| u64::from_str_radix(name.strip_prefix(PREFIX)?, 16).ok()).collect())
+}
+
+/// Durably creates the records of those of `ids` that still need one, in a directory whose member is not running.
+pub(crate) async fn restore(disk: &dyn Disk, cluster: &Cluster, ids: &[u64]) -> io::Result<()> {
+    for id in ids.iter().filter(|id| !is_applied(cluster, **id)) {
+        disk.open(&file(*id), OpenMode::Create).await?;
+        disk.sync_dir("").await?;
+    }
+    Ok(())
 }
 
 /// Whether the applied state has the member's name or its removal, so that no file is needed.

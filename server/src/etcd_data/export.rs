@@ -105,6 +105,8 @@ pub struct Export {
     pub release: Release,
     /// The entry that precedes `entries`, and the cluster metadata after it.
     start: ((u64, u64), Cluster),
+    /// The members whose start this one has recorded.
+    started: Vec<u64>,
     values: ValueReader,
 }
 
@@ -158,7 +160,17 @@ impl Export {
             boot::proven_hard_state(survey.hard_state(), directory.checkpoint.start.term, directory.ids);
         let hard_state =
             HardState { term: term.0, vote: vote.map_or(0, |id| id.0), commit: exported.store.applied().0 };
-        Ok(Export { ids: directory.ids, hard_state, state: exported, entries: translated, release, start, values })
+        let started = directory.recorded_starts().await?.into_iter().collect();
+        Ok(Export {
+            ids: directory.ids,
+            hard_state,
+            state: exported,
+            entries: translated,
+            release,
+            start,
+            started,
+            values,
+        })
     }
 
     /// The bytes of keys and values that the database file will have.
@@ -190,7 +202,8 @@ impl Export {
         // etcd would keep renewing a lease by its remaining TTL, unless it runs with lease checkpoints.
         let lease = |id: i64, ttl| (id.to_be_bytes().into(), schema::Lease { id, ttl, remaining: 0 }.encode_to_vec());
         let leases = store.lease_records().map(|it| lease(it.id.0, it.ttl_seconds)).collect();
-        let extra = [(schema::LEASE, leases), (schema::EXPORTED, origin::bucket(&self.state, self.ids.cluster))];
+        let exported = origin::bucket(&self.state, self.ids.cluster, self.started.clone());
+        let extra = [(schema::LEASE, leases), (schema::EXPORTED, exported)];
         for (name, rows) in schema::small_buckets(&self.state).into_iter().chain(extra) {
             rows.iter().for_each(|(key, value)| writer.put(key, value));
             writer.close_bucket(name);

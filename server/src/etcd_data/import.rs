@@ -23,6 +23,7 @@ use super::source::{CORRUPT_ALARM, Database, EtcdDirectory, LET_ETCD_APPLY};
 use super::translate::{self, Translated};
 use super::{members, verify};
 use crate::boot;
+use crate::cluster::started;
 use crate::config::Config;
 use crate::disk::backup::load::{self, LoadError};
 use crate::disk::checkpoint;
@@ -125,6 +126,9 @@ pub async fn import(
     if state.cluster().downgrade.is_some() && !has_returned {
         return Err("a downgrade is enabled; complete it, or run `etcdctl downgrade cancel`".to_owned().into());
     }
+    // Without these records, a member that has lost its disk before it published its name would get its old ID back.
+    let recorded = origin::exported(&source.log, contents).unwrap_or_default().started;
+    started::restore(&**disk, state.cluster(), &recorded).await.map_err(unwritten)?;
     let (index, term) = state.store.applied();
     let start = LogStart { segment, index: Index(index), term: Term(term) };
     base.wal.sync_end_file().await.map_err(unwritten)?;

@@ -167,4 +167,7 @@ pub struct Exported {
     /// The revision of the last compaction and the two halves of the state hash after it.
     #[prost(uint64, repeated, tag = "8")]
     pub compaction: Vec<u64>,
+    /// The members that have started, but whose names were not applied. Unlike the rest, this stays true while etcd runs.
+    #[prost(uint64, repeated, tag = "9")]
+    pub started: Vec<u64>,
 }

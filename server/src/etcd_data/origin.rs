@@ -2,7 +2,7 @@
 //!
 //! After an entry that etcd wrote, that part is normalized (`state/imported.rs`). After an entry that Evenkeel wrote,
 //! it is not, and members that have stayed with Evenkeel rely on it. An export therefore stores it in an extra bucket,
-//! which is valid until etcd applies another request.
+//! which is valid until etcd applies another request. The bucket also has the member's start records, which stay valid.
 
 use evenkeel_mvcc::LeaseId;
 use prost::Message;
@@ -27,10 +27,15 @@ pub enum Origin {
     Unknown,
 }
 
+/// The extra bucket of a database file, if the last export of this cluster has written it.
+pub fn exported(log: &Log, contents: &Contents) -> Option<Exported> {
+    let exported = Exported::decode(&contents.other.get(schema::EXPORTED)?.get(KEY)?[..]).ok();
+    exported.filter(|exported| exported.cluster == log.ids.cluster)
+}
+
 /// Finds the origin of the state at `index`. `contents` is the current database file.
 pub fn at(log: &Log, contents: &Contents, mut index: u64) -> Result<Origin, String> {
-    let exported = contents.other.get(schema::EXPORTED).and_then(|rows| Exported::decode(&rows.get(KEY)?[..]).ok());
-    let exported = exported.filter(|exported| exported.cluster == log.ids.cluster);
+    let exported = exported(log, contents);
     loop {
         let entry = (log.first()..=log.last()).contains(&index).then(|| log.entry(index)).transpose()?;
         let entry = entry.map(|entry| to_evenkeel(&entry, 1));
@@ -46,7 +51,7 @@ pub fn at(log: &Log, contents: &Contents, mut index: u64) -> Result<Origin, Stri
 }
 
 /// The extra bucket for `state`.
-pub fn bucket(state: &State, cluster: u64) -> Rows {
+pub fn bucket(state: &State, cluster: u64, started: Vec<u64>) -> Rows {
     let ((index, term), users) = (state.store.applied(), state.auth().into_iter().flat_map(|auth| auth.users()));
     let leases =
         state.store.lease_records().flat_map(|it| [it.id.0 as u64, it.remaining_seconds as u64, it.granted_at]);
@@ -60,6 +65,7 @@ pub fn bucket(state: &State, cluster: u64) -> Rows {
         leases: leases.collect(),
         users: users.flat_map(|(_, user)| [user.added_at, user.logins_from]).collect(),
         compaction: compaction.unwrap_or_default(),
+        started,
     };
     Rows::from([(KEY.into(), exported.encode_to_vec())])
 }

@@ -15,6 +15,7 @@ use evenkeel_storage::{Disk, Options, SegmentUse, ValueError, Wal, WalError, gua
 use prost::Message;
 
 use crate::cluster::apply::logged;
+use crate::cluster::started;
 use crate::disk::checkpoint::{self, Loaded};
 use crate::integrity::contradiction;
 use crate::integrity::wal::{has_other_voters, refusal};
@@ -65,6 +66,11 @@ impl Directory {
         let ids = Ids { cluster: identity.cluster_id, member: identity.member_id };
         let contradiction = is_marked.then_some(contradiction::LEADER_LACKS_ENTRIES);
         Ok(Directory { disk, ids, checkpoint, wal, contradiction })
+    }
+
+    /// The members whose [first start](started) this one has recorded.
+    pub(crate) async fn recorded_starts(&self) -> Result<BTreeSet<u64>, String> {
+        started::recorded_on(&*self.disk).await.map_err(|error| error.to_string())
     }
 
     /// The cluster as the newest readable entry describes it, committed or not.
