@@ -636,6 +636,7 @@ fn main() -> ExitCode {
         what_depends_on_the_salt_of_maps_is_found,
         the_schema_is_printed,
         generated::every_generated_scenario_passes_lint,
+        generated::a_run_that_allows_no_warning_sends_no_invalid_request,
         shards_in_processes_are_disjoint_complete_and_merge_to_one_campaign,
         a_campaign_that_was_run_twice_must_have_been_the_same,
         of_two_runs_of_a_seed_the_failing_one_is_kept,

@@ -77,6 +77,8 @@ pub(super) fn load_is_steady(run: &mut Run, _: &mut Choices) {
 /// Concurrent requests on one connection run in parallel, and share their messages and fsyncs.
 pub(super) fn requests_arrive_at_once(run: &mut Run, choices: &mut Choices) {
     begin(run, 2.0);
+    // An invalid request can be a reason for a warning.
+    run.draft.clients[0].set("mix", "{ put = 3, get = 1, txn_cas = 1 }");
     run.draft.clients[0].set("rate", 2);
     let member = choices.range("healthy/member", 1, run.nodes());
     let burst = |after, verb| {
