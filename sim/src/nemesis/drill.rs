@@ -212,8 +212,9 @@ fn require_no_warning(text: &str) -> Result<(), String> {
     found.map_or(Ok(()), |warning| Err(format!("a member logs a warning without a cause: {warning}")))
 }
 
-/// Requires that the members have logged so many messages with this text, at any level, since the previous check of the warnings.
-fn require_logged(text: &str, count: impl RangeBounds<usize> + Debug) -> Result<(), String> {
-    let found = take_messages(Level::INFO).iter().filter(|message| message.contains(text)).count();
-    require_within(&format!("the number of log messages with {text:?}"), found, count)
+/// Requires that the members have logged so many messages of at least this severity with all of these parts, since the previous
+/// check of the warnings.
+fn require_logged(severity: Level, parts: &[&str], count: impl RangeBounds<usize> + Debug) -> Result<(), String> {
+    let found = take_messages(severity).iter().filter(|text| parts.iter().all(|part| text.contains(part))).count();
+    require_within(&format!("the number of log messages with {parts:?}"), found, count)
 }

@@ -26,6 +26,7 @@ const BUDGET_BYTES: usize = 256 << 20;
 pub(crate) struct Sidecar {
     /// The proxy's channel to the members.
     pub members: Channel,
+    #[cfg_attr(not(madsim), expect(dead_code, reason = "only a drill reads it"))]
     pub proxy: Arc<Proxy>,
     listener: Arc<ListenerConfig>,
     /// Never set, because the proxy ends with its process.

@@ -6,6 +6,7 @@ use evenkeel::config::Config;
 use evenkeel::offline::Directory;
 use evenkeel::offline::check::Verdict;
 use evenkeel_storage::wal::{Dump, Dumped};
+use tracing::Level;
 
 use super::cluster::{DrillCluster, key, value};
 use super::{
@@ -96,7 +97,7 @@ pub async fn last_copy(side: &SideCluster<'_>) -> Result<(), String> {
         cluster.require_metrics(lagging, &[("etcd_server_leader_changes_seen_total", 0)])?;
         if is_lost_twice {
             // Each of the two members logs this once in 30 s.
-            require_logged(NO_LEADER, 1..=2)?;
+            require_logged(Level::WARN, &[NO_LEADER, "accept-loss --force"], 1..=2)?;
             for member in [leader, follower] {
                 cluster.power_off(member);
                 Directory::read(cluster.disk(member).mount()).await?.accept_loss(true).await?;

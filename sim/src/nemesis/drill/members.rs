@@ -6,6 +6,7 @@ use std::time::Duration;
 use evenkeel::config::Config;
 use evenkeel::error::RequestError::*;
 use evenkeel_client::{AlarmAction, AlarmType, Client, DowngradeAction, Error, GetOptions, Member, MemberAddOptions};
+use tracing::Level;
 
 use super::cluster::{DrillCluster, PROMPT, key, value};
 use super::{MustSucceed, require_equal, require_logged, require_rejection, require_warning, require_within, writes};
@@ -254,7 +255,7 @@ pub async fn canceled_downgrade(side: &SideCluster<'_>) -> Result<(), String> {
     use DowngradeAction::{Cancel, Enable, Validate};
     let cluster = DrillCluster::bootstrap(side, 3, |_| {}).await?;
     let [leader, follower, _] = cluster.leader_first().await?;
-    require_logged("set initial cluster version", 3..=3)?;
+    require_logged(Level::INFO, &["set initial cluster version"], 3..=3)?;
     let client = &cluster.client(follower);
     require_rejection("`move-leader` on a follower", client.move_leader(cluster.id(follower).0).await, NotLeader)?;
     require_rejection(
@@ -284,7 +285,7 @@ pub async fn canceled_downgrade(side: &SideCluster<'_>) -> Result<(), String> {
         // Each member logs a change, and nothing else.
         cluster.sleep(PROMPT).await;
         let changes = if action == Validate { 0 } else { 3 };
-        require_logged("updated cluster version", changes..=changes)?;
+        require_logged(Level::INFO, &["updated cluster version"], changes..=changes)?;
     }
     Ok(())
 }
