@@ -5,12 +5,15 @@ use std::time::Duration;
 
 use evenkeel::proxy::ProxyConfig;
 use evenkeel_client::raw::{Call, Channel};
-use evenkeel_client::{Client, ConnectOptions, DeleteOptions, GetOptions, PutOptions, Txn, TxnOp, WatchOptions};
+use evenkeel_client::{
+    Client, ConnectOptions, DeleteOptions, GetOptions, PutOptions, Txn, TxnOp, WatchOptions, WatchStream, Watcher,
+};
 use evenkeel_proto::etcdserverpb as pb;
 use futures_util::future::join;
 use tokio::sync::oneshot;
 
 use super::cluster::{DrillCluster, PROMPT, key, value};
+use super::slow_client::watch;
 use super::{MustSucceed, WATCH, require_equal, require_within};
 use crate::nemesis::recover::require;
 use crate::nemesis::side_cluster::{MACHINES, SideCluster, client_url};
@@ -85,14 +88,7 @@ async fn keys_have_no_prefix(cluster: &DrillCluster<'_>, client: &Client) -> Res
     let revision =
         client.put("a key that is not watched", "", None).await.must_succeed("a put")?.header().map(|it| it.revision());
     cluster.sleep(PROMPT).await;
-    let (requested, progress) =
-        join(watcher.request_progress(), cluster.promptly("a progress request", events.message())).await;
-    requested.must_succeed("a progress request")?;
-    require_equal(
-        "the revision of a progress response",
-        progress?.and_then(|it| Some(it.header()?.revision())),
-        revision,
-    )?;
+    require_equal("the revision of a progress response", progress(cluster, &watcher, &mut events).await?, revision)?;
     client.delete("a key that is not watched", None).await.must_succeed("a delete")?;
 
     let put = client.put(key(1), "", Some(PutOptions::new().with_prev_key().with_lease(lease))).await;
@@ -117,14 +113,19 @@ async fn progress_is_not_shared_with_a_future_watch(cluster: &DrillCluster<'_>, 
     let (watcher, mut responses) = watch(revision).await.must_succeed("a watch")?;
     cluster.promptly("the wait for an event", responses.message()).await?;
     cluster.sleep(PROMPT).await;
-    let (requested, progress) =
-        join(watcher.request_progress(), cluster.promptly("a progress request", responses.message())).await;
+    require_equal("the progress after catching up", progress(cluster, &watcher, &mut responses).await?, Some(revision))
+}
+
+/// Sends a progress request, and returns the revision of the next response.
+async fn progress(
+    cluster: &DrillCluster<'_>,
+    watcher: &Watcher,
+    responses: &mut WatchStream,
+) -> Result<Option<i64>, String> {
+    let response = cluster.promptly("a progress request", responses.message());
+    let (requested, response) = join(watcher.request_progress(), response).await;
     requested.must_succeed("a progress request")?;
-    require_equal(
-        "the progress after catching up",
-        progress?.and_then(|it| Some(it.header()?.revision())),
-        Some(revision),
-    )
+    Ok(response?.and_then(|it| Some(it.header()?.revision())))
 }
 
 /// The proxy keeps two copies of each watcher's keys and token, and about 2 KiB besides.
@@ -136,8 +137,7 @@ async fn watchers_are_limited(
     let [key_bytes, token_bytes] = ["key", "token"].map(|what| 8_000 + side.below(what, 8_000) as usize);
     let call = Call::write(WATCH).with_metadata("token", ".".repeat(token_bytes));
     let (requests, mut responses) = client.channel().stream(&call).await.must_succeed("a watch stream")?;
-    let create = pb::WatchCreateRequest { key: vec![b'.'; key_bytes].into(), ..Default::default() };
-    let request = pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) };
+    let request = watch(&".".repeat(key_bytes));
     let most = BUDGET_BYTES * 3 / 4 / (2 * (key_bytes + token_bytes));
     for created in 0..=most {
         requests.send(&request).must_succeed("a watch request")?;
