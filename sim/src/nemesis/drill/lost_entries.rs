@@ -113,7 +113,7 @@ pub async fn last_copy(side: &SideCluster<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// Reads the WAL as `evenkeel util dump` does.
+/// Reads the WAL as `evenkeel util wal dump` does.
 async fn dump_shows_corruption(disk: &SimDisk) -> Result<bool, String> {
     let (mut dump, mut is_corrupt) = (Dump::open(disk.mount(), 0).await.must_succeed("a dump")?, false);
     while let Some((_, item)) = dump.next_item().await.must_succeed("a dump")? {
