@@ -55,8 +55,10 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 const THREADS_MIN: usize = 2;
 /// One task orders all writes and one applies them, so further threads add little besides their own heaps.
 const THREADS_MAX: usize = 16;
-/// A thread that replaced a blocked worker exits after being idle for this long, which frees its heap.
-const SPARE_THREAD_IDLE: Duration = Duration::from_secs(2);
+/// A thread that has handed its tasks to another one in `block_in_place` exits after being idle for this long. Until then,
+/// no other thread can reuse the memory of its heap, which the memory budget does not count. Idle threads are woken in
+/// turn, so a longer time would keep all of them alive for as long as long reads arrive.
+const SPARE_THREAD_IDLE: Duration = Duration::from_millis(1);
 
 /// The reason for an exit that is not a fatal error.
 enum End {
