@@ -26,6 +26,8 @@ const STRICT: &str = "single fault: ";
 const START: f64 = 5.0;
 /// The number of requests per election timeout.
 const REQUESTS: f64 = 40.0;
+/// The longest pause between two requests of one client, as a multiple of the average.
+const PAUSE_MAX: f64 = 1.5;
 /// The longest latency of a message or an fsync.
 const LATENCY_MAX: f64 = 1.0 / 80.0;
 /// An outage that is shorter than this did not wait for an election timeout.
@@ -211,6 +213,10 @@ impl Run {
     }
 
     fn expect_outage_below(&mut self, limit: f64) {
+        // The time in which no client sends a request counts as an outage too, so it must be well below the limit.
+        let number = |key| self.draft.clients[0].get(key).and_then(|it| it.parse::<f64>().ok()).expect("it is set");
+        let longest_pause_ms = PAUSE_MAX * 1_000.0 * number("count") / number("rate");
+        assert!(2.0 * longest_pause_ms <= limit * self.election_ms, "the clients are too slow to measure the outage");
         self.expect("the outage is brief", "max_unavail(w)", &format!("< {}", self.time(limit)));
     }
 

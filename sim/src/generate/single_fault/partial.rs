@@ -81,7 +81,6 @@ fn link_flaps(run: &mut Run, _: &mut Choices) {
     let forwarded = Table::new().text("id", "forwarded").text("on", "n2").with("mix", "{ put = 3, get = 1 }");
     let rate = run.draft.clients[0].get("rate").expect("the group has a rate").to_owned();
     run.draft.clients.push(forwarded.with("rate", rate).with("count", 4).text("timeout", run.time(0.3)));
-    run.draft.clients[0].set("rate", 10);
     let link = run.variant(&["n1 -/- n2", "n2 -> n1", "n1 -> n2"]);
     run.repeat(run.step(START, "cut").text("link", link).text("for", run.range(1.0, 1.5)), 2.2, 4);
     run.expect_leader_stays();
