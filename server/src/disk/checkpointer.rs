@@ -8,8 +8,9 @@
 //! checkpoints therefore grows with the index: checkpoints write `VERSIONS_PER_ENTRY` versions per applied entry, and a
 //! restart replays one entry for that many versions that it loads. If the load would make checkpoints less than `REST`
 //! apart, the next one is deferred, which lowers the cost per entry. The cost is higher when a checkpoint is taken
-//! early, either after `checkpoint_log_bytes` or to free segments. Incremental checkpoints would need a new format and
-//! merging, and finding ten thousand scattered changes among a million keys would still scan a third of the index.
+//! early, either after `checkpoint_log_bytes` or to free segments, so [`size_factor`] makes both rarer in a large store.
+//! Incremental checkpoints would need a new format and merging, and finding ten thousand scattered changes among a
+//! million keys would still scan a third of the index.
 //!
 //! A checkpoint that does not fit on the disk is deleted and retried.
 //!
@@ -43,6 +44,17 @@ const REST: Duration = Duration::from_secs(3);
 const STRETCHED_COUNT_MIN: u64 = 10_000;
 /// When the disk is full, a checkpoint is retried after this many checks for free space.
 const CHECKS_PER_RETRY: u32 = 2;
+/// The numbers of versions and of bytes that a store needs for each step of its [`size_factor`].
+const FACTOR_VERSIONS: u64 = 250_000;
+const FACTOR_BYTES: u64 = 2 << 30;
+
+/// The factor by which the limits on the work between two checkpoints are raised. With fixed limits, the cost of writing
+/// or collecting a store would grow with the square of its size.
+///
+/// The versions determine what a checkpoint costs. The bytes keep the additional disk space below an eighth of the store.
+pub(super) fn size_factor(versions: u64, bytes: u64) -> u64 {
+    (versions / FACTOR_VERSIONS).min(bytes / FACTOR_BYTES).max(1)
+}
 
 /// Schedules and runs checkpoints, one at a time.
 pub struct Checkpointer {
@@ -92,7 +104,8 @@ impl Checkpointer {
         self.is_put_off = count == Count::Enough && stored.context.now() < self.rested_at;
         mutant!(config.mutants, CheckpointNotDeferred, when self.is_put_off => self.is_put_off = false);
         let many = count != Count::Few && !self.is_put_off;
-        let large = config.checkpoint_log_bytes <= self.bytes;
+        let factor = size_factor(versions, stored.shared.published().used_bytes());
+        let large = config.checkpoint_log_bytes.saturating_mul(factor) <= self.bytes;
         let soon = self.last.0.saturating_add(config.snapshot_count / EARLIER_MAX).max(self.last.0 + 1) <= index.0;
         let wanted = soon && stored.wanted.load(Ordering::Relaxed);
         // When space is low, few entries are written, and any of them may be a compaction that frees space.
@@ -227,6 +240,13 @@ async fn save(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_size_factor_needs_both_many_versions_and_many_bytes() {
+        const GIB: u64 = 1 << 30;
+        let stores = [(0, 0), (20_000_000, 2 * GIB), (20_000, 20 * GIB), (1_000_000, 20 * GIB), (5_000_000, 20 * GIB)];
+        assert_eq!(stores.map(|(versions, bytes)| size_factor(versions, bytes)), [1, 1, 1, 4, 10]);
+    }
 
     #[test]
     fn the_distance_grows_with_the_store_unless_it_is_meant_to_be_short() {

@@ -11,6 +11,7 @@
 //! outgoing Raft snapshot keeps its segments from being freed.
 //!
 //! The work is bounded by `collect_segments` per round, `BATCH_BYTES` in memory and `BYTES_PER_SECOND` of disk writes.
+//! Each round scans the key index and causes a checkpoint, so the rounds of a large store have more segments.
 //! On a full disk, one segment is collected at a time, and only if its values need a small part of the remaining WAL
 //! space. Raft entries, such as a compaction that would free space, take priority.
 //!
@@ -27,6 +28,7 @@ use evenkeel_raft::{Term, mutant};
 use evenkeel_storage::wal::{segment_capacity, space_for_values};
 use evenkeel_storage::{Purpose, SegmentUse, ValueError};
 
+use super::checkpointer::size_factor;
 use super::log::{Log, WeakLog};
 use super::stored::Checkpoints;
 use crate::env::Event;
@@ -134,7 +136,10 @@ impl Round<'_> {
         }
         let store = self.stored.shared.drop_off_thread(self.stored.shared.view());
         let left = segments.last().map_or(0, |current| u64::from(current.file_bytes - current.used_bytes));
-        let victims = self.worthwhile(&store, candidates, left).await;
+        let published = self.stored.shared.published();
+        let factor = size_factor(published.versions(), published.used_bytes());
+        let segments_max = config.limits.collect_segments.saturating_mul(factor as usize);
+        let victims = self.worthwhile(&store, candidates, left, segments_max).await;
         if victims.is_empty() {
             return Ok(Found::Vain);
         }
@@ -157,13 +162,13 @@ impl Round<'_> {
             let start = values.log_start(newest, evenkeel_raft::Term(0));
             self.log.downgrade().release(start, values.unused_segments()).await;
         });
-        let is_at_limit = config.limits.collect_segments <= victims.len() && !is_full(self.stored);
+        let is_at_limit = segments_max <= victims.len() && !is_full(self.stored);
         Ok(Found::Moved { values: moved, bytes, is_at_limit })
     }
 
-    /// Selects the candidates that reclaim the most space, among those that are worth moving. `left` is the free space in
-    /// the current segment.
-    async fn worthwhile(&self, store: &Store, candidates: BTreeMap<u32, u64>, left: u64) -> BTreeSet<u32> {
+    /// Selects up to `most` candidates that reclaim the most space, among those that are worth moving. `left` is the free
+    /// space in the current segment.
+    async fn worthwhile(&self, store: &Store, candidates: BTreeMap<u32, u64>, left: u64, most: usize) -> BTreeSet<u32> {
         let mut live: BTreeMap<u32, LiveValues> =
             candidates.keys().map(|segment| (*segment, LiveValues::default())).collect();
         for (count, (_, at)) in values_of(store).enumerate() {
@@ -188,7 +193,7 @@ impl Round<'_> {
         let mut gains: Vec<(u64, u32)> =
             needs.map(|(segment, needs)| (candidates[&segment] - needs, segment)).collect();
         gains.sort_unstable_by(|a, b| b.cmp(a));
-        gains.into_iter().take(self.stored.context.config.limits.collect_segments).map(|(_, segment)| segment).collect()
+        gains.into_iter().take(most).map(|(_, segment)| segment).collect()
     }
 
     /// Appends the values to the WAL and updates the key index. Returns how many of them were still live.
