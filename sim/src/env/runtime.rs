@@ -60,6 +60,7 @@ where
             world().await
         })
     };
+    // `scripts/trained-sim` builds without atomic instructions, so this thread must do nothing but wait for the other.
     #[expect(clippy::disallowed_methods, reason = "the one thread of the run, while this one waits for it")]
     let thread = std::thread::Builder::new().stack_size(STACK_BYTES).spawn(body).expect("one thread can be started");
     match thread.join() {

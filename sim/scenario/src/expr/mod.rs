@@ -263,8 +263,8 @@ impl EventFilter {
             Some(selector) => event.node.is_some_and(|node| members(selector).contains(&node)),
         };
         at_node
-            && (self.name == event.name || self.name == STEP_EVENT && verb::is_verb(&event.name))
             && self.step.as_ref().is_none_or(|step| event.step.as_ref() == Some(step))
+            && (self.name == event.name || self.name == STEP_EVENT && verb::is_verb(&event.name))
             && self.tests.iter().all(|test| event.fields.get(test.field).is_some_and(|value| test.holds(value)))
     }
 }
