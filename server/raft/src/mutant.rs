@@ -267,6 +267,10 @@ mutant_table! {
     RelayHidesStepDown, "relay-hides-step-down", "followers ignore a leader's report that it has stepped down";
     RelayIsRemoved, "relay-is-removed", "a member can be removed although the quorum needs it as a relay";
     TopOutlivesRole, "top-outlives-role", "`top` responds to a user who has lost the root role during its interval";
+    ImportDropsStartRecords, "import-drops-start-records", "an import from etcd forgets which members have started";
+    ProxyJoinsFutureWatch, "proxy-joins-future-watch",
+        "the gRPC proxy moves a watcher to a watch whose start revision does not exist yet";
+    SnapshotEndsWithTerm, "snapshot-ends-with-term", "a Raft snapshot transfer is abandoned as soon as there is no leader";
 }
 
 /// The set of mutants enabled in one member. Without the `mutants` feature, this type has no size.

@@ -128,6 +128,7 @@ pub async fn import(
     }
     // Without these records, a member that has lost its disk before it published its name would get its old ID back.
     let recorded = origin::exported(&source.log, contents).unwrap_or_default().started;
+    mutant!(config.mutants, ImportDropsStartRecords, differs !recorded.is_empty() => let recorded = Vec::new());
     started::restore(&**disk, state.cluster(), &recorded).await.map_err(unwritten)?;
     let (index, term) = state.store.applied();
     let start = LogStart { segment, index: Index(index), term: Term(term) };

@@ -89,6 +89,9 @@ const DETECTIONS: &[(Mutant, u64, &str)] = &[
     (Mutant::RelayHidesStepDown, 130, "single fault: an election follows the step-down at once"),
     (Mutant::RelayIsRemoved, 160, "single fault: the removal is rejected"),
     (Mutant::TopOutlivesRole, 49, "recovery"),
+    (Mutant::ImportDropsStartRecords, 4, "recovery"),
+    (Mutant::ProxyJoinsFutureWatch, 94, "recovery"),
+    (Mutant::SnapshotEndsWithTerm, 94, "recovery"),
 ];
 
 /// Returns the first seed to try and the check that must fail, if the gate must detect this mutant.

@@ -116,6 +116,7 @@ impl Nemesis {
             Incident::RevokedWatch => access::revoked_watch(side).boxed(),
             Incident::DivergedCheckpoint => corruption::diverged_checkpoint(side).boxed(),
             Incident::DivergedLog => replication::diverged_log(side).boxed(),
+            Incident::ReelectedSender => replication::reelected_sender(side).boxed(),
             Incident::RestartedSnapshot => replication::restarted_snapshot(side).boxed(),
             Incident::ToleratedGarbage => disk::tolerated_garbage(side).boxed(),
             Incident::WrongBackups => import::wrong_backups(side).boxed(),

@@ -276,6 +276,8 @@ impl Sender {
     /// member is the leader.
     fn leader_term(&self) -> Result<Option<Term>, String> {
         let standing = self.transfers.consensus.standing();
+        mutant!(self.context.config.mutants, SnapshotEndsWithTerm, when standing.leader.is_none() =>
+            return Err("there is no leader".into()));
         match standing.leader {
             Some(leader) if leader.0 == self.context.ids.member => Ok(Some(standing.term)),
             Some(_) => Err("another member is the leader".into()),

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use evenkeel_proto::etcdserverpb as pb;
+use evenkeel_raft::mutant;
 use tokio::sync::Notify;
 use tonic::Status;
 
@@ -341,10 +342,9 @@ impl Feeds {
         start: Start,
         signal: &Arc<Signal>,
     ) -> Subscription {
-        let (this, state) = (
-            &proxy.feeds,
-            State { requested: start.requested, from: start.from, next: start.from, ..State::default() },
-        );
+        let Start { requested, from, .. } = start;
+        mutant!(proxy.config.mutants, ProxyJoinsFutureWatch, differs 0 < requested => let requested = 0);
+        let (this, state) = (&proxy.feeds, State { requested, from, next: from, ..State::default() });
         let mut groups = locked(&this.groups);
         let (id, group) = (this.serial.fetch_add(1, Relaxed), groups.entry(interest.clone()).or_default().clone());
         let feed = Arc::new(Feed { id, interest, group, state: Mutex::new(state), changed: Notify::new() });

@@ -182,6 +182,8 @@ words! {
         ToleratedGarbage = "tolerated-garbage",
         /// An operator restores different, corrupt and foreign files.
         WrongBackups = "wrong-backups",
+        /// The leader is elected again during a Raft snapshot, which is all that its receiver hears from it.
+        ReelectedSender = "reelected-sender",
     }
 }
 

@@ -11,8 +11,9 @@ use evenkeel::etcd_data::messages::{Entry, HardState, Record};
 use evenkeel::etcd_data::source::{Database, EtcdDirectory};
 use evenkeel::etcd_data::wal::FIRST_FILE;
 use evenkeel::offline::Directory;
-use evenkeel::restore::{Options, restore};
+use evenkeel::restore::{Options, RestoreError, restore};
 use evenkeel_proto::etcdserverpb as pb;
+use evenkeel_storage::OpenMode;
 use evenkeel_storage::bbolt::{Layout, Writer};
 use pb::request_op::Request as Op;
 use prost::Message;
@@ -25,14 +26,16 @@ use crate::nemesis::recover::require;
 use crate::nemesis::side_cluster::{MACHINES, QUICK_DISK, SideCluster};
 
 /// etcd is killed before it has applied a transaction. The import applies it, unless the releases of etcd disagree on its outcome.
-/// It keeps the earlier entries, including a compaction, for members that lag.
+/// It keeps the earlier entries, including a compaction, for members that lag. It also keeps the record that a member has started.
 pub async fn imported_log(side: &SideCluster<'_>) -> Result<(), String> {
     const FUTURE: i64 = 1_000;
+    const START_RECORD: &str = "started-abc";
     let (mut cluster, keys) = (DrillCluster::bootstrap(side, 1, |_| {}).await?, writes(side));
     cluster.leader_first().await?;
     cluster.write(0, 0..keys).await?;
     cluster.client(0).compact(2, None).await.must_succeed("a compaction")?;
     cluster.stop(0).await;
+    cluster.disk(0).mount().open(START_RECORD, OpenMode::Create).await.must_succeed("creating a start record")?;
     let directory = Directory::read(cluster.disk(0).mount()).await?;
     let export = Export::of(&directory, known_committed(&directory, None)).await?;
     let (files, mut config) = (files_of(&export).await?, side.config(MACHINES[0]));
@@ -78,6 +81,12 @@ pub async fn imported_log(side: &SideCluster<'_>) -> Result<(), String> {
         import(&config, &source, &disk.mount(), true).await.must_succeed("the import into a prepared directory")?;
         cluster.disk(0).replace_with(&disk);
     }
+    cluster
+        .disk(0)
+        .mount()
+        .open(START_RECORD, OpenMode::Read)
+        .await
+        .must_succeed("opening the imported start record")?;
     cluster.start(0, |_| {}).await?;
     cluster.require_keys(0, keys + 1).await
 }
@@ -102,8 +111,20 @@ pub async fn wrong_backups(side: &SideCluster<'_>) -> Result<(), String> {
 
     let (mut corrupt, offset) = (first.to_vec(), side.below("offset", first.len() as u64) as usize);
     corrupt[offset] ^= 1 << side.below("bit", 8);
-    require_failure("the restore of a corrupt file", restored(&corrupt.into(), false).await, "")?;
-    require_failure("the restore of a truncated file", restored(&first.slice(..offset), false).await, "")?;
+    for (what, file) in [("corrupt", corrupt.into()), ("truncated", first.slice(..offset))] {
+        let outcome = restored(&file, false).await;
+        let is_rejected = matches!(outcome, Err(RestoreError::Backup(_)));
+        require(is_rejected, || format!("a restore must blame a {what} file, but its result is {outcome:?}"))?;
+    }
+    let mut wrong_hash = first.to_vec();
+    *wrong_hash.last_mut().expect("a backup ends with its hash") ^= 1;
+    let wrong_hash = wrong_hash.into();
+    require_failure(
+        "the restore of a file with a wrong hash",
+        restored(&wrong_hash, false).await,
+        "sha256 does not match",
+    )?;
+    restored(&wrong_hash, true).await.must_succeed("a restore with `--skip-hash-check`")?;
     let mut writer = Writer::new(Layout::default());
     writer.put(b"name", b"value");
     writer.close_bucket("another program");

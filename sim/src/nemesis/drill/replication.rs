@@ -4,13 +4,17 @@ use std::time::Duration;
 
 use evenkeel::config::Config;
 use evenkeel::env::MessageKind;
+use evenkeel::offline::Directory;
 use futures_util::future::join_all;
 
 use super::cluster::{DrillCluster, PROMPT, key, value};
 use super::{MustSucceed, require_equal, require_within};
+use crate::env::net::Kinds;
 use crate::nemesis::side_cluster::SideCluster;
 
 const IS_LEADER: &str = "etcd_server_is_leader";
+const KEYS_TOTAL: &str = "etcd_debugging_mvcc_keys_total";
+const SNAPSHOT_KEYS: u64 = 20;
 
 /// The leader sends no entries to a follower that it knows to be down. Once the follower has its Raft snapshot, both release what
 /// they held for the transfer, even if nothing more is written.
@@ -29,7 +33,7 @@ pub async fn lagging_follower(side: &SideCluster<'_>) -> Result<(), String> {
     require_within("the size of the appends", sent() - before, KEYS * size..KEYS * size * 9 / 8)?;
 
     cluster.start(lagging, |_| {}).await?;
-    cluster.await_metrics(lagging, &[("etcd_debugging_mvcc_keys_total", KEYS)]).await?;
+    cluster.await_metrics(lagging, &[(KEYS_TOTAL, KEYS)]).await?;
     cluster.sleep(PROMPT).await;
     cluster.require_metrics(leader, &[("etcd_network_snapshot_send_success", snapshots + 1)])?;
     cluster.require_released(leader, &["outgoing_snapshots", "snapshot_receivers"])?;
@@ -80,29 +84,54 @@ pub async fn diverged_log(side: &SideCluster<'_>) -> Result<(), String> {
     require_within("the number of appends and their responses", delivered() - before, ..=APPENDS_MAX)
 }
 
-/// The leader changes in the middle of a Raft snapshot. The follower gets the values again, but stores each of them only once.
-pub async fn restarted_snapshot(side: &SideCluster<'_>) -> Result<(), String> {
-    const KEYS: u64 = 20;
+/// Starts a Raft snapshot of [`SNAPSHOT_KEYS`] keys that takes this long. Returns its sender, its receiver and the third member.
+async fn begin_snapshot<'a>(side: &'a SideCluster<'a>, seconds: u64) -> Result<(DrillCluster<'a>, [usize; 3]), String> {
     // A snapshot is decoded in blocks of 64 KiB, so it needs several.
     let size = 10_000 + side.below("size", 4_000);
     let flags = |config: &mut Config| {
         (config.snapshot_count, config.snapshot_catchup_entries, config.limits.snapshot_store_bytes) = (5, 0, 1);
-        (config.snapshot_transfer_rate, config.snapshot_piece_bytes) = (KEYS * size / 3, 4_096);
+        (config.snapshot_transfer_rate, config.snapshot_piece_bytes) = (SNAPSHOT_KEYS * size / seconds, 4_096);
     };
     let mut cluster = DrillCluster::bootstrap(side, 3, flags).await?;
-    let [leader, lagging, successor] = cluster.leader_first().await?;
+    let members @ [leader, lagging, _] = cluster.leader_first().await?;
     cluster.power_off(lagging);
-    for number in 0..KEYS {
+    for number in 0..SNAPSHOT_KEYS {
         let value = value(number) + &".".repeat(size as usize);
         cluster.client(leader).put(key(number), value, None).await.must_succeed("a put")?;
     }
     cluster.sleep(PROMPT).await;
     cluster.start(lagging, |_| {}).await?;
+    Ok((cluster, members))
+}
+
+/// The leader changes in the middle of a Raft snapshot. The follower gets the values again, but stores each of them only once.
+pub async fn restarted_snapshot(side: &SideCluster<'_>) -> Result<(), String> {
+    let (cluster, [leader, lagging, successor]) = begin_snapshot(side, 3).await?;
     for (sender, next) in [(leader, successor), (successor, leader)] {
         // Each transfer gets halfway.
         cluster.sleep(Duration::from_millis(1_500)).await;
         require_equal("the number of copies of the first value", cluster.copies(lagging, &value(0)).len(), 1)?;
         cluster.transfer(sender, next).await?;
     }
-    cluster.await_metrics(lagging, &[("etcd_debugging_mvcc_keys_total", KEYS)]).await
+    cluster.await_metrics(lagging, &[(KEYS_TOTAL, SNAPSHOT_KEYS)]).await
+}
+
+/// The leader loses its quorum during a Raft snapshot, and is elected again. The transfer continues, and the follower learns of the
+/// new term only from the snapshot. It must write that term to its WAL.
+pub async fn reelected_sender(side: &SideCluster<'_>) -> Result<(), String> {
+    let (mut cluster, [leader, lagging, third]) = begin_snapshot(side, 8).await?;
+    cluster.sleep(Duration::from_secs(1)).await;
+    let others = Kinds::ALL.names().filter(|kind| *kind != MessageKind::Snapshot.name());
+    cluster.cut(Kinds::named(others)?, |from, to| from == lagging || to == lagging);
+    let (client, partition) = (cluster.client(leader), cluster.isolate(third));
+    // The third member lacks this entry, so it cannot win the election.
+    cluster.require_waiting("a put without a quorum", PROMPT, client.put(key(0), "", None)).await?;
+    cluster.await_metrics(leader, &[(IS_LEADER, 0)]).await?;
+    cluster.heal(partition);
+    cluster.await_metrics(leader, &[(IS_LEADER, 1)]).await?;
+    cluster.await_metrics(lagging, &[(KEYS_TOTAL, SNAPSHOT_KEYS)]).await?;
+    let term = client.status().await.must_succeed("`endpoint status`")?.raft_term();
+    cluster.power_off(lagging);
+    let wal = Directory::read(cluster.disk(lagging).mount()).await?.wal.must_succeed("reading the WAL")?;
+    require_equal("the term in the follower's WAL", wal.hard_state().term.0, term)
 }
