@@ -52,6 +52,7 @@ impl Metrics {
         self.proposals_applied.set(as_gauge(facts.applied));
         self.is_learner.set(i64::from(facts.is_learner));
         self.has_leader.set(i64::from(facts.leader != 0));
+        self.raft_term.set(as_gauge(facts.raft_term));
         self.quota_bytes.set(facts.quota_bytes.map_or(-1, as_gauge));
         self.db_total_bytes.set(as_gauge(facts.used_bytes));
         self.db_in_use_bytes.set(as_gauge(facts.used_bytes));

@@ -229,6 +229,11 @@ impl Rejections {
         }
     }
 
+    /// Counts a request that is not in the history, but can reach the quota.
+    pub(crate) fn note_unrecorded(&mut self, request: &Request) {
+        self.costs.1 = self.costs.1.max(quota::cost(request).unwrap_or(0));
+    }
+
     fn close(&mut self, now: u64, watch: WatchKey) {
         self.watches.entry(watch).and_modify(|(.., closed)| *closed = now.min(*closed));
     }

@@ -221,6 +221,11 @@ impl Checkers {
         })
     }
 
+    /// Announces a request that the client library or a service sends for a client, and that is not in the history.
+    pub fn note_unrecorded(&mut self, request: &Request) {
+        self.rejections.iter_mut().for_each(|rejections| rejections.note_unrecorded(request));
+    }
+
     /// Enables the check of errors, which needs the cluster's limits and white-box observations.
     pub fn check_rejections(&mut self, limits: rejections::Limits) {
         self.rejections = (!self.black_box_only).then(|| Rejections::new(limits));

@@ -25,6 +25,11 @@ pub trait Host {
     /// Returns whether there is a WAL, which means that the member has begun to bootstrap or join the cluster.
     fn has_data(&self) -> bool;
 
+    /// Returns whether the member could restart from its data. A bootstrap that was interrupted leaves only a WAL.
+    fn is_initialized(&self) -> bool {
+        self.has_data()
+    }
+
     /// Returns the total size of the member's files.
     fn disk_bytes(&self) -> u64;
 }

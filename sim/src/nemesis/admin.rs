@@ -432,7 +432,7 @@ impl Nemesis {
     /// without this disk, which can happen when an initial member starts late and has no data yet.
     async fn replace(&self, number: u64, rejoins: bool) -> Result<(), String> {
         let voters = self.cluster.names().voters();
-        let has_data = |other: &&u64| **other != number && self.cluster.machine(**other).has_data();
+        let has_data = |other: &&u64| **other != number && self.cluster.machine(**other).is_initialized();
         // A voter that was replaced earlier still counts until its successor is promoted, and it has no data.
         let names = self.cluster.names();
         let keeps_data = |id: NodeId| names.id(names.number(id.0)) == id.0 && has_data(&&names.number(id.0));

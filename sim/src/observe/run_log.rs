@@ -78,6 +78,8 @@ pub struct Inner {
     broken: bool,
     /// Whether the scenario refers to the branches that transactions take.
     pub tells_branches: bool,
+    /// The number of forwarded proposals that the network has lost.
+    pub lost_proposals: u64,
 }
 
 /// The cluster version and the downgrade state.
@@ -116,6 +118,7 @@ impl RunLog {
             healed: None,
             broken: false,
             tells_branches: false,
+            lost_proposals: 0,
         };
         let (points, coverage, api, divergence, requested_events) = Default::default();
         RunLog {

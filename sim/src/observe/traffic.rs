@@ -59,6 +59,9 @@ pub fn report(run_log: &RunLog, names: &Names, event: &NetEvent<'_>) {
     if let NetEvent::Arrived { kind, taken: true, .. } = event {
         run_log.coverage().message(numbers.0, numbers.1, *kind);
     }
+    if name == "lost" && *kind == MessageKind::Propose {
+        run_log.lock().lost_proposals += 1;
+    }
     if let NetEvent::Sent { kind, bytes, .. } = event {
         promised(run_log, names, MemberId(numbers.0), *kind, bytes);
         if run_log.wants(SENT) {

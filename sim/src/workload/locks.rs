@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use evenkeel::error::RequestError;
-use evenkeel_check::history::{Body, Outcome, Request};
+use evenkeel_check::history::{Body, Outcome, Put, Request};
 use evenkeel_check::locks::{LockEvent, NAME, PREFIX};
 use evenkeel_check::{LeaseId, MemberId, Observation, Revision};
 use evenkeel_client::{Client as Library, Compare, Error, LeaderKey, ResponseHeader, Session, Txn, TxnOp};
@@ -151,7 +151,14 @@ impl Contender<'_> {
             .chance("lock-timeout", IMPATIENT.0)
             .then(|| client.between("lock-timeout", Duration::ZERO, IMPATIENT.1));
         let waiting = async {
+            let mut lost_proposals = client.shared.run_log.lock().lost_proposals;
             while timeout.is_none() {
+                // A lossy network stays lossy after the faults end. A lost proposal delays its client until the request times
+                // out, so the time that the checker allows starts again.
+                let lost_so_far = client.shared.run_log.lock().lost_proposals;
+                if std::mem::replace(&mut lost_proposals, lost_so_far) < lost_so_far {
+                    client.tell_locks(LockEvent::GaveUp(self.lease));
+                }
                 client.tell_locks(LockEvent::Waiting(self.lease, self.key()));
                 time.sleep(Duration::from_secs(1)).await;
             }
@@ -186,7 +193,15 @@ impl Contender<'_> {
         Ok(!client.chance("lock-abandon", ABANDONS))
     }
 
+    /// Tells the checkers that `value` is about to be written to the key, which counts against the quota.
+    fn announce(&self, value: Bytes) -> Bytes {
+        let put = Put { key: self.key(), value: value.clone(), ..Put::default() };
+        self.client.shared.run_log.lock().oracles.note_unrecorded(&Request::Put(put));
+        value
+    }
+
     async fn lock(&self) -> Result<bool, Error> {
+        self.announce(Bytes::new());
         let Some(lock) = self.wait(self.calls.lock()).await? else { return Ok(true) };
         if !self.hold(lock.header.as_ref(), lock.conditions).await? {
             return Ok(false);
@@ -198,7 +213,9 @@ impl Contender<'_> {
 
     async fn lead(&self) -> Result<bool, Error> {
         let (calls, name) = (&self.calls, &self.calls.name);
-        let Some(mut won) = self.wait(calls.campaign(self.client.value())).await? else { return Ok(true) };
+        let Some(mut won) = self.wait(calls.campaign(self.announce(self.client.value()))).await? else {
+            return Ok(true);
+        };
         let key = won.take_leader().expect("a campaign returns its key");
         // An application may store the key's fields, and build the key from them later.
         let key = LeaderKey::new()
@@ -209,7 +226,7 @@ impl Contender<'_> {
         if !self.hold(won.header(), vec![key.is_held()]).await? {
             return Ok(false);
         }
-        let proclaimed = calls.proclaim(&key, self.client.value()).await?;
+        let proclaimed = calls.proclaim(&key, self.announce(self.client.value())).await?;
         self.client.tell_locks(LockEvent::Fenced(self.lease, true, revision(proclaimed.header())));
         let mut leader = calls.leader().await?;
         let (prefix, kv) = (format!("{name}/").into(), key_value(leader.take_kv().expect("a leader has a key")));

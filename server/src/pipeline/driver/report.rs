@@ -34,7 +34,6 @@ impl PositionReport {
     pub(super) fn tick(&mut self, raft: &Raft) {
         let (metrics, last, soft_state) = (&self.context.metrics, raft.last_position(), raft.soft_state());
         let gauge = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
-        metrics.raft_term.set(gauge(soft_state.term.0));
         metrics.log_last_term.set(gauge(last.term.0));
         metrics.log_last_index.set(gauge(last.index.0));
         if soft_state.leader.is_some() {

@@ -540,6 +540,10 @@ impl Host for SimHost {
         }
     }
 
+    fn is_initialized(&self) -> bool {
+        self.has_data() && self.disk.files().iter().any(|(path, _)| path.ends_with(".ckpt"))
+    }
+
     fn disk_bytes(&self) -> u64 {
         self.disk.files().iter().filter(|(path, _)| !path.ends_with(ASIDE)).map(|(_, len)| len).sum()
     }

@@ -46,12 +46,12 @@ pub(super) fn cluster_is_idle(run: &mut Run, _: &mut Choices) {
     begin(run, settled + ELECTIONS);
     let heartbeats = run.during_period("count(net.sent('raft.heartbeat'))");
     run.expect("only heartbeats are sent", "count(net.sent)", &format!("== {heartbeats}"));
-    // Followers send each other a probe every second tick.
-    let probes = peers * peers.saturating_sub(1) * (5 * ELECTIONS as u64 + 1);
-    run.expect_at_end(
-        "there is one heartbeat per tick",
-        format!("{heartbeats} <= {}", 2 * peers * (10 * ELECTIONS as u64 + 2) + probes),
-    );
+    let ticks = 10 * ELECTIONS as u64 + 2;
+    let of_leader = "count(net.sent('raft.heartbeat') on leader)";
+    run.expect("the leader sends one heartbeat per tick", of_leader, &format!("<= {}", peers * ticks));
+    // A follower probes a member to which it has sent nothing for two ticks. That can be the leader too, if their ticks coincide.
+    let probes = peers * peers * ticks / 2;
+    run.expect_at_end("there is one heartbeat per tick", format!("{heartbeats} <= {}", 2 * peers * ticks + probes));
     run.expect_at_end("nothing is written", format!("sum({}) == 0", run.during_period("fsyncs(all)")));
 }
 
