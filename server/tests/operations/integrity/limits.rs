@@ -85,11 +85,19 @@ async fn reads_that_wait_for_a_majority_are_counted() {
     let (node, client) = (&cluster.nodes[0], rpc(&cluster.nodes[0]));
     assert_eq!(shown(node, "waiting_reads")[2], 0.0);
     cluster.nodes[1].pause();
+    let reads = |count| futures_util::future::join_all((0..count).map(|_| client.call("KV/Range", "key: 'a'")));
+    // Reads are admitted in groups, so only a first burst that fits is certain to fill the queue exactly.
+    let overflow = async {
+        until("they are at the limit", async || shown(node, "waiting_reads") == [64.0, 64.0, 0.0]).await;
+        tokio::select! {
+            biased;
+            () = until("more are turned away", async || matches!(shown(node, "waiting_reads"), [64.0, 64.0, (1.0..)])) => {}
+            _ = reads(136) => panic!("{:?}", shown(node, "waiting_reads")),
+        }
+    };
     tokio::select! {
         biased;
-        () = until("they are at the limit", async || matches!(shown(node, "waiting_reads"), [64.0, (64.0..), (1.0..)])) => {}
-        _ = futures_util::future::join_all((0..200).map(|_| client.call("KV/Range", "key: 'a'"))) => {
-            panic!("{:?}", shown(node, "waiting_reads"))
-        }
+        () = overflow => {}
+        _ = reads(64) => panic!("{:?}", shown(node, "waiting_reads")),
     }
 }
