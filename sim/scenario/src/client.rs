@@ -105,7 +105,7 @@ impl Plain for Mix {
     fn read_plain(cx: &mut Cx<'_>, node: &Node) -> Option<Mix> {
         let Tree::Table(_) = &node.tree else { return cx.wrong_type(node, Self::KIND) };
         let mut reader = Reader::new(cx, node, "mix")?;
-        let mut weights = Vec::new();
+        let (mut weights, problems) = (Vec::new(), cx.problems.len());
         for (name, operation) in Operation::ALL {
             if let Some(node) = reader.get(name)
                 && let Some(weight) = f64::read_one(cx, node)
@@ -117,6 +117,9 @@ impl Plain for Mix {
             }
         }
         reader.finish(cx);
+        if problems < cx.problems.len() {
+            return None;
+        }
         if weights.iter().all(|(_, weight)| *weight <= 0.0) {
             cx.problem(node.span.clone(), "all weights are zero: give at least one operation a positive weight");
             return None;
@@ -245,10 +248,21 @@ pub struct Client {
 /// The maximum number of clients in one group.
 pub const CLIENTS_MAX: u64 = 10_000;
 
+const LOCATION_ADVICE: &str = "name members such as \"n2\", or give a role a name with a `bind` step";
+
 pub(crate) fn read(cx: &mut Cx<'_>, node: &Node) -> Option<ClientSpec> {
     let mut reader = Reader::new(cx, node, "[[client]]")?;
     let id = reader.need(cx, "id").and_then(|node| cx.ident(node, "client id"));
     let knobs = ClientKnobsSpec::read_keys(cx, &mut reader);
+    if let Some(entry) = reader.entry("location") {
+        // The general message suggests roles, which a location cannot be.
+        let line = cx.source.line_of(entry.value.span.start);
+        for problem in cx.problems.iter_mut().filter(|problem| problem.line == line) {
+            if let Some((unknown, _)) = problem.message.split_once(", expected one of: leader") {
+                problem.message = format!("{unknown}: {LOCATION_ADVICE}");
+            }
+        }
+    }
     if let Some(knobs) = &knobs {
         let mut positive = |key: &str, bad: bool, bound: &str| {
             if let Some(entry) = reader.entry(key)
@@ -287,13 +301,33 @@ pub(crate) fn read(cx: &mut Cx<'_>, node: &Node) -> Option<ClientSpec> {
         if let Some(entry) = reader.entry("location")
             && !knobs.location.iter().all(is_place)
         {
-            let message =
-                "a client does not move: name members such as \"n2\", or give a role a name with a `bind` step";
+            cx.problem(entry.value.span.clone(), format!("a client does not move: {LOCATION_ADVICE}"));
+        }
+        if let (Some(entry), Some(permissions)) = (reader.entry("permissions"), &knobs.permissions)
+            && let Some(message) = useless_range(knobs, permissions)
+        {
             cx.problem(entry.value.span.clone(), message);
         }
     }
     reader.finish(cx);
     Some(ClientSpec { id: id?, knobs: knobs? })
+}
+
+/// Describes a range of key numbers in `permissions` that misses the keys that the group uses.
+fn useless_range(knobs: &ClientKnobsSpec, permissions: &Permissions) -> Option<String> {
+    let keys = knobs.keys.extremes().into_iter().max().copied()?;
+    let ranges = || permissions.0.iter().filter_map(|permission| Some((permission, permission.keys.as_ref()?)));
+    if let Some((beyond, _)) = ranges().find(|(_, range)| keys <= range.start) {
+        return Some(format!("\"{beyond}\" covers none of this group's keys, which are 0..{keys}: raise `keys`"));
+    }
+    let is_lock = |(operation, weight): &(Operation, f64)| {
+        0.0 < *weight && matches!(operation, Operation::Lock | Operation::Election)
+    };
+    let on_all_keys = || permissions.0.iter().filter(|permission| permission.keys.is_none());
+    let may_lock = on_all_keys().any(|it| it.reads) && on_all_keys().any(|it| it.writes);
+    (knobs.mix.0.iter().any(is_lock) && !may_lock && ranges().next().is_some()).then(|| {
+        "the keys of locks and elections have no numbers, so no range covers them: grant \"readwrite\"".to_owned()
+    })
 }
 
 /// Returns whether a selector can be a client's location, which must not depend on a role, a trigger or a link.
@@ -303,5 +337,30 @@ fn is_place(selector: &Selector) -> bool {
         Several(parts) => parts.iter().all(is_place),
         Node(_) | Bound(_) | All | Any | Random(_) | Minority => true,
         Leader | Follower | Followers | RandomFollower | Others | SelfNode => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::Scenario;
+
+    fn problems(keys: &str) -> Vec<String> {
+        let text = format!("scn = 2\nname = 'f'\nstep = [{{ at = '1s', do = 'users' }}]\n[[client]]\nid = 'w'\n{keys}");
+        Scenario::parse(&text, "f").err().into_iter().flatten().map(|problem| problem.message).collect()
+    }
+
+    #[test]
+    fn a_misspelled_operation_is_the_only_problem_of_its_mix() {
+        assert_eq!(problems("mix = { locks = 1 }"), ["unknown key in mix \"locks\", did you mean \"lock\"?"]);
+    }
+
+    #[test]
+    fn a_range_of_permissions_must_cover_keys_that_the_group_uses() {
+        let problems = |keys: &str| problems(&format!("user = 'u'\n{keys}")).concat();
+        assert!(problems("permissions = ['read', 'write 16..20']").contains("covers none of this group's keys"));
+        assert!(problems("mix = { lock = 1 }\npermissions = ['readwrite 0..16']").contains("have no numbers"));
+        assert_eq!(problems("permissions = ['write 15..20']"), "");
+        assert_eq!(problems("mix = { lock = 1 }\npermissions = ['read', 'write', 'read 3']"), "");
+        assert_eq!(problems("mix = { lock = 1 }\npermissions = []"), "");
     }
 }

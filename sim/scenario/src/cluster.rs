@@ -363,6 +363,7 @@ mod tests {
             (format!("{step} 'slow'\nlink = 'n1 -> n2'"), "needs the key `add` or `bandwidth`"),
             (format!("{step} 'slow'\nlink = 'n1 -> n2'\nbandwidth = 5\nmatch = 'raft.vote'"), "the whole link"),
             ("[[client]]\nid = 'w'\nlocation = 'n1, leader'".to_owned(), "a client does not move"),
+            ("[[client]]\nid = 'w'\nlocation = 'east'".to_owned(), "\"east\": name members such as \"n2\""),
         ] {
             let problems = Scenario::parse(&format!("scn = 1\nname = 'f'\nabout = 'a'\n{text}"), "f").unwrap_err();
             assert!(problems[0].message.contains(expected), "{text}: {}", problems[0].message);

@@ -167,9 +167,17 @@ impl Scalar for Share {
 pub struct Bytes(pub u64);
 
 impl Bytes {
-    /// Parses a size such as `4096`, `1MB` or `1.5 KiB`. The error is a message for the user.
+    /// Parses a size such as `4096`, `1MB` or `1.5 KiB`, or a bandwidth such as `10MB/s` or `100Mbit`. The error is a
+    /// message for the user.
     pub fn parse(text: &str) -> Result<Bytes, String> {
-        let (number, unit, rest) = split_quantity(text.trim());
+        let per_second = ["/s", "ps"].into_iter().find_map(|suffix| text.trim().strip_suffix(suffix));
+        let (number, unit, rest) = split_quantity(per_second.unwrap_or(text.trim()));
+        if per_second.is_none() && unit.starts_with(char::is_uppercase) && unit.ends_with('b') {
+            let prefix = &unit[..unit.len() - 1];
+            return Err(format!("\"{text}\" is ambiguous: write {prefix}B for bytes, or {prefix}bit for bits"));
+        }
+        let of_bits = unit.strip_suffix("bit").or(per_second.and(unit.strip_suffix('b')));
+        let (unit, divisor) = of_bits.map_or((unit, 1), |prefix| (prefix, 8));
         let lowercase = unit.to_ascii_lowercase();
         let prefix = lowercase.strip_suffix('b').unwrap_or(&lowercase);
         let (letter, base) = prefix.strip_suffix('i').map_or((prefix, 1_000u64), |letter| (letter, 1_024));
@@ -179,7 +187,7 @@ impl Bytes {
             _ if unit == "m" => None,
             _ => (1..).zip(["k", "m", "g", "t"]).find(|(_, known)| *known == letter).map(|(power, _)| base.pow(power)),
         };
-        let size = scale.filter(|_| rest.is_empty()).and_then(|scale| scaled(number, scale));
+        let size = scale.filter(|_| rest.is_empty()).and_then(|scale| scaled(number, scale)).map(|size| size / divisor);
         // A resolved scenario prints the size as a TOML integer.
         let size = size.filter(|size| i64::try_from(*size).is_ok());
         size.map(Bytes).ok_or_else(|| {
@@ -190,7 +198,7 @@ impl Bytes {
 
 impl Scalar for Bytes {
     const KIND: &'static str = "a size such as 4096 or \"64KiB\"";
-    const END: Option<&'static str> = Some(r"[0-9]+(\.[0-9]{1,9})?\s*([kKmMgGtT]i?[bB]?|[bB]|bytes?)?");
+    const END: Option<&'static str> = Some(r"[0-9]+(\.[0-9]{1,9})?\s*(([kKmMgGtT]i?)?([bB]|bit)?|bytes?)(/s|ps)?");
     fn single() -> Value {
         let text = format!(r"^{}\s*$", Self::END.unwrap_or_default());
         json!({ "anyOf": [{ "type": "integer", "minimum": 0 }, { "type": "string", "pattern": text }] })

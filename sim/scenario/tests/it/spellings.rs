@@ -52,6 +52,17 @@ fn sizes() {
 }
 
 #[test]
+fn bandwidths() {
+    let in_bits = ["100Mbit", "100 Mbit/s", "100Mbps", "100Mb/s", "0.1Gbps"].map(|text| (text, "12500000"));
+    assert_same("[cluster.net]\nbandwidth = '@'", &in_bits);
+    assert_same(
+        "[cluster.net]\nbandwidth = '@'",
+        &[("10MB/s", "10000000"), ("1MiB/s", "1048576"), ("1MBps", "1000000")],
+    );
+    assert_eq!(Bytes::parse("1Gb").unwrap_err(), "\"1Gb\" is ambiguous: write GB for bytes, or Gbit for bits");
+}
+
+#[test]
 fn percentages() {
     assert_same("[cluster.net]\nloss = @", &[("'5%'", "0.05"), ("'0.5 %'", "0.005"), ("'1%..10%'", "'0.01..0.1'")]);
 }

@@ -282,7 +282,8 @@ impl Shrinker<'_> {
             if client.knobs.rate >= 2.0 {
                 candidates.push(self.edit(|case| case.resolved.clients[place].knobs.rate = half(client.knobs.rate)));
             }
-            if client.knobs.keys > 1 {
+            // Permissions may name any of the keys.
+            if client.knobs.keys > 1 && client.knobs.permissions.is_none() {
                 candidates.push(self.edit(|case| case.resolved.clients[place].knobs.keys = 1));
             }
             let kinds = &client.knobs.mix.0;
