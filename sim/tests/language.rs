@@ -503,6 +503,42 @@ fn a_drill_detects_the_mutants_of_its_subject() {
 }
 
 #[test]
+fn a_user_is_served_only_if_its_reads_and_its_writes_are_permitted() {
+    for (permissions, claim) in [("readwrite", "served(u)"), ("write", "!served(u)"), ("read", "!served(u)")] {
+        holds(&format!(
+            r#"
+client = [{{ id = "u", user = "alice", permissions = "{permissions}", rate = 20 }}]
+step = [{{ at = "500ms", do = "users" }}, {{ at = "5s", do = "quiesce" }}]
+expect = [{{ id = "it", at_end = "({claim}) in 3s..5s" }}, {{ id = "works", at_end = "progress(u) in 3s..5s" }}]
+"#
+        ));
+    }
+}
+
+#[test]
+fn a_lock_without_permission_is_denied() {
+    holds(
+        r#"
+client = [{ id = "l", user = "bob", permissions = "read", mix = { lock = 1 }, balanced = true }]
+step = [{ at = "500ms", do = "users" }, { at = "5s", do = "quiesce" }]
+expect = [{ id = "it", at_end = "count(denied) in 3s..5s > 0 && count(lock_acquired) in 3s..5s == 0" }]
+"#,
+    );
+}
+
+#[test]
+fn an_event_that_no_client_can_cause_is_untested() {
+    for (event, why) in
+        [("denied", "a `user`"), ("session_lost", "`lock` or `election`"), ("watch_cancelled", "`watch`")]
+    {
+        let scenario =
+            format!("run.for = '2s'\nclient = [{{ id = 'w' }}]\nexpect = [{{ id = 'it', never = '{event}' }}]");
+        let (code, text) = played(&scenario, &["--seeds", "3", "--strict"]);
+        assert!(code == 1 && text.contains(&format!("cannot occur, because no client group has {why}")), "{text}");
+    }
+}
+
+#[test]
 fn a_store_without_writes_can_be_watched() {
     holds(r#"client = [{ id = "w", mix = { watch = 1, get = 1 } }]"#);
 }

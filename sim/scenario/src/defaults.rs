@@ -93,7 +93,8 @@ pub const DEFAULTS: &[DefaultExpect] = &[
         "heals",
         "within",
         "all(served)",
-        "After `quiesce`, every client can complete writes and linearizable reads.",
+        "After `quiesce`, every client can complete writes and linearizable reads. A group with a `user` needs only one \
+         successful operation, because its permissions may deny the others.",
     ),
 ];
 

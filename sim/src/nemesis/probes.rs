@@ -1,10 +1,12 @@
 //! Evaluates the probes in a scenario's expressions from what members and clients have reported.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_raft::ready::Role;
+use evenkeel_scenario::client::{Client, Operation};
 use evenkeel_scenario::{EvalError, Event, EventFilter, Nanos, Occurrence, ProbeCall, Probes, Selector, Value, Window};
 
 use crate::cluster::{ActiveCluster, ActiveMachine, Cluster, Host};
@@ -23,9 +25,23 @@ pub struct RunProbes {
     pub bound: Bound,
     /// The IDs of the client groups, in order.
     pub groups: Arc<Vec<String>>,
+    /// The client groups, in order.
+    pub clients: Arc<Vec<Client>>,
+    /// Whether one successful operation is enough for `served` in a group that has a user.
+    pub tolerates_denials: bool,
 }
 
 impl RunProbes {
+    /// Returns the probes for the expectation `id`. `heals` checks that the cluster has recovered, so it does not require
+    /// the kinds of request that a user's permissions may deny.
+    pub fn for_expectation(&self, id: &str) -> Cow<'_, RunProbes> {
+        if id == "heals" {
+            Cow::Owned(RunProbes { tolerates_denials: true, ..self.clone() })
+        } else {
+            Cow::Borrowed(self)
+        }
+    }
+
     /// Returns the member of the latest event that matches `filter`.
     pub fn last_at(&self, filter: &EventFilter) -> Option<u64> {
         let inner = self.run_log.lock();
@@ -63,11 +79,15 @@ impl RunProbes {
     }
 
     fn of_clients(&self, call: &ProbeCall, value: impl Fn(&Group) -> Value) -> Value {
+        self.of_clients_by_index(call, |_, group| value(group))
+    }
+
+    fn of_clients_by_index(&self, call: &ProbeCall, value: impl Fn(usize, &Group) -> Value) -> Value {
         let inner = self.run_log.lock();
         let wanted = call.client().flatten();
         let mut values = (self.groups.iter().enumerate())
             .filter(|(_, id)| wanted.is_none_or(|wanted| wanted == id.as_str()))
-            .map(|(index, _)| value(inner.stats.group(index)));
+            .map(|(index, _)| value(index, inner.stats.group(index)));
         if wanted.is_none() { Value::List(values.collect()) } else { values.next().unwrap_or(Value::Missing) }
     }
 
@@ -184,7 +204,10 @@ impl Probes for RunProbes {
             "snapshots_installed" => number(self.events(&EventFilter::named("snapshot"), window).len() as u64),
             "restarts" => number(self.restarts(window)),
             "progress" => self.of_clients(call, |group| Value::Bool(!group.acks(from, to).is_empty())),
-            "served" => self.of_clients(call, |group| Value::Bool(group.is_served(from, to))),
+            "served" => self.of_clients_by_index(call, |index, group| {
+                let may_be_denied = self.tolerates_denials && self.clients[index].knobs.user.is_some();
+                Value::Bool(if may_be_denied { group.is_partly_served(from, to) } else { group.is_served(from, to) })
+            }),
             "stall" | "max_unavail" => self.of_clients(call, |group| duration(group.longest_gap(from, to))),
             "watch_stall" => self.of_clients(call, |group| duration(group.watch_stall(now))),
             "latency" => {
@@ -240,6 +263,26 @@ impl Probes for RunProbes {
             None => event.until,
         };
         found.map(|event| Occurrence { at: event.at, until: until(&event) }).collect()
+    }
+
+    fn why_impossible(&self, event: &str) -> Option<&'static str> {
+        let sends = |operations: &[Operation]| {
+            let has = |(operation, weight): &(Operation, f64)| 0.0 < *weight && operations.contains(operation);
+            self.clients.iter().any(|group| !group.knobs.ops.0.is_empty() || group.knobs.mix.0.iter().any(has))
+        };
+        let (is_possible, why) = match event {
+            "denied" | "login" => {
+                (self.clients.iter().any(|group| group.knobs.user.is_some()), "no client group has a `user`")
+            }
+            "lock_acquired" | "session_lost" => {
+                (sends(&[Operation::Lock, Operation::Election]), "no client group has `lock` or `election` in its mix")
+            }
+            "watch_resumed" | "watch_compacted" | "watch_cancelled" | "watch_fragment" => {
+                (sends(&[Operation::Watch]), "no client group has `watch` in its mix")
+            }
+            _ => return None,
+        };
+        (!is_possible).then_some(why)
     }
 }
 

@@ -120,8 +120,13 @@ impl Group {
     /// Returns whether the group got at least one response in the window, including one for each kind of request that
     /// it is certain to send. Also true if the group had finished before the window.
     pub fn is_served(&self, from: Duration, to: Duration) -> bool {
+        self.is_partly_served(from, to) && self.unserved(from, to).is_none()
+    }
+
+    /// Returns whether the group got any response in the window, or had finished before it.
+    pub fn is_partly_served(&self, from: Duration, to: Duration) -> bool {
         let ended = self.open == 0 && self.last_request.is_some_and(|last| last < from);
-        ended || !self.acks(from, to).is_empty() && self.unserved(from, to).is_none()
+        ended || !self.acks(from, to).is_empty()
     }
 
     fn forget(&mut self, count: usize) {

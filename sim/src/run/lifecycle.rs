@@ -206,6 +206,8 @@ impl Run {
             run_log: run_log.clone(),
             bound: Arc::clone(&bound),
             groups: Arc::new(resolved.clients.iter().map(|group| group.id.clone()).collect()),
+            clients: Arc::new(resolved.clients.clone()),
+            tolerates_denials: false,
         };
         let disk = &resolved.cluster.disk;
         let power = Power { lose_unsynced: disk.lose_unsynced, torn: disk.torn };
@@ -452,7 +454,7 @@ impl Run {
             return Some(RunFailure { what: OVERSTAYS.to_owned(), at: self.run_log.now(), message });
         }
         for monitor in &mut self.monitors {
-            match monitor.observe(&self.view) {
+            match monitor.observe(&*self.view.for_expectation(monitor.id())) {
                 Ok(None) => {}
                 Ok(Some(violation)) => {
                     let at = violation.at.to_std();
@@ -477,7 +479,7 @@ impl Run {
             let id = monitor.id().to_owned();
             let outcome = match broke_off && monitor.needs_the_end() {
                 true => Ok(monitor::Outcome::Untested(BROKE_OFF.to_owned())),
-                false => monitor.finish(&self.view),
+                false => monitor.finish(&*self.view.for_expectation(&id)),
             };
             match outcome {
                 Ok(monitor::Outcome::Undecided(_)) if broke_off => {

@@ -107,13 +107,13 @@ impl Shared {
 pub type Bound = Arc<Mutex<BTreeMap<String, Vec<u64>>>>;
 
 /// Returns the kinds of request that a group is certain to send eventually. Once all faults have ended, its clients
-/// send these first.
+/// send these first, unless they have a user who may be denied them forever.
 pub fn asks(group: &Group) -> Vec<QuorumRequest> {
     let wants = |operations: &[Operation]| {
         group.knobs.mix.0.iter().any(|(operation, weight)| 0.0 < *weight && operations.contains(operation))
     };
     let mut asks = Vec::new();
-    if group.knobs.ops.0.is_empty() && group.knobs.user.is_none() {
+    if group.knobs.ops.0.is_empty() {
         asks.extend(wants(&[Operation::Put]).then_some(QuorumRequest::Put));
         let reads = group.knobs.serializable.0 < 1.0 && wants(&[Operation::Get, Operation::Range]);
         asks.extend(reads.then_some(QuorumRequest::Read));
@@ -384,7 +384,7 @@ impl Client {
     async fn step(&self, member: MemberId) -> Outcome {
         let prev_kv = self.chance("prev_kv", 0.2);
         // Once all faults have ended, first send the requests that must now succeed.
-        match self.shared.run_log.unserved(self.group_index) {
+        match self.shared.run_log.unserved(self.group_index).filter(|_| self.group.knobs.user.is_none()) {
             Some(QuorumRequest::Put) => return self.call(member, Request::Put(self.put(prev_kv))).await.1,
             Some(QuorumRequest::Read) => {
                 let read = Request::Range(Range::of(KeyRange::one(self.key())));

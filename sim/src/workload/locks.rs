@@ -90,8 +90,11 @@ impl Contender<'_> {
     /// Checks the error of a lock or election call. All arguments are valid, so only an error about the user may say otherwise.
     fn failed(&self, began: Duration, error: &Error) {
         self.client.credentials(MemberId::ANY).0.failed("Lock", began, None, error);
-        let is_about_user = RequestError::from_text(error.message())
-            .is_some_and(|it| it.is_about_the_caller() || it == RequestError::AuthFailed);
+        let known = RequestError::from_text(error.message());
+        if known == Some(RequestError::PermissionDenied) {
+            self.client.shared.run_log.happened("denied", None);
+        }
+        let is_about_user = known.is_some_and(|it| it.is_about_the_caller() || it == RequestError::AuthFailed);
         if error.code() == Code::InvalidArgument && !is_about_user {
             self.client.shared.run_log.report(NAME, format!("a valid call on {} failed: {error}", self.calls.name));
         }

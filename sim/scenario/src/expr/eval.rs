@@ -26,6 +26,11 @@ pub trait Probes {
     /// Returns, in chronological order, the events that match `filter` and that started inside `window` and no later
     /// than now.
     fn events(&self, filter: &EventFilter, window: Window) -> Vec<Occurrence>;
+
+    /// Returns the reason if the scenario lacks something without which this event cannot occur.
+    fn why_impossible(&self, _event: &str) -> Option<&'static str> {
+        None
+    }
 }
 
 /// The time span of an event.

@@ -1,6 +1,6 @@
 //! Detects expectations that pass vacuously. A passing expectation proves nothing if its condition never applied, if
 //! the list that it examines was always empty, if the value that it bounds stayed far below the bound, or if it is about
-//! a member or a time window that the run never had.
+//! a member or a time window that the run never had, or about an event that its clients cannot cause.
 //!
 //! A low count is often the very result that an expectation asks for. A count therefore needs to reach only the whole
 //! part of a tenth of its bound, which is 0 for a bound below 10. A bound on the successful requests of clients is also
@@ -90,6 +90,7 @@ impl VacuityTracker {
     pub fn missing(&self, probes: &dyn Probes) -> Option<String> {
         self.parts.iter().find_map(|part| {
             let absent = absent_member(&part.claim, probes).or_else(|| absent_window(&part.claim, probes));
+            let absent = absent.or_else(|| impossible_event(&part.claim, probes));
             absent.map(|why| format!("`{}`: {why}", part.claim)).or_else(|| part.missing(probes))
         })
     }
@@ -148,6 +149,19 @@ fn absent_member(claim: &Expr, probes: &dyn Probes) -> Option<String> {
         }
         _ => None,
     })
+}
+
+/// Describes an event that `claim` is about and that cannot occur in this scenario.
+fn impossible_event(claim: &Expr, probes: &dyn Probes) -> Option<String> {
+    let mut found = None;
+    claim.walk(&mut |part| {
+        if let ExprNode::Event(event) | ExprNode::Count(event) = &part.node
+            && let Some(why) = probes.why_impossible(&event.name)
+        {
+            found.get_or_insert_with(|| format!("`{}` cannot occur, because {why}", event.name));
+        }
+    });
+    found
 }
 
 /// Says so if `claim` has time windows and the run ended before the first of them. A window around a state is not

@@ -45,7 +45,8 @@ impl Run {
         let defaults = self.resolved.default_expects();
         let expect = defaults.iter().chain(&self.resolved.expects).find(|expect| expect.id == *id)?;
         let memory = self.monitors.iter().find(|monitor| monitor.id() == id)?.memory();
-        let mut search = Search { probes: &self.view, memory, groups: &self.view.groups, found: Vec::new() };
+        let probes = self.view.for_expectation(id);
+        let mut search = Search { probes: &*probes, memory, groups: &self.view.groups, found: Vec::new() };
         match &expect.kind {
             ExpectKind::Always(expr) | ExpectKind::AtEnd(expr) => search.descend(expr, false, None),
             ExpectKind::Never(expr) => search.descend(expr, true, None),
