@@ -91,6 +91,40 @@ fn a_high_latency_is_traced_to_a_slow_link() {
     assert_explains(&scenario, &["a client of `far` sends", "which is the max latency", CABLE], &["`near`"]);
 }
 
+/// Returns a scenario with a harmless delay on one link, and with these keys of the cluster, the clients and other steps.
+fn with_harmless_delay(cluster: &str, client: &str, steps: &str, condition: &str) -> String {
+    format!(
+        r#"scn = 2
+name = "explained"
+cluster = {{ {cluster} }}
+client = [{{ id = "w", {client} }}]
+step = [{{ id = "harmless", at = "1s", do = "slow", link = "n1 <-> n2", add = "1ms" }}, {steps} {{ at = "8s", do = "quiesce" }}]
+expect = [{{ id = "it", at_end = "{condition}" }}]
+"#
+    )
+}
+
+#[test]
+fn a_negligible_delay_is_not_blamed_instead_of_the_cause() {
+    let restore = r#"{ id = "r", at = "3s", do = "restore", age = "2s" },"#;
+    let scenario = with_harmless_delay("", "rate = 20", restore, "max_unavail(w) < 300ms");
+    assert_explains(&scenario, &["Likely cause: step `r` at 5.0", "killed for the restore"], &["harmless"]);
+
+    let large_puts = r#"mix = { put = 1 }, rate = 2, value_size = "200kB""#;
+    for key in ["net.bandwidth", "net.client_bandwidth", "disk.bandwidth"] {
+        let scenario = with_harmless_delay(&format!("{key} = '1MB'"), large_puts, "", "latency(w, p50) < 100ms");
+        let cause = format!("Likely cause: the setting `{key}`, at which a value of 200000 bytes takes 200 ms.");
+        assert_explains(&scenario, &[&cause], &["harmless"]);
+    }
+
+    let disks = r#"{ id = "disks", at = "2s", do = "disk", node = "all", fsync = "300ms" },"#;
+    let scenario = with_harmless_delay("", "mix = { put = 1 }", disks, "latency(w, p50) in 3s..6s < 100ms");
+    assert_explains(&scenario, &["Likely cause: step `disks`"], &["harmless"]);
+
+    let scenario = with_harmless_delay("quota = '500kB'", large_puts, "", "max_unavail(w) < 2s");
+    assert_explains(&scenario, &["(no space) after a NOSPACE alarm at ", "`disarm`"], &["harmless"]);
+}
+
 #[test]
 fn the_member_that_lags_is_named() {
     for keys in ["always = \"converged in 6s..7s\"", "always = \"max(applied) - min(applied) < 15\""] {
@@ -140,6 +174,20 @@ fn the_mutant_is_named_as_the_cause() {
     assert!(text.contains("The mutant `ack-before-fsync` is enabled: entries are acknowledged"), "{text}");
     assert!(text.contains("\nLikely cause: the mutant `ack-before-fsync`"), "{text}");
     assert!(!text.contains("Decided by"), "a checker's failure is not treated as an expectation:\n{text}");
+}
+
+#[test]
+fn the_report_shows_a_pause_of_clients_and_no_fault_that_never_began() {
+    let page = tempfile::NamedTempFile::with_suffix(".html").expect("a temporary file");
+    let scenario = r#"scn = 2
+name = "paused"
+client = [{ id = "w", rate = 5 }]
+step = [{ at = "1s", do = "pause_clients", client = "w", for = "5s" }, { at = "2s", do = "quiesce" }]
+"#;
+    let text = sim("run", scenario, &["--report", page.path().to_str().expect("a plain path")]);
+    let html = std::fs::read_to_string(page.path()).expect("the report");
+    assert!(html.contains("of the clients of `w`") && html.contains("the clients of `w` resume"), "{text}");
+    assert!(!html.contains("disk fault ends") && !html.contains("\"resumes\""));
 }
 
 #[test]

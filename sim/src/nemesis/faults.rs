@@ -71,8 +71,10 @@ impl Nemesis {
             Action::PauseClients(pause) => {
                 let group = self.view.groups.iter().position(|group| *group == pause.client.0);
                 self.fault_started();
+                self.run_log.aside("clients_paused", || json!({"group": pause.client.0}));
                 self.cluster.pause_clients(group, true);
                 self.run_log.time().sleep(pause.hold.to_std()).await;
+                self.run_log.aside("clients_resumed", || json!({"group": pause.client.0}));
                 self.cluster.pause_clients(group, false);
                 self.fault_ended();
             }
@@ -103,6 +105,7 @@ impl Nemesis {
     pub(crate) fn heal_all(&self, rules: Vec<RuleId>) {
         self.run_log.points().release();
         self.run_log.divergence().disarm();
+        self.view.groups.iter().for_each(|group| self.run_log.aside("clients_resumed", || json!({"group": group})));
         self.cluster.pause_clients(None, false);
         self.count_full_disks(i64::MIN);
         self.cluster.end_migration();

@@ -32,6 +32,7 @@ impl Nemesis {
             return self.ended(id, Some("the cluster was rolled back after the snapshot file was saved"));
         }
         self.fault_started();
+        self.run_log.aside("restoring", || serde_json::json!({"step": id}));
         self.cluster.shut_down();
         let options = Options { bump_revision: step.bump_revision, ..Options::default() };
         let disk_errors = || self.cluster.machines().iter().map(|it| it.disk.counters().errors).sum::<u64>();

@@ -91,6 +91,9 @@ pub fn describe_event(kind: &str, line: &Line) -> String {
             format!("its client connections are {}", text("what").trim_end_matches("_clients"))
         }
         "clients_relief" => "fault on its client connections ends".to_owned(),
+        "clients_paused" => format!("the clients of `{}` are paused", text("group")),
+        "clients_resumed" => format!("the clients of `{}` resume", text("group")),
+        "restoring" => format!("all members are killed for the restore ({})", text("step")),
         "disk_trouble" => format!("disk fault: {}", text("what")),
         "disk_relief" => "disk fault ends".to_owned(),
         "clock" => clock(line),

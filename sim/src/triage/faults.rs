@@ -16,7 +16,7 @@ pub struct Fault {
     pub from: u64,
     /// The end time, or the end of the run if the fault stayed active.
     pub until: u64,
-    /// The members concerned.
+    /// The members concerned. Empty for a pause of clients.
     pub nodes: Vec<u64>,
     /// A description of the fault.
     pub text: String,
@@ -28,6 +28,29 @@ pub struct Fault {
     pub line: usize,
 }
 
+impl Fault {
+    /// Returns whether `line`, which resumes or heals a member or a client group, ends this fault.
+    pub fn is_ended_by(&self, line: &Line) -> bool {
+        let is_own = self.nodes == [line.number("node")];
+        self.until == line.at_ns
+            && match line.kind() {
+                "resumed" => is_own && self.what == "pause",
+                "disk_relief" => is_own && self.what == "disk",
+                "clients_relief" => is_own && self.text == OF_CONNECTIONS,
+                "clients_resumed" => self.text == of_group(line),
+                _ => false,
+            }
+    }
+}
+
+/// The text of a fault on a member's client connections.
+const OF_CONNECTIONS: &str = "and its clients";
+
+/// Returns the text of a fault of the client group that `line` names.
+fn of_group(line: &Line) -> String {
+    format!("of the clients of `{}`", line.text("group"))
+}
+
 /// Collects the faults of a trace.
 #[derive(Default)]
 pub struct Faults {
@@ -37,6 +60,8 @@ pub struct Faults {
     links: BTreeMap<(u64, u64, String, String, String), Fault>,
     /// Active member faults by member and type.
     nodes: BTreeMap<(u64, &'static str), Fault>,
+    /// Active pauses of client groups, by their text.
+    groups: BTreeMap<String, Fault>,
     done: Vec<Fault>,
     /// The step that acted last, and when.
     acting: (String, u64),
@@ -65,7 +90,7 @@ impl Faults {
     fn note(&mut self, line: &Line) {
         let node = line.number("node");
         match line.kind() {
-            "acts" | "chosen" | "down" => self.acting = (line.text("step").to_owned(), line.at_ns),
+            "acts" | "chosen" | "down" | "restoring" => self.acting = (line.text("step").to_owned(), line.at_ns),
             "stopping" => _ = self.stopping.insert(node, self.step_at(line.at_ns)),
             "trouble" => {
                 let kinds: Vec<&str> =
@@ -82,6 +107,12 @@ impl Faults {
             }
             "paused" => self.begin(node, "pause", String::new(), line.at_ns),
             "resumed" => self.end_of(node, "pause", line.at_ns),
+            "clients_paused" => {
+                _ = self.groups.insert(of_group(line), self.started("pause", of_group(line), line.at_ns))
+            }
+            "clients_resumed" => {
+                self.done.extend(self.groups.remove(&of_group(line)).map(|fault| Fault { until: line.at_ns, ..fault }));
+            }
             "disk_trouble" => self.begin(node, "disk", line.text("what").to_owned(), line.at_ns),
             "clients_trouble" | "clients_relief" => {
                 let verb = line.text("what");
@@ -89,7 +120,7 @@ impl Faults {
                     ["cut", "slow", "reset"].into_iter().filter(|what| verb.is_empty() || verb.starts_with(what))
                 {
                     match line.kind() {
-                        "clients_trouble" => self.begin(node, what, "and its clients".to_owned(), line.at_ns),
+                        "clients_trouble" => self.begin(node, what, OF_CONNECTIONS.to_owned(), line.at_ns),
                         _ => self.end_of(node, what, line.at_ns),
                     }
                 }
@@ -151,6 +182,7 @@ impl Faults {
         for (node, what) in self.nodes.keys().copied().collect::<Vec<_>>() {
             self.end_of(node, what, end);
         }
+        self.done.extend(self.groups.into_values().map(|fault| Fault { until: end, ..fault }));
         for fault in self.links.into_values() {
             let mut nodes: Vec<u64> = fault.links.iter().flat_map(|(a, b)| [*a, *b]).collect();
             nodes.sort_unstable();

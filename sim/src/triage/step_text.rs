@@ -29,6 +29,19 @@ pub(super) fn planned(arguments: &str) -> Option<(u64, String)> {
     Some((Nanos::parse(value).ok()?.0.unsigned_abs(), lasting(value)))
 }
 
+/// Returns the longest delay that a step adds to a message or a disk operation, in nanoseconds, if it has no other effect.
+pub(super) fn delay(verb: &str, arguments: &str) -> Option<u64> {
+    let given = Arguments { text: arguments, chosen: &[] };
+    let has_other_effect = ["bandwidth", "error", "rot", "damaged", "wiped", "put_back", "corrupt_tail"]
+        .into_iter()
+        .any(|key| given.of(key).is_some());
+    if has_other_effect || !matches!(verb, "slow" | "slow_clients" | "disk") {
+        return None;
+    }
+    let times = ["add", "fsync", "read", "names"].into_iter().filter_map(|key| given.of(key));
+    times.flat_map(|time| time.split("..")).filter_map(|time| Some(Nanos::parse(time).ok()?.0.unsigned_abs())).max()
+}
+
 /// Like [`in_words`]. If the step did not last as long as planned, `lasted` replaces the words for its duration.
 pub(super) fn as_executed(verb: &str, arguments: &str, chosen: &[(&str, &str)], lasted: Option<String>) -> String {
     let given = Arguments { text: arguments, chosen };
@@ -95,6 +108,9 @@ pub(super) fn as_executed(verb: &str, arguments: &str, chosen: &[(&str, &str)], 
         "drill" => format!("a separate cluster has the incident `{}`", given.of("incident").unwrap_or_default()),
         "misbehave" if given.of("how") != Some("protocol") => format!("a client of {node} stalls during large calls"),
         "misbehave" => format!("a client sends unusual and invalid frames to {node}"),
+        "restore" => format!("an operator saves a snapshot file from {node}, and then restores the cluster from it"),
+        "pause_clients" => format!("the clients of `{}` are paused{hold}", given.of("client").unwrap_or_default()),
+        "permit" => format!("an operator changes the permissions of `{}`", given.of("user").unwrap_or_default()),
         "users" => "an operator sets up users and roles".to_owned(),
         "defrag" => format!("an operator requests defragmentation of {node}"),
         "quiesce" => "all faults end".to_owned(),

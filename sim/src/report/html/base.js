@@ -30,7 +30,7 @@ function tidy(text) {
   let out = text.replace(/^\[[\w-]+\] [\d.]+s#\d+: /, "").replace(/(\d+\.\d+)s#\d+/g, "$1 s").replace(/\b(\d{4,})ns\b/g, (_, ns) => span(Number(ns)));
   for (let before = ""; before !== out && out.length > 120;) {
     before = out;
-    out = out.replace(/\b\w+\((\w+) \{[^{}]*(?:\{[^{}]*\}[^{}]*)*\}\)|\b(\w+) \{[^{}]*\}/g, "…");
+    out = out.replace(/\b\w+\((\w+) \{ [^{}]*(?:\{[^{}]*\}[^{}]*)*\}\)|\b(\w+) \{ [^{}]*\}/g, "…");
   }
   return out.replace(/: …/g, "").replace(/ \(see [^)]*\)$/, "");
 }

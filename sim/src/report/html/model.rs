@@ -108,6 +108,7 @@ pub struct Model {
 /// Builds the model from the lines of a trace.
 pub fn parse_trace(lines: &[Line]) -> Model {
     let mut model = Model { lines: lines.len(), end: lines.last().map_or(0, |line| line.at_ns), ..Model::default() };
+    model.faults = Faults::of(lines);
     let mut by_id: BTreeMap<u64, usize> = BTreeMap::new();
     let mut by_op: BTreeMap<u64, usize> = BTreeMap::new();
     for (place, line) in lines.iter().enumerate() {
@@ -142,6 +143,9 @@ pub fn parse_trace(lines: &[Line]) -> Model {
             }
             // These lines serve the failure analysis and are not displayed.
             (_, "draws" | "watching" | "ending" | "evidence") => {}
+            // When all faults end, every member is resumed and healed, whether or not it had a fault.
+            (_, "resumed" | "disk_relief" | "clients_relief" | "clients_resumed")
+                if !model.faults.iter().any(|fault| fault.is_ended_by(line)) => {}
             (_, kind) => {
                 if kind == "violation" {
                     model.violation.get_or_insert(mark);
@@ -150,7 +154,6 @@ pub fn parse_trace(lines: &[Line]) -> Model {
             }
         }
     }
-    model.faults = Faults::of(lines);
     model
 }
 

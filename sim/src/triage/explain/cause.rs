@@ -3,16 +3,20 @@
 //! This is a ranking, not a proof: a fault counts if it was active at the deciding moment, and counts more if it
 //! affected the members in question, their leader, or a link between them. A step that leaves no record of a fault in
 //! the trace is ranked by the members and client groups that it names, so a new kind of step needs no code here.
+//!
+//! If clients had to wait, a delay that is much shorter than their wait is not a suspect. If no severe fault is active in
+//! the middle of the wait, one that ended earlier in it counts as active, because the cluster needs time to recover.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::diagnosis::Focus;
 use super::members::Members;
+use super::setup::Setup;
 use super::steps::Step;
-use super::{member_list, seconds};
+use super::{duration, member_list, seconds};
 use crate::record::trace_reader::Line;
-use crate::triage::event_text;
 use crate::triage::faults::{Fault, Faults};
+use crate::triage::{event_text, step_text};
 
 /// The maximum number of faults and steps that a cause lists separately.
 const LISTED_MAX: usize = 3;
@@ -20,6 +24,14 @@ const LISTED_MAX: usize = 3;
 const MILD: [&str; 4] = ["slow", "dup", "reorder", "clock"];
 /// The steps that do not disturb the cluster.
 const HARMLESS: [&str; 3] = ["bind", "mark", "quiesce"];
+/// A delay cannot explain a wait that is this many times as long. A request needs only a few messages and fsyncs.
+const NEGLIGIBLE_FACTOR: u64 = 20;
+/// A delay of this length is never negligible, because it can cause timeouts and elections.
+const SIGNIFICANT_NS: u64 = 50_000_000;
+
+fn is_negligible(delay_ns: u64, focus: &Focus) -> bool {
+    delay_ns < SIGNIFICANT_NS.min(focus.wait_ns / NEGLIGIBLE_FACTOR)
+}
 
 /// The likely cause of a failure.
 #[derive(Debug)]
@@ -49,9 +61,17 @@ struct Suspect<'a> {
 }
 
 impl Suspect<'_> {
+    fn is_mild(&self, focus: &Focus) -> bool {
+        !focus.is_about_latency && self.fault.is_some_and(|fault| MILD.contains(&fault.what.as_str()))
+    }
+
+    fn is_negligible(&self, focus: &Focus) -> bool {
+        let delay = |step: &Step<'_>| step_text::delay(step.line.text("verb"), step.line.text("arguments"));
+        self.step.and_then(delay).is_some_and(|delay| is_negligible(delay, focus))
+    }
+
     fn rank(&self, focus: &Focus) -> u8 {
-        let is_mild = !focus.is_about_latency && self.fault.is_some_and(|fault| MILD.contains(&fault.what.as_str()));
-        2 * u8::from(!is_mild) + u8::from(self.is_direct)
+        2 * u8::from(!self.is_mild(focus)) + u8::from(self.is_direct)
     }
 
     fn in_words(&self) -> String {
@@ -60,13 +80,17 @@ impl Suspect<'_> {
             let text = if fault.text.is_empty() { String::new() } else { format!(", {}", fault.text) };
             match fault.what.as_str() {
                 "down" => format!("n{} goes down{text}", fault.nodes[0]),
-                what if fault.links.is_empty() => format!("{what} fault on n{}{text}", fault.nodes[0]),
+                what if fault.links.is_empty() && !fault.nodes.is_empty() => {
+                    format!("{what} fault on n{}{text}", fault.nodes[0])
+                }
                 what => format!("{what} fault{text}"),
             }
         };
         match (self.step, self.fault) {
             (Some(step), Some(fault)) if fault.what == "down" && step.line.text("verb") != "disk" => {
-                format!("step `{}` at {at}, when {}", step.line.text("step"), own(fault))
+                let is_restore = step.line.text("verb") == "restore";
+                let what = if is_restore { "all members are killed for the restore".to_owned() } else { own(fault) };
+                format!("step `{}` at {at}, when {what}", step.line.text("step"))
             }
             (Some(step), _) => format!("step `{}` at {at}, when {}", step.line.text("step"), step.words),
             (None, fault) => format!("the fault at {at} ({})", fault.map(own).unwrap_or_default()),
@@ -78,26 +102,37 @@ impl Suspect<'_> {
 /// fault or step preceded it.
 pub(super) fn likely(
     trace: &[Line],
+    setup: &Setup,
     mutants: impl Iterator<Item = String>,
     steps: &[Step<'_>],
     focus: &Focus,
     end_ns: u64,
 ) -> Option<Cause> {
     let faults = Faults::until(trace, end_ns);
-    let suspects = suspects(&faults, steps, focus, &Members::at(trace, focus.at_ns));
-    let is_active = |it: &&Suspect<'_>| focus.at_ns <= it.until_ns;
+    let (negligible, suspects): (Vec<_>, Vec<_>) = suspects(&faults, steps, focus, &Members::at(trace, focus.at_ns))
+        .into_iter()
+        .partition(|it| it.is_negligible(focus));
+    let has_severe = suspects.iter().any(|it| focus.at_ns <= it.until_ns && !it.is_mild(focus));
+    let wait_began_ns = focus.at_ns - focus.wait_ns / 2;
+    let is_active = |it: &&Suspect<'_>| {
+        let is_recent = it.fault.is_some() && !it.is_mild(focus) && wait_began_ns <= it.until_ns;
+        focus.at_ns <= it.until_ns || is_recent && !has_severe
+    };
     let rank = suspects.iter().filter(is_active).map(|it| it.rank(focus)).max();
     let active: Vec<&Suspect<'_>> =
         suspects.iter().filter(is_active).filter(|it| Some(it.rank(focus)) == rank).collect();
     let earlier = suspects.iter().max_by_key(|it| (it.is_direct, it.from_ns)).filter(|_| active.is_empty());
 
-    let rejection = focus.rejection.iter().map(|reason| format!("the members reject the requests ({reason})"));
-    let causes: Vec<String> = rejection.chain(mutants).chain(listed(&active)).collect();
+    let rejection = focus.rejection.iter().map(|reason| rejected(trace, reason, focus));
+    let is_slow = focus.rejection.is_none() && 0 < focus.wait_ns && (focus.is_about_latency || active.is_empty());
+    let limits = bandwidth_limits(setup, focus).filter(|_| is_slow);
+    let causes: Vec<String> = rejection.chain(mutants).chain(listed(&active)).chain(limits).collect();
     let mut sentences = Vec::new();
     if !causes.is_empty() {
         sentences.push(format!("Likely cause: {}.", causes.join("; ")));
     }
-    let calm = format!("No fault is active at {}", seconds(focus.at_ns));
+    let severe = if negligible.is_empty() { "" } else { " that is severe enough" };
+    let calm = format!("No fault{severe} is active at {}", seconds(focus.at_ns));
     match earlier {
         Some(it) => {
             let ended = format!(" It ends at {}.", seconds(it.until_ns));
@@ -122,6 +157,27 @@ pub(super) fn likely(
     })
 }
 
+/// Describes the rejection of the requests in question.
+fn rejected(trace: &[Line], reason: &str, focus: &Focus) -> String {
+    let is_alarm =
+        |line: &&Line| line.kind() == "happened" && line.text("what") == "alarm" && line.at_ns <= focus.at_ns;
+    let alarm = trace.iter().rfind(is_alarm).filter(|_| reason == "no space");
+    let since = |alarm: &Line| {
+        format!(" after a NOSPACE alarm at {} (see the setting `quota` and the step `disarm`)", seconds(alarm.at_ns))
+    };
+    format!("the members reject the requests ({reason}){}", alarm.map(since).unwrap_or_default())
+}
+
+/// Describes the bandwidth limits in `[cluster]` at which one value takes long enough to explain the wait.
+fn bandwidth_limits<'a>(setup: &'a Setup, focus: &'a Focus) -> impl Iterator<Item = String> + 'a {
+    let bytes = setup.value_bytes_max;
+    setup.bandwidths.iter().filter_map(move |(key, rate)| {
+        let nanos = (bytes as f64 / *rate as f64 * 1e9) as u64;
+        (!is_negligible(nanos, focus))
+            .then(|| format!("the setting `{key}`, at which a value of {bytes} bytes takes {}", duration(nanos)))
+    })
+}
+
 /// Returns the faults and steps that began before the deciding moment, in order.
 fn suspects<'a>(faults: &'a [Fault], steps: &'a [Step<'a>], focus: &Focus, members: &Members<'_>) -> Vec<Suspect<'a>> {
     let leaders = members.leaders_of(&focus.members);
@@ -131,7 +187,7 @@ fn suspects<'a>(faults: &'a [Fault], steps: &'a [Step<'a>], focus: &Focus, membe
     let mut suspects = Vec::new();
     for fault in faults {
         let is_direct = match fault.links.is_empty() || members.leader().is_none() {
-            true => fault.nodes.iter().any(concerns),
+            true => fault.nodes.is_empty() || fault.nodes.iter().any(concerns),
             false => fault.links.iter().any(|(a, b)| separates(a, b) || separates(b, a)),
         };
         let step = steps.iter().rfind(|step| step.line.text("step") == fault.step && step.place <= fault.line);

@@ -13,6 +13,8 @@ pub(super) struct Experience {
     pub sentence: String,
     /// The moment whose state explains it best, such as the middle of a stall.
     pub at_ns: u64,
+    /// The length of the stall or of the slow request. `at_ns` is its middle.
+    pub wait_ns: u64,
     /// The members that the requests in question went to. Empty if the client library chose them.
     pub members: BTreeSet<u64>,
     /// The reason that members gave, if they rejected most of the failed requests.
@@ -99,7 +101,7 @@ pub(super) fn experience(trace: &[Line], setup: &Setup, group: &str, reading: &R
         .filter(|it| it.call.at_ns <= to && from <= it.end_ns() && !(it.is_ok() && it.end_ns() == from))
         .collect();
     let failed: Vec<&Operation<'_>> = operations.iter().filter(|it| !it.is_ok() && it.end_ns() <= to).collect();
-    let mut at_ns = gap.0.midpoint(gap.1);
+    let mut wait = gap;
     let mut suspects: Vec<&Operation<'_>> =
         operations.iter().filter(|it| it.call.at_ns <= gap.1 && gap.0 < it.end_ns() && !it.is_ok()).collect();
     if reading.name == "errors" {
@@ -109,7 +111,7 @@ pub(super) fn experience(trace: &[Line], setup: &Setup, group: &str, reading: &R
         };
         let unwanted = failed.iter().find(|it| it.error().is_some_and(is_unwanted)).or(failed.first());
         if let Some(first) = unwanted {
-            (at_ns, suspects) = (first.call.at_ns.midpoint(first.end_ns()), vec![*first]);
+            (wait, suspects) = ((first.call.at_ns, first.end_ns()), vec![*first]);
         }
     }
     let asked = members_of(operations.iter());
@@ -122,7 +124,8 @@ pub(super) fn experience(trace: &[Line], setup: &Setup, group: &str, reading: &R
     let reasons = tally(suspects.iter().filter_map(|it| it.rejection()).filter(|reason| reason != "not taken"));
     Experience {
         sentence: format!("From {} to {} the clients of `{group}` {sent}.", seconds(from), seconds(to)),
-        at_ns,
+        at_ns: wait.0.midpoint(wait.1),
+        wait_ns: wait.1 - wait.0,
         members: if suspects.is_empty() { asked } else { members_of(suspects.iter().copied()) },
         rejection: reasons.into_iter().next().filter(|(_, count)| suspects.len() < 2 * count).map(|it| it.0),
     }
@@ -182,7 +185,13 @@ fn latency(operations: &[Operation<'_>], group: &str, reading: &Reading, to: u64
         reading.word.as_deref().unwrap_or_default(),
         counted(successes.count() as u64, "successful request"),
     );
-    Some(Experience { sentence, at_ns: slow.call.at_ns.midpoint(slow.end_ns()), members, rejection: None })
+    Some(Experience {
+        sentence,
+        at_ns: slow.call.at_ns.midpoint(slow.end_ns()),
+        wait_ns: took(slow),
+        members,
+        rejection: None,
+    })
 }
 
 /// Returns the revision of the first event in a `watch_events` line, whose text lists each event as `… (r7)`.
@@ -236,5 +245,5 @@ fn watch_stall(trace: &[Line], setup: &Setup, group: &str, reading: &Reading, to
         members.first().map_or_else(String::new, |node| format!(", on n{node}")),
         counted(revision(to).unwrap_or(0) - revision(from).unwrap_or(0), "revision"),
     );
-    Some(Experience { sentence, at_ns: from.midpoint(to), members, rejection: None })
+    Some(Experience { sentence, at_ns: from.midpoint(to), wait_ns: to - from, members, rejection: None })
 }

@@ -31,6 +31,8 @@ pub(super) struct Focus {
     pub from_ns: u64,
     /// The moment whose state explains the failure best.
     pub at_ns: u64,
+    /// The length of the stall or the slow request whose middle is `at_ns`, or 0 if the failure is not about one.
+    pub wait_ns: u64,
     /// The reason that members gave, if they rejected the requests in question.
     pub rejection: Option<String>,
     pub is_about_latency: bool,
@@ -42,7 +44,14 @@ pub(super) struct Focus {
 pub(super) fn of_checker(trace: &[Line], setup: &Setup, named: &BTreeSet<String>, at_ns: u64) -> Focus {
     let mut focus = Focus { from_ns: at_ns, at_ns, is_contradiction: true, ..Focus::default() };
     focus.members = named.iter().filter_map(|name| name.strip_prefix('n')?.parse().ok()).collect();
+    let leases: Vec<String> =
+        named.iter().filter_map(|name| Some(format!("lease L{} ", name.strip_prefix("lease")?))).collect();
+    let grants_one = |line: &&Line| leases.iter().any(|lease| line.text("answer").starts_with(lease));
+    let grants: BTreeSet<u64> = trace.iter().filter(grants_one).map(|line| line.number("op")).collect();
     for line in trace {
+        if line.kind() == "call" && grants.contains(&line.number("op")) {
+            focus.groups.extend(setup.group_of(line).map(str::to_owned));
+        }
         let name = match line.kind() {
             "call" => format!("op{}", line.number("op")),
             "watch" | "watching" => format!("watch{}", line.number("watch")),
@@ -77,7 +86,9 @@ pub(super) fn of_expectation(trace: &[Line], setup: &Setup, evidence: &Evidence,
         focus.members.extend(members);
         focus.rejection = focus.rejection.or(found.rejection);
         focus.is_about_latency |= reading.name == "latency";
-        moment.get_or_insert((reading.from_ns, found.at_ns));
+        if moment.is_none() {
+            (moment, focus.wait_ns) = (Some((reading.from_ns, found.at_ns)), found.wait_ns);
+        }
     }
     // An occurrence is more specific than the count that it belongs to.
     let occurred = evidence.blamed().find(|reading| reading.occurrences.as_ref().is_some_and(|it| it.at_ns.is_some()));

@@ -154,8 +154,8 @@ pub fn explain(trace: &[Line], report: &RunReport, setup: &Setup) -> Explanation
         }
         focus
     };
-    let cause =
-        failed_ns.and_then(|_| cause::likely(trace, setup.harmful_mutants(&report.counters), &steps, &focus, at_ns));
+    let cause = failed_ns
+        .and_then(|_| cause::likely(trace, setup, setup.harmful_mutants(&report.counters), &steps, &focus, at_ns));
     end.extend(cause.as_ref().map(|cause| cause.text.clone()));
 
     let mut sentences = vec![opening(&before)];
@@ -247,7 +247,12 @@ fn plain(message: &str) -> String {
         None => message,
     };
     let body = body.rsplit_once(" (see ").map_or(body, |(body, _)| body);
-    let body = body.split_whitespace().collect::<Vec<_>>().join(" ");
+    // The timeline calls a lease `L7`, as operations do.
+    let renamed = |word: &str| match word.strip_prefix("lease") {
+        Some(id) if id.starts_with(|c: char| c.is_ascii_digit()) => format!("lease L{id}"),
+        _ => word.to_owned(),
+    };
+    let body = body.split_whitespace().map(renamed).collect::<Vec<_>>().join(" ");
     match body.char_indices().nth(MESSAGE_MAX) {
         Some((end, _)) => format!("{}…", &body[..end]),
         None => body,

@@ -25,6 +25,10 @@ pub struct Setup {
     pub(super) lasting_steps: BTreeSet<String>,
     /// The IDs of the steps that act on a program under test.
     pub(super) program_steps: BTreeSet<String>,
+    /// The keys of `[cluster]` that limit a bandwidth, with their bytes per second.
+    pub(super) bandwidths: Vec<(&'static str, u64)>,
+    /// The size of the largest value of the random workloads.
+    pub(super) value_bytes_max: u64,
 }
 
 impl Setup {
@@ -43,7 +47,15 @@ impl Setup {
         let has_program = trace.iter().any(|line| line.kind() == crate::record::INSTANCE);
         clients.retain(|_, group| *group < resolved.clients.len() && !has_program);
         let lasting = resolved.steps.iter().filter(|step| step.action.lasts_until_quiesce());
+        let (net, disk) = (&resolved.cluster.net, &resolved.cluster.disk);
+        let bandwidths = [
+            ("net.bandwidth", net.bandwidth),
+            ("net.client_bandwidth", net.client_bandwidth),
+            ("disk.bandwidth", disk.bandwidth),
+        ];
         Setup {
+            bandwidths: bandwidths.into_iter().filter_map(|(key, bytes)| Some((key, bytes?.0))).collect(),
+            value_bytes_max: resolved.clients.iter().map(|group| group.knobs.value_size.high.0).max().unwrap_or(0),
             groups: resolved.clients.iter().map(|group| (group.id.clone(), group.knobs.on.clone())).collect(),
             clients,
             instances: (trace.iter().filter(|line| line.kind() == crate::record::INSTANCE))
