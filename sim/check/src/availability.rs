@@ -2,7 +2,8 @@
 //!
 //! Once a quorum is running and connected ([`Availability::calm`]), the following must hold:
 //!
-//! - A leader is elected within ten election timeouts (checked only in white-box mode).
+//! - A leader is elected within ten election timeouts (checked only in white-box mode). A split vote is a matter of chance,
+//!   so each of the first [`SPLIT_VOTES_MAX`] adds one timeout.
 //! - After that time, *every* running voter completes a put and a linearizable read, provided that clients try each on
 //!   it [`TRIES`] times. It has two more seconds after the last attempt.
 //! - Puts and linearizable reads continue to succeed for as long as clients send them.
@@ -14,7 +15,7 @@
 //! forwarded to the leader only once. An attempt counts only when a quorum of voters and the member itself have both
 //! been running for ten election timeouts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::configurations::{Configuration, Configurations};
 use crate::history::*;
@@ -26,6 +27,10 @@ pub const NAME: &str = "availability";
 
 /// The number of election timeouts within which a leader must be elected.
 pub const ELECTIONS_MAX: u64 = 10;
+
+/// The number of split votes that extend the time for an election. With an election timeout of three ticks, two members
+/// whose ticks coincide campaign together in every third term, and ten timeouts last only about seven terms.
+pub const SPLIT_VOTES_MAX: usize = 10;
 
 /// The additional time within which every member must have served a request.
 pub const SERVE_GRACE_NANOS: u64 = 2 * NANOS_PER_SECOND;
@@ -86,6 +91,10 @@ pub struct Availability {
     short_handed: Option<Moment>,
     /// Whether there has been a leader in this fault-free period.
     led: bool,
+    /// The term and the candidate of the latest vote request.
+    campaign: Option<(Term, MemberId)>,
+    /// The terms with several candidates before the first leader of this fault-free period.
+    split_votes: BTreeSet<Term>,
     members: BTreeMap<MemberId, MemberStatus>,
     /// Only the voters of these configurations are expected to serve requests.
     configurations: Configurations,
@@ -104,6 +113,8 @@ impl Availability {
             leader: None,
             short_handed: None,
             led: false,
+            campaign: None,
+            split_votes: BTreeSet::new(),
             members: BTreeMap::new(),
             configurations: Configurations::new(Configuration::bootstrap(voters)),
             outages: Default::default(),
@@ -137,6 +148,7 @@ impl Availability {
         self.healed_at = Some(at);
         self.short_handed = None;
         self.led = self.leader.is_some();
+        self.split_votes.clear();
         self.outages = Default::default();
         self.members.values_mut().for_each(MemberStatus::reset_trials);
         self.next_check_nanos = at.nanos + self.elections();
@@ -162,6 +174,14 @@ impl Availability {
     pub fn stopped(&mut self, member: MemberId) {
         self.stopping(member);
         self.stepped_down(member);
+    }
+
+    /// Records that a member requests votes.
+    pub fn campaigns(&mut self, member: MemberId, term: Term) {
+        let is_split = self.campaign.replace((term, member)).is_some_and(|last| last.0 == term && last.1 != member);
+        if is_split && !self.led && self.split_votes.len() < SPLIT_VOTES_MAX {
+            self.split_votes.insert(term);
+        }
     }
 
     /// Records that a member won an election.
@@ -255,7 +275,7 @@ impl Availability {
     }
 
     fn elections(&self) -> u64 {
-        ELECTIONS_MAX * self.config.election_timeout_nanos
+        (ELECTIONS_MAX + self.split_votes.len() as u64) * self.config.election_timeout_nanos
     }
 
     /// Checks the deadlines at time `at`. This is cheap unless a deadline may have passed.

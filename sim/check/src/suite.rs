@@ -474,6 +474,11 @@ impl Checkers {
             Applied { member, applied } => self.applied(at, member, &applied),
             Durable { member, stored } => self.ask(durability::NAME, |all| all.ledger.durable(at, member, stored)),
             Promised { member, promise } => {
+                if let DurableMessage::VoteGranted { term, to } = promise
+                    && to == member
+                {
+                    self.availability.campaigns(member, term);
+                }
                 self.ask(durability::NAME, |all| all.ledger.outgoing(at, member, promise));
                 self.ask(raft::NAME, |all| all.raft.promised(at, member, promise));
             }

@@ -34,6 +34,10 @@ use crate::violation::{Related, Verdict, Violation};
 /// The checker's name.
 pub const NAME: &str = "watch";
 
+/// The time that the client library may need to notice a half-open connection and to reconnect. It sends a ping after 10 s of
+/// silence, and its backoff is at most 1 s.
+const RECONNECT_NANOS: u64 = 11 * NANOS_PER_SECOND;
+
 /// The time limits of the liveness checks.
 #[derive(Clone, Copy, Debug)]
 pub struct WatchConfig {
@@ -488,7 +492,15 @@ impl Watches {
         let newest =
             Some(truth.first_seen(truth.model().head())).filter(|at| *at != Moment::NEVER).map_or(0, |at| at.nanos);
         let open = self.watches.values().filter(|watch| watch.state != State::Over);
-        open.map(|watch| watch.opened.nanos.max(healed_at.nanos).max(newest) + late).max()
+        let deadline = |watch: &Watch| {
+            let usual = watch.opened.nanos.max(healed_at.nanos).max(newest) + late;
+            let is_overdue = |_: &u64| {
+                let is_silent = watch.progress_due(healed_at, &self.config).is_some_and(|(_, due)| due < usual);
+                is_silent || watch.first_missing(truth, |_| true).is_some()
+            };
+            usual.max(watch.reconnected_by(healed_at, &self.config).filter(is_overdue).unwrap_or(0))
+        };
+        open.map(deadline).max()
     }
 
     #[doc(hidden)]
@@ -521,6 +533,9 @@ impl Watches {
             if watch.state == State::Opening {
                 return Err(fail(at, key, "was never created".to_string()));
             }
+            if watch.reconnected_by(healed_at, &self.config).is_some_and(|deadline| at.nanos < deadline) {
+                continue;
+            }
             let due = |revision| truth.first_seen(revision).nanos.saturating_add(late) <= at.nanos;
             if let Some(write) = watch.first_missing(truth, due) {
                 let (revision, lost) = (write.0, watch.next < watch.compacted_at_open);
@@ -537,20 +552,30 @@ impl Watches {
 }
 
 impl Watch {
-    /// Checks that a watch with `progress_notify` is not silent for too long while no fault is active. The server must
-    /// send something within two intervals. The check allows a third for jitter and clock drift, plus the delivery
-    /// time.
-    fn idle(&self, at: Moment, key: WatchKey, healed_at: Moment, config: &WatchConfig) -> Verdict {
+    /// Returns the later deadline of a watch of the client library that has received nothing since the faults ended. Its
+    /// member may have lost power, which leaves the connection half-open until the library sends something.
+    fn reconnected_by(&self, healed_at: Moment, config: &WatchConfig) -> Option<u64> {
+        let is_silent = self.opened < healed_at && self.idle_since.is_none_or(|since| since < healed_at);
+        (self.member == MemberId::ANY && is_silent).then(|| healed_at.nanos + RECONNECT_NANOS + config.delivery_nanos)
+    }
+
+    /// For a watch with `progress_notify`, returns its last response and the deadline for the next. The server must send
+    /// something within two intervals. The deadline allows a third for jitter and clock drift, plus the delivery time.
+    fn progress_due(&self, healed_at: Moment, config: &WatchConfig) -> Option<(Moment, u64)> {
         let interval = config.progress_interval_nanos;
-        let Some(since) = self.idle_since.filter(|_| self.request.progress_notify && 0 < interval) else {
-            return Ok(());
-        };
+        let since = self.idle_since.filter(|_| self.request.progress_notify && 0 < interval)?;
         let timeout = interval.saturating_mul(3).saturating_add(config.delivery_nanos);
-        let due = since.nanos.max(healed_at.nanos).saturating_add(timeout);
-        if at.nanos <= due {
-            return Ok(());
+        Some((since, since.nanos.max(healed_at.nanos).saturating_add(timeout)))
+    }
+
+    /// Checks that a watch with `progress_notify` is not silent for too long while no fault is active.
+    fn idle(&self, at: Moment, key: WatchKey, healed_at: Moment, config: &WatchConfig) -> Verdict {
+        match self.progress_due(healed_at, config) {
+            Some((since, due)) if due < at.nanos => {
+                Err(fail(at, key, format!("has received no periodic progress notification since {since}")))
+            }
+            _ => Ok(()),
         }
-        Err(fail(at, key, format!("has received no periodic progress notification since {since}")))
     }
 }
 

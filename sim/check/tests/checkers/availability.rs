@@ -78,6 +78,24 @@ fn no_leader_long_after_heal_is_caught() {
 }
 
 #[test]
+fn each_of_a_few_split_votes_adds_one_election_timeout() {
+    for (candidates, terms, seconds) in [([1, 1], 3, 10.0), ([1, 2], 3, 13.0), ([1, 2], 15, 20.0)] {
+        let mut story = Story::new();
+        story.see(0.0, Observation::Calm);
+        for term in (1..=terms).map(Term) {
+            for member in candidates.map(MemberId) {
+                let promise = observation::DurableMessage::VoteGranted { term, to: member };
+                story.see(0.1, Observation::Promised { member, promise });
+            }
+        }
+        story.put(1.0, seconds - 0.5, 1, false);
+        story.says("");
+        story.put(seconds, seconds + 0.1, 1, false);
+        story.says("no leader");
+    }
+}
+
+#[test]
 fn nothing_is_demanded_while_a_fault_is_on() {
     let mut story = Story::new();
     story.see(1.0, Observation::Calm);

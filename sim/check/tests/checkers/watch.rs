@@ -343,6 +343,27 @@ fn a_watch_that_answers_pings_and_shows_nothing_is_caught() {
 }
 
 #[test]
+fn only_a_silent_watch_of_the_client_library_gets_time_to_reconnect() {
+    let (library, pinned) = (MemberId::ANY, MemberId(1));
+    for (member, is_heard, seconds, is_late) in
+        [(library, false, 12, false), (library, false, 14, true), (library, true, 5, true), (pinned, false, 5, true)]
+    {
+        let mut story = Story::new(5);
+        let request = WatchRequest { keys: KeyRange::all(), start: Revision(2), ..WatchRequest::default() };
+        story.see(Observation::WatchOpen { watch: WatchKey(1), stream: StreamId(1), member, request, resumes: None });
+        story.created(1, 0, 6);
+        story.see(Observation::Calm);
+        if is_heard {
+            story.events(1, 2, 2);
+        }
+        let end = Moment::new(seconds * NANOS_PER_SECOND, 5_000_000);
+        assert_eq!(story.oracles.decidable_from(u64::MAX).is_some_and(|from| from <= end.nanos), is_late);
+        story.oracles.finish(end, &evenkeel_check::suite::Finish::default());
+        if is_late { story.says("never received") } else { story.is_fine() }
+    }
+}
+
+#[test]
 fn a_bookmark_for_the_stream_counts_for_every_watch_on_it() {
     let mut story = Story::new(5);
     story.open(1, 2, None);
