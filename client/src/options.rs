@@ -102,7 +102,8 @@ impl ConnectOptions {
     }
 
     /// Checks a member's health every `interval` while a watch or a read is waiting on it, and whenever a call has
-    /// waited for `check_timeout`. `check_timeout` is also the timeout of the check. Default: 5 s and 1 s.
+    /// waited for `check_timeout`. `check_timeout` is also the timeout of the check. Default: 5 s and 1 s. A sole
+    /// endpoint is not checked periodically, because calls have no other member to move to.
     pub fn with_health_check(self, interval: Duration, check_timeout: Duration) -> Self {
         Self { check_interval: interval, check_timeout, ..self }
     }

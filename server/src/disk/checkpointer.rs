@@ -8,7 +8,7 @@
 //! checkpoints therefore grows with the index: checkpoints write `VERSIONS_PER_ENTRY` versions per applied entry, and a
 //! restart replays one entry for that many versions that it loads. If the load would make checkpoints less than `REST`
 //! apart, the next one is deferred, which lowers the cost per entry. The cost is higher when a checkpoint is taken
-//! early, either after `checkpoint_log_bytes` or to free segments, so [`size_factor`] makes both rarer in a large store.
+//! early, either after `checkpoint_log_bytes` or to free segments, so `size_factor` makes both rarer in a large store.
 //! Incremental checkpoints would need a new format and merging, and finding ten thousand scattered changes among a
 //! million keys would still scan a third of the index.
 //!
