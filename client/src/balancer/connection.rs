@@ -109,7 +109,7 @@ async fn monitor_health(balancer: &Weak<Balancer>, link: &Arc<Link>) {
             }
         }
         let has_choice = balancer.upgrade().is_some_and(|balancer| balancer.has_choice());
-        if !has_choice && link.health() == Some(Health::Unresponsive) {
+        if !has_choice && matches!(link.health(), Some(Health::Healthy | Health::Unresponsive)) {
             // Calls have nowhere else to go, so they keep using this connection. The check still matters: a machine
             // that has restarted resets the connection only when it receives something on it.
             link.set_health(Health::Healthy);

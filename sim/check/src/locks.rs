@@ -8,7 +8,8 @@
 //! - The condition `is_held` is true exactly while that key exists, and the key is gone after a release.
 //! - An election's observers see only values that a leader has published, in order.
 //! - A session does not claim to be alive after its lease has ended.
-//! - While no fault is active and no proposal is lost, a waiter whose key is first, or gone, stops waiting within [`WAKE_NANOS`].
+//! - While no fault is active, a waiter whose key is first, or gone, stops waiting within [`WAKE_NANOS`]. That time starts
+//!   again if the network loses one of its own proposals.
 
 use std::collections::{BTreeMap, BTreeSet};
 

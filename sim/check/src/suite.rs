@@ -226,6 +226,11 @@ impl Checkers {
         self.rejections.iter_mut().for_each(|rejections| rejections.note_unrecorded(request));
     }
 
+    /// Announces that a member has lost power. Its clients do not learn of that until they send something.
+    pub fn note_power_loss(&mut self) {
+        self.watches.has_power_loss = true;
+    }
+
     /// Enables the check of errors, which needs the cluster's limits and white-box observations.
     pub fn check_rejections(&mut self, limits: rejections::Limits) {
         self.rejections = (!self.black_box_only).then(|| Rejections::new(limits));

@@ -34,9 +34,9 @@ use crate::violation::{Related, Verdict, Violation};
 /// The checker's name.
 pub const NAME: &str = "watch";
 
-/// The time that the client library may need to notice a half-open connection and to reconnect. It sends a ping after 10 s of
-/// silence, and its backoff is at most 1 s.
-const RECONNECT_NANOS: u64 = 11 * NANOS_PER_SECOND;
+/// The time that the client library may need to notice a half-open connection and to reconnect. It checks the member's
+/// health every 5 s, and waits for up to 1 s after a check and before a new connection.
+const RECONNECT_NANOS: u64 = 7 * NANOS_PER_SECOND;
 
 /// The time limits of the liveness checks.
 #[derive(Clone, Copy, Debug)]
@@ -118,6 +118,8 @@ pub struct Watches {
     forgotten: Option<WatchKey>,
     /// The revision ranges that watches have delivered completely since the last call of `take_shown`.
     shown: Vec<(Cover, Vec<Event>)>,
+    /// Whether a member has lost power, which leaves its connections half-open.
+    pub(crate) has_power_loss: bool,
 }
 
 /// The number of ended watches that are kept, so that a watch that resumes one of them can be checked. The start
@@ -163,6 +165,7 @@ impl Watches {
             over: VecDeque::new(),
             forgotten: None,
             shown: Vec::new(),
+            has_power_loss: false,
         }
     }
 
@@ -498,7 +501,7 @@ impl Watches {
                 let is_silent = watch.progress_due(healed_at, &self.config).is_some_and(|(_, due)| due < usual);
                 is_silent || watch.first_missing(truth, |_| true).is_some()
             };
-            usual.max(watch.reconnected_by(healed_at, &self.config).filter(is_overdue).unwrap_or(0))
+            usual.max(self.reconnected_by(watch, healed_at).filter(is_overdue).unwrap_or(0))
         };
         open.map(deadline).max()
     }
@@ -533,7 +536,7 @@ impl Watches {
             if watch.state == State::Opening {
                 return Err(fail(at, key, "was never created".to_string()));
             }
-            if watch.reconnected_by(healed_at, &self.config).is_some_and(|deadline| at.nanos < deadline) {
+            if self.reconnected_by(watch, healed_at).is_some_and(|deadline| at.nanos < deadline) {
                 continue;
             }
             let due = |revision| truth.first_seen(revision).nanos.saturating_add(late) <= at.nanos;
@@ -549,16 +552,17 @@ impl Watches {
         }
         Ok(())
     }
+
+    /// After a power loss, returns the later deadline of a watch of the client library that has received nothing since the
+    /// faults ended. Its connection stays half-open until the library sends something.
+    fn reconnected_by(&self, watch: &Watch, healed_at: Moment) -> Option<u64> {
+        let is_silent = watch.opened < healed_at && watch.idle_since.is_none_or(|since| since < healed_at);
+        (self.has_power_loss && watch.member == MemberId::ANY && is_silent)
+            .then(|| healed_at.nanos + RECONNECT_NANOS + self.config.delivery_nanos)
+    }
 }
 
 impl Watch {
-    /// Returns the later deadline of a watch of the client library that has received nothing since the faults ended. Its
-    /// member may have lost power, which leaves the connection half-open until the library sends something.
-    fn reconnected_by(&self, healed_at: Moment, config: &WatchConfig) -> Option<u64> {
-        let is_silent = self.opened < healed_at && self.idle_since.is_none_or(|since| since < healed_at);
-        (self.member == MemberId::ANY && is_silent).then(|| healed_at.nanos + RECONNECT_NANOS + config.delivery_nanos)
-    }
-
     /// For a watch with `progress_notify`, returns its last response and the deadline for the next. The server must send
     /// something within two intervals. The deadline allows a third for jitter and clock drift, plus the delivery time.
     fn progress_due(&self, healed_at: Moment, config: &WatchConfig) -> Option<(Moment, u64)> {

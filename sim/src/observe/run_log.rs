@@ -78,8 +78,8 @@ pub struct Inner {
     broken: bool,
     /// Whether the scenario refers to the branches that transactions take.
     pub tells_branches: bool,
-    /// The number of forwarded proposals that the network has lost.
-    pub lost_proposals: u64,
+    /// For the key of each lock waiter, whether the network has lost a proposal with that key since the waiter last looked.
+    pub lost_proposals: BTreeMap<bytes::Bytes, bool>,
 }
 
 /// The cluster version and the downgrade state.
@@ -118,7 +118,7 @@ impl RunLog {
             healed: None,
             broken: false,
             tells_branches: false,
-            lost_proposals: 0,
+            lost_proposals: BTreeMap::new(),
         };
         let (points, coverage, api, divergence, requested_events) = Default::default();
         RunLog {

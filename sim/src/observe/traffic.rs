@@ -60,7 +60,9 @@ pub fn report(run_log: &RunLog, names: &Names, event: &NetEvent<'_>) {
         run_log.coverage().message(numbers.0, numbers.1, *kind);
     }
     if name == "lost" && *kind == MessageKind::Propose {
-        run_log.lock().lost_proposals += 1;
+        for (key, is_lost) in &mut run_log.lock().lost_proposals {
+            *is_lost |= bytes.windows(key.len()).any(|window| window == key);
+        }
     }
     if let NetEvent::Sent { kind, bytes, .. } = event {
         promised(run_log, names, MemberId(numbers.0), *kind, bytes);

@@ -79,6 +79,7 @@ async fn compete(client: &Client, lease: LeaseId, ttl: i64, is_election: bool) -
         }),
     };
     client.tell_locks(LockEvent::GaveUp(lease));
+    run_log.lock().lost_proposals.remove(&contender.key());
     if closes {
         client.tell_locks(LockEvent::Revokes(lease));
         session.close().await?;
@@ -154,12 +155,11 @@ impl Contender<'_> {
             .chance("lock-timeout", IMPATIENT.0)
             .then(|| client.between("lock-timeout", Duration::ZERO, IMPATIENT.1));
         let waiting = async {
-            let mut lost_proposals = client.shared.run_log.lock().lost_proposals;
             while timeout.is_none() {
                 // A lossy network stays lossy after the faults end. A lost proposal delays its client until the request times
                 // out, so the time that the checker allows starts again.
-                let lost_so_far = client.shared.run_log.lock().lost_proposals;
-                if std::mem::replace(&mut lost_proposals, lost_so_far) < lost_so_far {
+                let was_lost = client.shared.run_log.lock().lost_proposals.insert(self.key(), false);
+                if was_lost == Some(true) {
                     client.tell_locks(LockEvent::GaveUp(self.lease));
                 }
                 client.tell_locks(LockEvent::Waiting(self.lease, self.key()));

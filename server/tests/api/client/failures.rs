@@ -15,6 +15,7 @@ on_both!(
     calls_go_round_and_outlive_the_leader,
     a_write_whose_answer_is_lost_is_not_repeated,
     a_black_hole_is_left,
+    a_sole_endpoint_is_checked_while_a_watch_waits,
     a_member_without_a_leader_is_left,
 );
 
@@ -76,6 +77,19 @@ async fn a_write_whose_answer_is_lost_is_not_repeated(server: Server) {
         assert_eq!(write.is_err_and(|error| error.may_have_happened()), times == 1, "{key}");
         assert_eq!(stored(&client, key).await.unwrap().version(), times, "{key}");
     }
+}
+
+/// A machine that has restarted resets a connection only when it receives something on it.
+async fn a_sole_endpoint_is_checked_while_a_watch_waits(server: Server) {
+    let (cluster, _) = server.serving(1).await;
+    let way = Way::to(&cluster.nodes[0].endpoint).await;
+    let client = connect(&way.urls(), options()).await;
+    let _watch = client.watch("k", None).await.unwrap();
+    for _ in 0..5 {
+        let before = way.state().bytes_up;
+        until(async || before < way.state().bytes_up).await;
+    }
+    assert_eq!(way.state().dials, 1);
 }
 
 async fn a_black_hole_is_left(server: Server) {

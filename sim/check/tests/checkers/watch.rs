@@ -343,12 +343,19 @@ fn a_watch_that_answers_pings_and_shows_nothing_is_caught() {
 }
 
 #[test]
-fn only_a_silent_watch_of_the_client_library_gets_time_to_reconnect() {
+fn only_a_silent_watch_of_the_client_library_gets_time_to_reconnect_after_a_power_loss() {
     let (library, pinned) = (MemberId::ANY, MemberId(1));
-    for (member, is_heard, seconds, is_late) in
-        [(library, false, 12, false), (library, false, 14, true), (library, true, 5, true), (pinned, false, 5, true)]
-    {
+    for (member, has_power_loss, is_heard, seconds, is_late) in [
+        (library, true, false, 8, false),
+        (library, true, false, 10, true),
+        (library, true, true, 5, true),
+        (library, false, false, 5, true),
+        (pinned, true, false, 5, true),
+    ] {
         let mut story = Story::new(5);
+        if has_power_loss {
+            story.oracles.note_power_loss();
+        }
         let request = WatchRequest { keys: KeyRange::all(), start: Revision(2), ..WatchRequest::default() };
         story.see(Observation::WatchOpen { watch: WatchKey(1), stream: StreamId(1), member, request, resumes: None });
         story.created(1, 0, 6);

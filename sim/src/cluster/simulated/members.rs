@@ -348,6 +348,7 @@ impl Cluster for SimCluster {
         handle.restart(machine.node.id());
         self.crashed(number, crash);
         if matches!(crash, Crash::PowerLoss(_)) {
+            self.run_log.lock().oracles.note_power_loss();
             self.run_log.happened("fault.power_loss", Some(number));
         } else {
             self.run_log.happened("fault.kill", Some(number));
