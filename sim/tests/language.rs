@@ -539,6 +539,19 @@ fn an_event_that_no_client_can_cause_is_untested() {
 }
 
 #[test]
+fn the_stall_of_watches_that_are_all_denied_is_untested() {
+    for (permissions, is_denied) in [("'write'", true), ("'readwrite'", false)] {
+        let scenario = format!(
+            "run.for = '8s'\nstep = [{{ at = '0s', do = 'users' }}]\n\
+             expect = [{{ id = 'it', at_end = 'watch_stall(w) >= 0s' }}]\n\
+             [[client]]\nid = 'w'\nuser = 'u'\npermissions = [{permissions}]\nops = ['5s n1 watch a for=1s', '5500ms n1 put a']"
+        );
+        let (_, text) = played(&scenario, &["--seeds", "2", "--strict"]);
+        assert_eq!(text.contains("no watch of these clients was ever created"), is_denied, "{text}");
+    }
+}
+
+#[test]
 fn a_store_without_writes_can_be_watched() {
     holds(r#"client = [{ id = "w", mix = { watch = 1, get = 1 } }]"#);
 }

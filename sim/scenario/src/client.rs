@@ -94,6 +94,16 @@ words! {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Mix(pub Vec<(Operation, f64)>);
 
+impl Mix {
+    /// The operations that open a session and wait in a queue.
+    pub const LOCKING: &[Operation] = &[Operation::Lock, Operation::Election];
+
+    /// Returns whether any of these operations has a positive weight.
+    pub fn includes(&self, operations: &[Operation]) -> bool {
+        self.0.iter().any(|(operation, weight)| 0.0 < *weight && operations.contains(operation))
+    }
+}
+
 impl Plain for Mix {
     const KIND: &'static str = "a table of weights such as { put = 2, get = 1 }";
     fn plain_schema() -> Value {
@@ -303,31 +313,9 @@ pub(crate) fn read(cx: &mut Cx<'_>, node: &Node) -> Option<ClientSpec> {
         {
             cx.problem(entry.value.span.clone(), format!("a client does not move: {LOCATION_ADVICE}"));
         }
-        if let (Some(entry), Some(permissions)) = (reader.entry("permissions"), &knobs.permissions)
-            && let Some(message) = useless_range(knobs, permissions)
-        {
-            cx.problem(entry.value.span.clone(), message);
-        }
     }
     reader.finish(cx);
     Some(ClientSpec { id: id?, knobs: knobs? })
-}
-
-/// Describes a range of key numbers in `permissions` that misses the keys that the group uses.
-fn useless_range(knobs: &ClientKnobsSpec, permissions: &Permissions) -> Option<String> {
-    let keys = knobs.keys.extremes().into_iter().max().copied()?;
-    let ranges = || permissions.0.iter().filter_map(|permission| Some((permission, permission.keys.as_ref()?)));
-    if let Some((beyond, _)) = ranges().find(|(_, range)| keys <= range.start) {
-        return Some(format!("\"{beyond}\" covers none of this group's keys, which are 0..{keys}: raise `keys`"));
-    }
-    let is_lock = |(operation, weight): &(Operation, f64)| {
-        0.0 < *weight && matches!(operation, Operation::Lock | Operation::Election)
-    };
-    let on_all_keys = || permissions.0.iter().filter(|permission| permission.keys.is_none());
-    let may_lock = on_all_keys().any(|it| it.reads) && on_all_keys().any(|it| it.writes);
-    (knobs.mix.0.iter().any(is_lock) && !may_lock && ranges().next().is_some()).then(|| {
-        "the keys of locks and elections have no numbers, so no range covers them: grant \"readwrite\"".to_owned()
-    })
 }
 
 /// Returns whether a selector can be a client's location, which must not depend on a role, a trigger or a link.
@@ -345,7 +333,7 @@ mod tests {
     use crate::Scenario;
 
     fn problems(keys: &str) -> Vec<String> {
-        let text = format!("scn = 2\nname = 'f'\nstep = [{{ at = '1s', do = 'users' }}]\n[[client]]\nid = 'w'\n{keys}");
+        let text = format!("scn = 2\nname = 'f'\n[[step]]\nat = '1s'\ndo = 'users'\n[[client]]\nid = 'w'\n{keys}");
         Scenario::parse(&text, "f").err().into_iter().flatten().map(|problem| problem.message).collect()
     }
 
@@ -357,10 +345,23 @@ mod tests {
     #[test]
     fn a_range_of_permissions_must_cover_keys_that_the_group_uses() {
         let problems = |keys: &str| problems(&format!("user = 'u'\n{keys}")).concat();
-        assert!(problems("permissions = ['read', 'write 16..20']").contains("covers none of this group's keys"));
+        assert!(problems("permissions = ['read', 'write 16..20']").contains("covers none of the keys of `w`"));
         assert!(problems("mix = { lock = 1 }\npermissions = ['readwrite 0..16']").contains("have no numbers"));
         assert_eq!(problems("permissions = ['write 15..20']"), "");
         assert_eq!(problems("mix = { lock = 1 }\npermissions = ['read', 'write', 'read 3']"), "");
         assert_eq!(problems("mix = { lock = 1 }\npermissions = []"), "");
+    }
+
+    #[test]
+    fn permissions_may_come_from_another_group_or_a_step() {
+        let problems = |more: &str| {
+            problems(&format!("user = 'u'\nmix = {{ lock = 1 }}\npermissions = ['read 3']\n{more}")).concat()
+        };
+        let group = |user: &str| format!("[[client]]\nid = 'x'\nuser = '{user}'\npermissions = ['readwrite']");
+        let permit = |list: &str| format!("[[step]]\nat = '2s'\ndo = 'permit'\nuser = 'u'\npermissions = [{list}]");
+        assert_eq!(problems(&group("u")), "");
+        assert!(problems(&group("v")).contains("have no numbers"));
+        assert_eq!(problems(&permit("'readwrite'")), "");
+        assert!(problems(&permit("'readwrite', 'write 16..20'")).contains("\"write 16..20\" covers none"));
     }
 }

@@ -362,6 +362,8 @@ mod tests {
             (format!("{step} 'slow_clients'\nnode = 'n1'"), "needs the key `add` or `bandwidth`"),
             (format!("{step} 'slow'\nlink = 'n1 -> n2'"), "needs the key `add` or `bandwidth`"),
             (format!("{step} 'slow'\nlink = 'n1 -> n2'\nbandwidth = 5\nmatch = 'raft.vote'"), "the whole link"),
+            ("[cluster]\nsnapshot_rate = '1MB/s'\nquota = '10MB/s'".to_owned(), "\"10MB/s\" is a rate"),
+            ("[[client]]\nid = 'w'\nvalue_size = '1kBps..2kB'".to_owned(), "is a rate"),
             ("[[client]]\nid = 'w'\nlocation = 'n1, leader'".to_owned(), "a client does not move"),
             ("[[client]]\nid = 'w'\nlocation = 'east'".to_owned(), "\"east\": name members such as \"n2\""),
         ] {

@@ -5,10 +5,13 @@ use std::ops::Range;
 
 use serde_json::{Value, json};
 
+use crate::client::{ClientSpec, Mix};
 use crate::field::{Plain, plain_fields, quote};
 use crate::problem::unknown;
 use crate::read::Cx;
-use crate::tree::Node;
+use crate::step::StepSpec;
+use crate::tree::{Node, Tree};
+use crate::verb::ActionSpec;
 
 /// The types of permission, with whether each allows reading and writing.
 const TYPES: [(&str, bool, bool); 3] = [("read", true, false), ("write", false, true), ("readwrite", true, true)];
@@ -71,6 +74,44 @@ impl Plain for Permissions {
 }
 
 plain_fields!(Permissions);
+
+/// Reports ranges of key numbers that miss the keys that a client group uses. Each group and step comes with its table.
+pub(crate) fn check_ranges(cx: &mut Cx<'_>, groups: &[(&Node, &ClientSpec)], steps: &[(&Node, &StepSpec)]) {
+    let mut report = |table: &Node, message: String| {
+        if let Tree::Table(entries) = &table.tree
+            && let Some(entry) = entries.iter().find(|entry| entry.key == "permissions")
+        {
+            cx.problem(entry.value.span.clone(), message);
+        }
+    };
+    for &(table, group) in groups {
+        let (Some(user), own) = (&group.knobs.user, group.knobs.permissions.iter()) else { continue };
+        let of_user = || groups.iter().map(|(_, other)| *other).filter(|other| other.knobs.user == group.knobs.user);
+        let permits = steps.iter().filter_map(|(table, step)| match &step.action {
+            ActionSpec::Permit(permit) if permit.user == *user => Some((*table, &permit.permissions)),
+            _ => None,
+        });
+        // The numbers in a `permit` step refer to the keys of the user's last group.
+        let is_last = of_user().next_back().is_some_and(|last| last.id == group.id);
+        let keys = group.knobs.keys.extremes().into_iter().max().copied().unwrap_or(u64::MAX);
+        for (table, permissions) in own.clone().map(|own| (table, own)).chain(permits.clone().filter(|_| is_last)) {
+            if let Some(it) = permissions.0.iter().find(|it| it.keys.as_ref().is_some_and(|range| keys <= range.start))
+            {
+                let id = &group.id;
+                report(table, format!("\"{it}\" covers none of the keys of `{id}`, which are 0..{keys}: raise `keys`"));
+            }
+        }
+        let stated = of_user().flat_map(|other| &other.knobs.permissions).chain(permits.map(|(_, later)| later));
+        let on_all_keys = Vec::from_iter(stated.flat_map(|list| &list.0).filter(|it| it.keys.is_none()));
+        let may_lock = on_all_keys.iter().any(|it| it.reads) && on_all_keys.iter().any(|it| it.writes);
+        if group.knobs.mix.includes(Mix::LOCKING) && !may_lock && own.flat_map(|own| &own.0).any(|it| it.keys.is_some())
+        {
+            let message =
+                "the keys of locks and elections have no numbers, so no range covers them: grant \"readwrite\"";
+            report(table, message.to_owned());
+        }
+    }
+}
 
 #[cfg(test)]
 mod tests {

@@ -166,11 +166,30 @@ impl Scalar for Share {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Bytes(pub u64);
 
+const RATE_SUFFIXES: [&str; 2] = ["/s", "ps"];
+
+/// Reports a rate such as `10MB/s` in the value of a key that takes a size. Sizes and rates share the type [`Bytes`], so
+/// only the key's name tells them apart.
+pub(crate) fn reject_rate_as_size(cx: &mut Cx<'_>, key: &str, type_name: &str, node: &Node) {
+    if !type_name.contains("Bytes") || key.ends_with("bandwidth") || key.ends_with("rate") {
+        return;
+    }
+    let is_rate = |text: &str| RATE_SUFFIXES.iter().any(|suffix| text.trim().ends_with(suffix));
+    match &node.tree {
+        Tree::Text(text) if text.split("..").any(is_rate) => {
+            cx.problem(node.span.clone(), format!("\"{text}\" is a rate, but this key takes a size such as \"10MB\""));
+        }
+        Tree::List(nodes) => nodes.iter().for_each(|node| reject_rate_as_size(cx, key, type_name, node)),
+        Tree::Table(entries) => entries.iter().for_each(|entry| reject_rate_as_size(cx, key, type_name, &entry.value)),
+        _ => {}
+    }
+}
+
 impl Bytes {
     /// Parses a size such as `4096`, `1MB` or `1.5 KiB`, or a bandwidth such as `10MB/s` or `100Mbit`. The error is a
     /// message for the user.
     pub fn parse(text: &str) -> Result<Bytes, String> {
-        let per_second = ["/s", "ps"].into_iter().find_map(|suffix| text.trim().strip_suffix(suffix));
+        let per_second = RATE_SUFFIXES.into_iter().find_map(|suffix| text.trim().strip_suffix(suffix));
         let (number, unit, rest) = split_quantity(per_second.unwrap_or(text.trim()));
         if per_second.is_none() && unit.starts_with(char::is_uppercase) && unit.ends_with('b') {
             let prefix = &unit[..unit.len() - 1];

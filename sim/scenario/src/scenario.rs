@@ -268,8 +268,10 @@ fn read(cx: &mut Cx<'_>, node: &Node) -> Option<Scenario> {
     let seeds = root.get("seeds").map_or(Some(SEEDS_DEFAULT), |node| read_seeds(cx, node));
     let run = root.get("run").map_or(Some((None, None)), |node| read_run(cx, node));
     let swarm = root.get("swarm").map_or(Some(None), |node| <crate::swarm::Swarm as Field>::read(cx, node).map(Some));
+    let tables = (clients, steps);
     let clients: Vec<_> = clients.iter().map(|node| client::read(cx, node)).collect();
     let steps: Vec<_> = steps.iter().zip(&step_ids).map(|(node, id)| step::read(cx, node, id)).collect();
+    crate::permissions::check_ranges(cx, &with_tables(tables.0, &clients), &with_tables(tables.1, &steps));
     let expects: Vec<_> = expects.iter().map(|node| expect::read(cx, node)).collect();
     root.finish(cx);
     matrix?;
@@ -292,6 +294,11 @@ fn read(cx: &mut Cx<'_>, node: &Node) -> Option<Scenario> {
         constants,
         overlays,
     })
+}
+
+/// Pairs each valid item with the table that it was read from.
+fn with_tables<'a, T>(tables: &'a [Node], items: &'a [Option<T>]) -> Vec<(&'a Node, &'a T)> {
+    tables.iter().zip(items).filter_map(|(table, item)| Some((table, item.as_ref()?))).collect()
 }
 
 /// Returns the largest number of members that a step can add. Errors in the step are reported when it is parsed.

@@ -46,7 +46,10 @@ macro_rules! section {
         impl $open {
             pub(crate) fn read_keys(cx: &mut $crate::read::Cx<'_>, reader: &mut $crate::read::Reader<'_>) -> Option<$open> {
                 $(let $name = match reader.get($crate::section::key!($name $(, $key)?)) {
-                    Some(node) => <$ty as $crate::field::Field>::read(cx, node),
+                    Some(node) => {
+                        $crate::scalar::reject_rate_as_size(cx, stringify!($name), stringify!($ty), node);
+                        <$ty as $crate::field::Field>::read(cx, node)
+                    }
                     None => {
                         let default: Option<$ty> = $default;
                         if default.is_none() {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_raft::ready::Role;
-use evenkeel_scenario::client::{Client, Operation};
+use evenkeel_scenario::client::{Client, Mix, Operation};
 use evenkeel_scenario::{EvalError, Event, EventFilter, Nanos, Occurrence, ProbeCall, Probes, Selector, Value, Window};
 
 use crate::cluster::{ActiveCluster, ActiveMachine, Cluster, Host};
@@ -265,17 +265,24 @@ impl Probes for RunProbes {
         found.map(|event| Occurrence { at: event.at, until: until(&event) }).collect()
     }
 
+    fn why_unmeasured(&self, call: &ProbeCall) -> Option<&'static str> {
+        let has_watched = || match self.of_clients(call, |group| Value::Bool(group.has_watched())) {
+            Value::List(groups) => groups.iter().any(Value::is_true),
+            group => group.is_true(),
+        };
+        (call.name == "watch_stall" && !has_watched()).then_some("no watch of these clients was ever created")
+    }
+
     fn why_impossible(&self, event: &str) -> Option<&'static str> {
         let sends = |operations: &[Operation]| {
-            let has = |(operation, weight): &(Operation, f64)| 0.0 < *weight && operations.contains(operation);
-            self.clients.iter().any(|group| !group.knobs.ops.0.is_empty() || group.knobs.mix.0.iter().any(has))
+            self.clients.iter().any(|group| !group.knobs.ops.0.is_empty() || group.knobs.mix.includes(operations))
         };
         let (is_possible, why) = match event {
             "denied" | "login" => {
                 (self.clients.iter().any(|group| group.knobs.user.is_some()), "no client group has a `user`")
             }
             "lock_acquired" | "session_lost" => {
-                (sends(&[Operation::Lock, Operation::Election]), "no client group has `lock` or `election` in its mix")
+                (sends(Mix::LOCKING), "no client group has `lock` or `election` in its mix")
             }
             "watch_resumed" | "watch_compacted" | "watch_cancelled" | "watch_fragment" => {
                 (sends(&[Operation::Watch]), "no client group has `watch` in its mix")

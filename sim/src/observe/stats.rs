@@ -107,6 +107,11 @@ impl Group {
         self.watches.stall(self.load_time(now))
     }
 
+    /// Returns whether a member has accepted a watch of this group.
+    pub fn has_watched(&self) -> bool {
+        self.watches.any_created
+    }
+
     /// Returns `now`, or the end of the load if that is earlier.
     fn load_time(&self, now: Duration) -> Duration {
         self.stopped.unwrap_or(now)

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use evenkeel_scenario::client::Operation;
+use evenkeel_scenario::client::Mix;
 use evenkeel_scenario::cluster::Cluster;
 use evenkeel_scenario::expr::{ExprNode, Op, STEP_EVENT};
 use evenkeel_scenario::registry::POINT;
@@ -157,16 +157,13 @@ fn unseen(name: &str) -> Option<String> {
 fn clients(resolved: &mut Resolved) -> Vec<Skipped> {
     let mut skipped = Vec::new();
     resolved.clients.retain_mut(|group| {
-        let uses_locks = |(operation, weight): &(Operation, f64)| {
-            matches!(operation, Operation::Lock | Operation::Election) && 0.0 < *weight
-        };
         let mut skip = |why: &str| skipped.push(Skipped { what: format!("client {}", group.id), why: why.to_owned() });
         if group.knobs.location.is_some() {
             skip("`location` is ignored, because all real clients reach the members directly");
         }
-        if group.knobs.mix.0.iter().any(uses_locks) {
+        if group.knobs.mix.includes(Mix::LOCKING) {
             skip("locks and elections can be checked only inside the members");
-            group.knobs.mix.0.retain(|operation| !uses_locks(operation));
+            group.knobs.mix.0.retain(|(operation, _)| !Mix::LOCKING.contains(operation));
         }
         !group.knobs.mix.0.is_empty()
     });

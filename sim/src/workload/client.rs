@@ -109,9 +109,7 @@ pub type Bound = Arc<Mutex<BTreeMap<String, Vec<u64>>>>;
 /// Returns the kinds of request that a group is certain to send eventually. Once all faults have ended, its clients
 /// send these first, unless they have a user who may be denied them forever.
 pub fn asks(group: &Group) -> Vec<QuorumRequest> {
-    let wants = |operations: &[Operation]| {
-        group.knobs.mix.0.iter().any(|(operation, weight)| 0.0 < *weight && operations.contains(operation))
-    };
+    let wants = |operations: &[Operation]| group.knobs.mix.includes(operations);
     let mut asks = Vec::new();
     if group.knobs.ops.0.is_empty() {
         asks.extend(wants(&[Operation::Put]).then_some(QuorumRequest::Put));

@@ -27,6 +27,11 @@ pub trait Probes {
     /// than now.
     fn events(&self, filter: &EventFilter, window: Window) -> Vec<Occurrence>;
 
+    /// Returns the reason if this probe has had nothing to measure so far.
+    fn why_unmeasured(&self, _call: &ProbeCall) -> Option<&'static str> {
+        None
+    }
+
     /// Returns the reason if the scenario lacks something without which this event cannot occur.
     fn why_impossible(&self, _event: &str) -> Option<&'static str> {
         None

@@ -90,7 +90,7 @@ impl VacuityTracker {
     pub fn missing(&self, probes: &dyn Probes) -> Option<String> {
         self.parts.iter().find_map(|part| {
             let absent = absent_member(&part.claim, probes).or_else(|| absent_window(&part.claim, probes));
-            let absent = absent.or_else(|| impossible_event(&part.claim, probes));
+            let absent = absent.or_else(|| absent_activity(&part.claim, probes));
             absent.map(|why| format!("`{}`: {why}", part.claim)).or_else(|| part.missing(probes))
         })
     }
@@ -151,14 +151,18 @@ fn absent_member(claim: &Expr, probes: &dyn Probes) -> Option<String> {
     })
 }
 
-/// Describes an event that `claim` is about and that cannot occur in this scenario.
-fn impossible_event(claim: &Expr, probes: &dyn Probes) -> Option<String> {
+/// Describes an event that `claim` is about and that cannot occur in this scenario, or a probe without a measurement.
+fn absent_activity(claim: &Expr, probes: &dyn Probes) -> Option<String> {
     let mut found = None;
     claim.walk(&mut |part| {
         if let ExprNode::Event(event) | ExprNode::Count(event) = &part.node
             && let Some(why) = probes.why_impossible(&event.name)
         {
             found.get_or_insert_with(|| format!("`{}` cannot occur, because {why}", event.name));
+        } else if let ExprNode::Probe(call) = &part.node
+            && let Some(why) = probes.why_unmeasured(call)
+        {
+            found.get_or_insert_with(|| why.to_owned());
         }
     });
     found

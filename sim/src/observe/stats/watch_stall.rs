@@ -69,6 +69,8 @@ pub struct Watches {
     watches: BTreeMap<WatchKey, Watch>,
     /// The longest completed wait.
     longest: Duration,
+    /// Whether a member has accepted any of the watches.
+    pub any_created: bool,
 }
 
 impl Watches {
@@ -122,6 +124,7 @@ impl Watches {
                 }
             }
             Observation::WatchCreated { watch, header, .. } => {
+                self.any_created |= self.watches.contains_key(watch);
                 if let Some(created) = self.watches.get_mut(watch).filter(|created| created.starts_now) {
                     created.starts_now = false;
                     self.advance(*watch, header.revision.next(), changes, now);

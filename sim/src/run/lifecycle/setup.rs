@@ -1,7 +1,7 @@
 //! Decides whether a scenario can be run, and derives the configuration of the checkers from it.
 
 use evenkeel_check::suite::Config as OracleConfig;
-use evenkeel_scenario::client::Operation;
+use evenkeel_scenario::client::Mix;
 use evenkeel_scenario::cluster::Cluster as Settings;
 use evenkeel_scenario::step::Step;
 use evenkeel_scenario::verb::Corruption;
@@ -18,10 +18,7 @@ pub(super) fn not_simulated(resolved: &Resolved) -> Option<String> {
     if resolved.swarm.is_some() {
         return Some("[swarm]: the section was not expanded into steps".into());
     }
-    let uses_locks = |(operation, weight): &(Operation, f64)| {
-        matches!(operation, Operation::Lock | Operation::Election) && 0.0 < *weight
-    };
-    let locking = resolved.clients.iter().find(|group| group.knobs.mix.0.iter().any(uses_locks));
+    let locking = resolved.clients.iter().find(|group| group.knobs.mix.includes(Mix::LOCKING));
     if let Some(group) = locking.filter(|_| ActiveCluster::IS_REAL || resolved.is_black_box()) {
         return Some(format!("client {}: locks and elections can be checked only with the white-box checks", group.id));
     }
