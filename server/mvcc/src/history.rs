@@ -127,6 +127,9 @@ pub(crate) enum History {
     Fresh { main: i64, sub: u32, value: ValueRef },
     /// Any other single version.
     One(Arc<Stored>),
+    /// A put, and the position of the tombstone after it. This takes half the memory of `Many`, which matters when most
+    /// keys of a store are deleted at once.
+    Deleted(Arc<(Stored, At)>),
     /// Two versions or more.
     Many(Arc<Versions>),
 }
@@ -142,22 +145,15 @@ impl History {
     }
 
     #[inline]
-    fn single(&self) -> Option<Stored> {
-        match self {
-            History::Fresh { main, sub, value } => Some(Stored {
-                at: At { main: *main, sub: *sub },
-                version: Version { create: *main, version: 1, lease: 0, kind: VersionKind::Put(*value) },
-            }),
-            History::One(stored) => Some(**stored),
-            History::Many(_) => None,
-        }
-    }
-
-    #[inline]
     pub fn latest(&self) -> Stored {
         match self {
+            History::Fresh { main, sub, value } => Stored {
+                at: At { main: *main, sub: *sub },
+                version: Version { create: *main, version: 1, lease: 0, kind: VersionKind::Put(*value) },
+            },
+            History::One(stored) => **stored,
+            History::Deleted(deleted) => Stored { at: deleted.1, version: Version::TOMBSTONE },
             History::Many(versions) => versions.last(),
-            single => single.single().expect("the history has a single version"),
         }
     }
 
@@ -171,7 +167,8 @@ impl History {
     fn floor(&self, at: At) -> Option<Stored> {
         match self {
             History::Many(versions) => versions.floor(at),
-            single => single.single().filter(|single| single.at <= at),
+            History::Deleted(deleted) if at < deleted.1 => Some(deleted.0).filter(|put| put.at <= at),
+            _ => Some(self.latest()).filter(|latest| latest.at <= at),
         }
     }
 
@@ -183,7 +180,11 @@ impl History {
             History::Many(versions) if from < versions.last().at => (None, Some(Box::new(versions.since(from)))),
             _ => (Some(self.latest()).filter(|latest| from <= latest.at), None),
         };
-        core::iter::from_fn(move || single.take().or_else(|| many.as_mut()?.next()))
+        let mut put = match self {
+            History::Deleted(deleted) if from <= deleted.0.at => Some(&deleted.0),
+            _ => None,
+        };
+        core::iter::from_fn(move || put.take().copied().or_else(|| single.take()).or_else(|| many.as_mut()?.next()))
     }
 
     /// Returns all versions, including dead ones that are not swept yet.
@@ -194,8 +195,10 @@ impl History {
     /// Visits the same versions as [`History::all`], but faster.
     #[inline]
     pub fn for_each(&self, mut each: impl FnMut(Stored)) {
-        if let History::Many(versions) = self {
-            versions.for_each_older(&mut each);
+        match self {
+            History::Many(versions) => versions.for_each_older(&mut each),
+            History::Deleted(deleted) => each(deleted.0),
+            History::Fresh { .. } | History::One(_) => {}
         }
         each(self.latest());
     }
@@ -212,19 +215,23 @@ impl History {
 
     /// Adds a version after all others.
     pub fn push(&mut self, at: At, version: Version) {
-        match self {
-            History::Many(versions) => {
-                debug_assert!(versions.last().at < at);
-                Arc::make_mut(versions).push(Stored { at, version });
-            }
-            _ => {
-                let first = self.latest();
-                assert!(first.at < at, "versions come in order: {:?} then {at:?}", first.at);
-                let mut versions = Versions::one(first);
-                versions.push(Stored { at, version });
-                *self = History::Many(Arc::new(versions));
-            }
+        if let History::Many(versions) = self {
+            debug_assert!(versions.last().at < at);
+            return Arc::make_mut(versions).push(Stored { at, version });
         }
+        let latest = self.latest();
+        assert!(latest.at < at, "versions come in order: {:?} then {at:?}", latest.at);
+        if latest.version.is_live() && version == Version::TOMBSTONE {
+            *self = History::Deleted(Arc::new((latest, at)));
+            return;
+        }
+        let mut versions = Versions::one(latest);
+        if let History::Deleted(deleted) = self {
+            versions = Versions::one(deleted.0);
+            versions.push(latest);
+        }
+        versions.push(Stored { at, version });
+        *self = History::Many(Arc::new(versions));
     }
 
     /// Returns the first and last byte of the pack that [`History::push`] appends to, for prefetching.
@@ -241,7 +248,11 @@ impl History {
                 self.settle();
                 true
             }
-            _ => false,
+            History::Deleted(deleted) => {
+                *self = History::one(deleted.0.at, deleted.0.version);
+                true
+            }
+            History::Fresh { .. } | History::One(_) => false,
         }
     }
 
@@ -250,6 +261,7 @@ impl History {
     pub fn dead_at(&self) -> i64 {
         match self {
             History::Many(versions) => versions.dead_at(),
+            History::Deleted(deleted) => deleted.0.dead_at(Some(&self.latest())),
             single => single.latest().dead_at(None),
         }
     }
@@ -274,6 +286,8 @@ impl History {
         if left && let History::Many(versions) = self {
             Arc::make_mut(versions).drop_oldest(dead.len());
             self.settle();
+        } else if let (History::Deleted(deleted), [_put]) = (&*self, &dead[..]) {
+            *self = History::one(deleted.1, Version::TOMBSTONE);
         }
         (dead, left)
     }
@@ -294,6 +308,7 @@ impl History {
         for Stored { at, version } in &moved {
             match self {
                 History::Many(versions) => Arc::make_mut(versions).moved(*at, to),
+                History::Deleted(deleted) => Arc::make_mut(deleted).0.version.kind = VersionKind::Put(to),
                 _ => *self = History::one(*at, Version { kind: VersionKind::Put(to), ..*version }),
             }
         }

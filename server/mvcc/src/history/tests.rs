@@ -131,3 +131,33 @@ fn reads_between_versions_see_the_older_one() {
         [None, Some(2), Some(2), Some(4), Some(5), Some(5), Some(5), Some(8), Some(8)]
     );
 }
+
+#[test]
+fn the_compact_form_of_a_deleted_key_behaves_like_the_general_form() {
+    let changes: [fn(&mut History, i64); 5] = [
+        |history, _| assert!(history.pop()),
+        |history, _| history.push(At::start_of(9), self::history("9").latest().version),
+        |history, floor| _ = history.compact(floor, 1),
+        |history, floor| _ = history.compact(floor, 2),
+        |history, main| {
+            let from = history.all().next().unwrap().version.value();
+            history.relocate(At::start_of(main), from, ValueRef { segment: 8, ..from });
+        },
+    ];
+    let observe = |history: &History, main| {
+        let mut visited = Vec::new();
+        history.for_each(|stored| visited.push(stored));
+        (visited, history.summarize(), history.at(main), Vec::from_iter(history.since(At::start_of(main))))
+    };
+    for text in ["2 5t", "5.0 5.1t"] {
+        let (compact, mut general) = (history(text), history(&format!("{text} 8")));
+        general.pop();
+        assert!(matches!((&compact, &general), (History::Deleted(_), History::Many(_))));
+        for (main, change) in (1..8).flat_map(|main| changes.map(|change| (main, change))) {
+            let mut copies = [compact.clone(), general.clone()];
+            copies.iter_mut().for_each(|copy| change(copy, main));
+            assert_eq!(observe(&copies[0], main), observe(&copies[1], main), "{text} at {main}");
+            assert_eq!(observe(&compact, main), observe(&general, main), "{text} at {main}");
+        }
+    }
+}
