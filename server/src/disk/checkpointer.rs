@@ -56,6 +56,13 @@ pub(super) fn size_factor(versions: u64, bytes: u64) -> u64 {
     (versions / FACTOR_VERSIONS).min(bytes / FACTOR_BYTES).max(1)
 }
 
+/// The payload bytes after which a checkpoint is due. A restart loads all entries after the last checkpoint into memory, so
+/// the [`size_factor`] raises the `configured` limit only up to half of the memory `budget`. The other half is for the
+/// entries that arrive while the checkpoint is written.
+fn log_bytes_max(configured: u64, factor: u64, budget: usize) -> u64 {
+    configured.saturating_mul(factor).min(budget as u64 / 2).max(configured)
+}
+
 /// Schedules and runs checkpoints, one at a time.
 pub struct Checkpointer {
     /// A weak handle, because the WAL task exits when the driver does and must not wait for the apply task.
@@ -105,7 +112,7 @@ impl Checkpointer {
         mutant!(config.mutants, CheckpointNotDeferred, when self.is_put_off => self.is_put_off = false);
         let many = count != Count::Few && !self.is_put_off;
         let factor = size_factor(versions, stored.shared.published().used_bytes());
-        let large = config.checkpoint_log_bytes.saturating_mul(factor) <= self.bytes;
+        let large = log_bytes_max(config.checkpoint_log_bytes, factor, config.capacity.bytes_in_flight) <= self.bytes;
         let soon = self.last.0.saturating_add(config.snapshot_count / EARLIER_MAX).max(self.last.0 + 1) <= index.0;
         let wanted = soon && stored.wanted.load(Ordering::Relaxed);
         // When space is low, few entries are written, and any of them may be a compaction that frees space.
@@ -246,6 +253,15 @@ mod tests {
         const GIB: u64 = 1 << 30;
         let stores = [(0, 0), (20_000_000, 2 * GIB), (20_000, 20 * GIB), (1_000_000, 20 * GIB), (5_000_000, 20 * GIB)];
         assert_eq!(stores.map(|(versions, bytes)| size_factor(versions, bytes)), [1, 1, 1, 4, 10]);
+    }
+
+    #[test]
+    fn the_entries_that_a_restart_loads_do_not_outgrow_the_memory_budget() {
+        let mebibytes = |(factor, budget): (u64, usize)| log_bytes_max(256 << 20, factor, budget << 20) >> 20;
+        assert_eq!(
+            [(1, 1_024), (10, 64), (10, 512), (10, 1_024), (10, 8_192)].map(mebibytes),
+            [256, 256, 256, 512, 2_560]
+        );
     }
 
     #[test]
