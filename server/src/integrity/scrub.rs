@@ -1,8 +1,8 @@
 //! Background scrubbing: reads all values back, so that corruption is found while other members have intact copies.
 //!
-//! The scrub works on a pinned key index and does not retain WAL segments, because values that are freed in the
-//! meantime need no check. A failed read marks its segment as suspect, as a failed client read does, and the `values`
-//! module then repairs it.
+//! The scrub reads a list of the values' locations in WAL order, so its reads are sequential, and it pins neither the key
+//! index nor any segment. Values that are freed in the meantime need no check. A failed read marks its segment as suspect,
+//! as a failed client read does, and the `values` module then repairs it.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ use crate::util::rate_limiter::RateLimiter;
 /// The limits of one batch: the versions visited before yielding to other tasks, and the bytes read together.
 const BATCH_VERSIONS: usize = 1_024;
 const BATCH_BYTES: usize = 1 << 20;
-/// The scrub's rate limit. Each value counts as at least one page, which is what reading it costs the disk.
+/// The scrub's rate limit. Each value counts as at least one page, which is what an isolated value costs the disk.
 const BYTES_PER_SECOND: u64 = 32 << 20;
 const PAGE_BYTES: usize = 4_096;
 
@@ -28,7 +28,7 @@ impl Integrity {
         let checks = self.context.config.checks;
         self.context.lifecycle.ready().await;
         if checks.at_start {
-            self.unreadable(None, 0).await;
+            self.scrub().await;
         }
         loop {
             self.after(checks.every).await;
@@ -40,20 +40,40 @@ impl Integrity {
                 );
             }
             mutant!(self.context.config.mutants, ScrubSkipsPeriodic => continue);
-            self.unreadable(None, 0).await;
+            self.scrub().await;
         }
     }
 
-    /// Returns the first `most` unreadable values with their errors. Checks the given `segments` at full speed, or all
-    /// segments at the scrub's rate limit if `segments` is `None`.
-    pub(super) async fn unreadable(&self, segments: Option<&BTreeSet<u32>>, most: usize) -> Vec<(Move, ValueError)> {
-        let (store, pace, mut found) =
-            (self.shared.drop_off_thread(self.shared.view()), RateLimiter::default(), Vec::new());
+    /// Reads all values at the scrub's rate limit.
+    async fn scrub(&self) {
+        let (store, pace) = (self.shared.view(), RateLimiter::default());
+        let versions = store.version_count() as usize;
+        let places = block_in_place(&*self.context.env.clock, BATCH_VERSIONS < versions, move || {
+            let mut places = Vec::with_capacity(versions);
+            places.extend(values_of(&store).map(|(_, place)| place));
+            places.sort_unstable_by_key(|place| (place.segment, place.offset));
+            places
+        });
+        let (mut start, mut bytes) = (0, 0);
+        for (end, place) in (1..).zip(&places) {
+            bytes += PAGE_BYTES.max(place.len as usize);
+            if BATCH_BYTES <= bytes || end == places.len() {
+                let now = self.context.now();
+                self.context.timer(pace.book(bytes, BYTES_PER_SECOND, now) - now).await;
+                self.shared.values().read(&places[start..end], Purpose::Verify).await;
+                (start, bytes) = (end, 0);
+            }
+        }
+    }
+
+    /// Reads the values of `segments` at full speed, and returns the first `most` unreadable ones with their errors.
+    pub(super) async fn unreadable(&self, segments: &BTreeSet<u32>, most: usize) -> Vec<(Move, ValueError)> {
+        let (store, mut found) = (self.shared.drop_off_thread(self.shared.view()), Vec::new());
         let mut values = values_of(&store).peekable();
         while values.peek().is_some() {
             let (mut batch, mut bytes) = (Vec::new(), 0);
             for (row, from) in values.by_ref().take(BATCH_VERSIONS) {
-                if segments.is_none_or(|segments| segments.contains(&from.segment)) {
+                if segments.contains(&from.segment) {
                     bytes += PAGE_BYTES.max(from.len as usize);
                     batch.push(Move { row, from });
                 }
@@ -61,11 +81,7 @@ impl Integrity {
                     break;
                 }
             }
-            let now = self.context.now();
-            match segments {
-                Some(_) => tokio::task::yield_now().await,
-                None => self.context.timer(pace.book(bytes, BYTES_PER_SECOND, now) - now).await,
-            }
+            tokio::task::yield_now().await;
             let places: Vec<ValueRef> = batch.iter().map(|one| one.from).collect();
             for (one, read) in batch.into_iter().zip(self.shared.values().read(&places, Purpose::Verify).await) {
                 if is_damage(&read) && found.len() < most {

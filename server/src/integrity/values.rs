@@ -49,7 +49,7 @@ impl Integrity {
         let (most, began, mut failed) = (config.limits.mended_values, self.context.now(), 0);
         loop {
             // A value that is still unreadable marks its segment as suspect again for the next round.
-            let lost = self.unreadable(Some(&self.shared.values().take_suspects()), most.max(1)).await;
+            let lost = self.unreadable(&self.shared.values().take_suspects(), most.max(1)).await;
             let Some((_, first)) = lost.first() else {
                 if damage.values() == Values::Whole {
                     return;
