@@ -21,8 +21,16 @@ use crate::{Error, bare_io};
 pub const PODS: Resource = Resource { prefix: "/registry/pods/", value_bytes: 4_096 };
 const RANGE_LABEL: &str = "Range of 10,000 objects: CPU time (ms)";
 const PAGE_LABEL: &str = "Page of 500 objects: CPU time (ms)";
+const MIX_CPU_LABEL: &str = "Mix, 256 clients: calls per CPU-second";
+const MIX_P99_LABEL: &str = "Mix: p99 latency (ms)";
+const PUT_CPU_LABEL: &str = "3 members, 256-byte values, 1,000 clients: puts per CPU-second";
+const PUT_P50_LABEL: &str = "3 members, 256-byte values, 1 client: p50 latency of a put (ms)";
+/// The average number of values in a response of the mix, from its gets and its pages.
+const VALUES_PER_CALL: f64 = 0.4 + 0.05 * PAGE_KEYS as f64;
 const MIX_CLIENTS: usize = 256;
 const PUT_CLIENTS: usize = 1_000;
+/// How often all objects are read before the measurements.
+const WARM_UP_PASSES: usize = 3;
 const SMALL_KEYS: u64 = 10_000;
 /// The duration of each measurement without `--seconds`.
 pub const DURATION: Duration = Duration::from_secs(4);
@@ -49,15 +57,19 @@ pub async fn one_member(run: &mut Run<'_>) -> Result<(), Error> {
     connection.call::<()>(COMPACT, pb::CompactionRequest { revision, physical: true }).await?;
     run.cluster.wait_until_idle(Duration::from_secs(20)).await?;
 
+    // The kernel may have evicted any part of a server's files by now, which would decide the result by chance.
+    for first in (0..WARM_UP_PASSES).flat_map(|_| (0..objects).step_by(RANGE_KEYS as usize)) {
+        PODS.read_range(&connection, first, RANGE_KEYS.min(objects - first)).await?;
+    }
     let range = read_cpu_millis(&run.cluster, objects, RANGE_KEYS, duration).await?;
     run.compare(RANGE_LABEL, Lower(Some(5.0)), range);
     let page = read_cpu_millis(&run.cluster, objects, PAGE_KEYS, duration / 2).await?;
     run.compare(PAGE_LABEL, Lower(None), page);
     let (sample, [small, pages]) = mix(&run.cluster, revisions, duration).await?;
     run.results.note_other_load(sample);
-    run.compare("Mix, 256 clients: calls per CPU-second", Higher(Some(6.0)), 1e6 / sample.cpu_micros);
+    run.compare(MIX_CPU_LABEL, Higher(Some(6.0)), 1e6 / sample.cpu_micros);
     run.compare("Mix: calls per second", Higher(None), sample.operations_per_second);
-    run.compare("Mix: p99 latency (ms)", Lower(Some(3.0)), sample.p99_millis);
+    run.compare(MIX_P99_LABEL, Lower(Some(3.0)), sample.p99_millis);
     run.compare("Mix: p99 latency of pages (ms)", Lower(None), pages);
     run.compare("Mix: p99 latency of the other calls (ms)", Lower(None), small);
     run.compare("Resident memory after the mix (MiB)", Lower(Some(4.0)), run.cluster.max_mebibytes("VmRSS")?);
@@ -71,16 +83,26 @@ pub async fn three_members(run: &mut Run<'_>) -> Result<(), Error> {
     let single = measure::measure(&run.cluster, Operation::Put, 1, SMALL_KEYS, duration / 2).await?;
     let many = measure::measure(&run.cluster, Operation::Put, PUT_CLIENTS, SMALL_KEYS, duration).await?;
     [single, many].into_iter().for_each(|sample| run.results.note_other_load(sample));
-    let label = |text| format!("3 members, 256-byte values, {text}");
-    run.compare(&label("1,000 clients: puts per CPU-second"), Higher(Some(8.0)), 1e6 / many.cpu_micros);
-    run.compare(&label("1 client: p50 latency of a put (ms)"), Lower(Some(2.5)), single.p50_millis);
+    run.compare(PUT_CPU_LABEL, Higher(Some(8.0)), 1e6 / many.cpu_micros);
+    run.compare(PUT_P50_LABEL, Lower(Some(2.5)), single.p50_millis);
     Ok(())
 }
 
-/// Returns the label of each row that has a lower bound, with the CPU time of its bare system calls.
-pub fn bare_io_rows(options: &Options) -> Result<[(&'static str, f64); 2], Error> {
-    let per_value = bare_io::cpu_millis_per_value(options, options.duration_or(DURATION) / 2)?;
-    Ok([(RANGE_LABEL, per_value * RANGE_KEYS as f64), (PAGE_LABEL, per_value * PAGE_KEYS as f64)])
+/// Returns the label of each row that has a bound, with the result of its bare system calls. The rows of reads have a second
+/// result, for values that are already in memory.
+pub fn bare_io_rows(options: &Options) -> Result<[(&'static str, Vec<f64>); 6], Error> {
+    let duration = options.duration_or(DURATION) / 2;
+    let puts = |batch| bare_io::replication::measure(&options.data, batch, duration);
+    let (single, many, costs) = (puts(1)?, puts(PUT_CLIENTS)?, bare_io::reads::costs(options, duration)?);
+    Ok([
+        (RANGE_LABEL, costs.map(|cost| cost.cpu * RANGE_KEYS as f64).into()),
+        (PAGE_LABEL, costs.map(|cost| cost.cpu * PAGE_KEYS as f64).into()),
+        (MIX_CPU_LABEL, costs.map(|cost| 1e3 / (cost.cpu * VALUES_PER_CALL)).into()),
+        // In a closed loop with fair scheduling, each call waits for one call of every other client.
+        (MIX_P99_LABEL, costs.map(|cost| cost.elapsed * VALUES_PER_CALL * MIX_CLIENTS as f64).into()),
+        (PUT_CPU_LABEL, vec![many.per_cpu_second]),
+        (PUT_P50_LABEL, vec![single.p50_millis]),
+    ])
 }
 
 /// Reads `rows` consecutive objects at random positions for `duration`, and returns the CPU time per request.

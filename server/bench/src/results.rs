@@ -93,9 +93,10 @@ impl Results {
     }
 
     /// Returns the table of objects. Its ratio says how many times better Evenkeel is than the second server.
-    pub fn objects_table(&self, bare_io: &[(&str, f64)]) -> String {
-        let (names, alignment) = (self.servers.join(" | "), "--:|".repeat(self.servers.len() + 3));
-        let mut table = format!("| Measurement | {names} | Ratio | Goal | Bare I/O |\n|---|{alignment}\n");
+    pub fn objects_table(&self, bare_io: &[(&str, Vec<f64>)]) -> String {
+        let (names, alignment) = (self.servers.join(" | "), "--:|".repeat(self.servers.len() + 4));
+        let mut table =
+            format!("| Measurement | {names} | Ratio | Goal | Bare I/O | Sending only |\n|---|{alignment}\n");
         for (label, samples) in &self.objects.0 {
             let values = Vec::from_iter(samples.iter().map(|samples| Vec::from_iter(samples.iter().map(|s| s.1))));
             let quotient = values.get(1).map(|other| median(&values[0]) / median(other));
@@ -111,7 +112,8 @@ impl Results {
             };
             let cells = Vec::from_iter(values.iter().map(|values| median_and_range(values))).join(" | ");
             let ratio = ratio.map_or(String::new(), |ratio| format!("{}x", rounded(ratio)));
-            let bare = bare_io.iter().find(|row| row.0 == label).map(|row| rounded(row.1)).unwrap_or_default();
+            let bound = |column: usize| Some(rounded(*bare_io.iter().find(|row| row.0 == label)?.1.get(column)?));
+            let bare = [0, 1].map(|column| bound(column).unwrap_or_default()).join(" | ");
             table += &format!("| {label} | {cells} | {ratio} | {goal} | {bare} |\n");
         }
         table
@@ -193,8 +195,8 @@ mod tests {
             results.record_comparison(server, "Time", Goal::Lower(Some(4.0)), value);
             results.record_comparison(server, "Rate", Goal::Higher(Some(4.0)), value);
         }
-        let rows = "| Time | 2.00 | 8.00 | 4.00x | 4x, met | 1.00 |\n| Rate | 2.00 | 8.00 | 0.25x | 4x, not met |  |\n";
-        assert!(results.objects_table(&[("Time", 1.0)]).ends_with(rows));
+        let rows = "| Time | 2.00 | 8.00 | 4.00x | 4x, met | 1.00 | 0.50 |\n| Rate | 2.00 | 8.00 | 0.25x | 4x, not met |  |  |\n";
+        assert!(results.objects_table(&[("Time", vec![1.0, 0.5])]).ends_with(rows));
     }
 
     #[test]
