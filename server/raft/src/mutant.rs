@@ -271,6 +271,10 @@ mutant_table! {
     ProxyJoinsFutureWatch, "proxy-joins-future-watch",
         "the gRPC proxy moves a watcher to a watch whose start revision does not exist yet";
     SnapshotEndsWithTerm, "snapshot-ends-with-term", "a Raft snapshot transfer is abandoned as soon as there is no leader";
+    HotValuesOverLimit, "hot-values-over-limit",
+        "the cache of large values grows to twice its limit";
+    NoSpool, "no-spool", "the entries for the receiver of a Raft snapshot are kept only in memory";
+    SpooledDataNotRestored, "spooled-data-not-restored", "spooled entries are sent without their data";
 }
 
 /// The set of mutants enabled in one member. Without the `mutants` feature, this type has no size.

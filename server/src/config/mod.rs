@@ -125,7 +125,8 @@ pub struct Config {
     pub grpc_keepalive_timeout: Duration,
     /// Bytes in one WAL segment.
     pub wal_segment_bytes: u32,
-    /// Bytes of recently read and written values kept in memory.
+    /// Bytes of recently read and written values kept in memory. Large values that are read repeatedly may take 32 times as
+    /// much in addition, but at most a quarter of the size of the memory budget.
     pub value_cache_bytes: usize,
     /// Applies that take longer are logged.
     pub warning_apply_duration: Duration,

@@ -198,10 +198,10 @@ impl Round<'_> {
 
     /// Appends the values to the WAL and updates the key index. Returns how many of them were still live.
     async fn relocate(&self, batch: Vec<Move>, batch_bytes: usize) -> Result<u64, Stuck> {
-        let clock = &self.stored.context.env.clock;
+        let (clock, reader) = (&self.stored.context.env.clock, self.stored.shared.values());
+        reader.read_ahead(batch.iter().map(|one| &one.from));
         let turn = self.pace.book(batch_bytes, BYTES_PER_SECOND, clock.monotonic());
         clock.sleep(turn.saturating_sub(clock.monotonic())).await;
-        let reader = self.stored.shared.values();
         let (mut moves, mut values): (Vec<Move>, Vec<Bytes>) = Default::default();
         let places: Vec<ValueRef> = batch.iter().map(|one| one.from).collect();
         for (one, value) in batch.into_iter().zip(reader.read(&places, Purpose::PassOn).await) {

@@ -213,6 +213,7 @@ async fn append_large(field: u8, rows: &[Row<&Key>], out: &mut Vec<u8>, shared: 
     if gaps.is_empty() {
         return Ok(());
     }
+    shared.values().read_ahead(gaps.iter().map(|(row, _)| &row.value));
     let wanted = Vec::from_iter(gaps.iter().map(|(row, _)| wanted(&row.value)));
     let purpose = if gaps.len() <= CACHED_MISSES_MAX { Purpose::List } else { Purpose::PassOn };
     let gathered = shared.values().gather(&wanted, purpose).await;

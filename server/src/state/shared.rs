@@ -22,6 +22,7 @@ use super::hash_kv::CompactionHashCache;
 use super::published::Published;
 use super::recent_hashes::RecentHashes;
 use super::values::ValueReader;
+use crate::config::Config;
 use crate::env::Clock;
 use crate::env::Occasion;
 use crate::error::RequestError;
@@ -36,6 +37,16 @@ const IDLE: Duration = Duration::from_secs(60);
 
 /// With more versions than this, freeing an old copy of the store may take over a millisecond.
 const QUICKLY_FREED_VERSIONS: u64 = 16_384;
+
+/// The cache of large values that are read repeatedly has the size of the memory budget divided by this number,
+const HOT_BUDGET_DIVISOR: usize = 4;
+/// but at most this multiple of the size of the ordinary value cache.
+const HOT_CACHE_FACTOR: usize = 32;
+
+fn hot_value_bytes(config: &Config) -> usize {
+    (config.capacity.bytes_in_flight / HOT_BUDGET_DIVISOR)
+        .min(config.value_cache_bytes.saturating_mul(HOT_CACHE_FACTOR))
+}
 
 /// The handle through which tasks read the state.
 pub struct Shared {
@@ -67,6 +78,8 @@ pub struct Move {
 impl Shared {
     /// Shares `state`, whose values are in `log`.
     pub fn open(context: &Arc<Context>, state: State, log: Arc<ValueLog>) -> Result<(Arc<Shared>, Writer), ValueError> {
+        log.cache_hot_values(hot_value_bytes(&context.config));
+        mutant!(context.config.mutants, HotValuesOverLimit => log.cache_hot_values(2 * hot_value_bytes(&context.config)));
         let recent = RecentHashes::default();
         recent.begin(&state);
         state.show(context, Occasion::Loaded);
@@ -250,7 +263,7 @@ impl Shared {
         let overdue = config.auth.token_ttl.saturating_add(2 * IDLE);
         [
             Usage::of("segment_holds", log.holds().0),
-            Usage::of("value_cache", log.cached_bytes()).at_most(config.value_cache_bytes),
+            Usage::of("value_cache", log.cached_bytes()).at_most(config.value_cache_bytes + hot_value_bytes(config)),
             Usage::of("free_buffer_bytes", self.buffers.bytes()).at_most(FREE_BYTES_MAX),
             Usage::of("expired_tokens", self.sessions.count_idle(self.context.now(), overdue)),
         ]

@@ -261,6 +261,14 @@ fn response_op(response: &Response, revision: Revision, values: &mut Values) -> 
 /// Appends a version as a row of etcd's bucket: the revision as the key, then the encoded `KeyValue`. Returns the
 /// offset of the `KeyValue` in `out`.
 pub fn bucket_row(version: &VersionRow, value: Bytes, out: &mut Vec<u8>) -> usize {
+    let kv = begin_bucket_row(version, value, out);
+    let begins = out.len();
+    kv.encode(out).expect("a Vec grows");
+    begins
+}
+
+/// Appends only the key of a [`bucket_row`], and returns its `KeyValue`.
+pub fn begin_bucket_row(version: &VersionRow, value: Bytes, out: &mut Vec<u8>) -> mvccpb::KeyValue {
     let mut kv = mvccpb::KeyValue { key: key(&version.key), ..Default::default() };
     bucket_revision(version.main, version.sub, out);
     match &version.kind {
@@ -273,9 +281,7 @@ pub fn bucket_row(version: &VersionRow, value: Bytes, out: &mut Vec<u8>) -> usiz
             kv.lease = version.lease.0;
         }
     }
-    let begins = out.len();
-    kv.encode(out).expect("a Vec grows");
-    begins
+    kv
 }
 
 /// Appends a main revision and sub-revision in the encoding of etcd's buckets.

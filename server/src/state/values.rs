@@ -48,6 +48,11 @@ impl ValueReader {
         self.gather(&Vec::from_iter(all.iter().map(wanted)), purpose).await.into_values()
     }
 
+    /// Lets the disk start to read values that will be requested soon.
+    pub fn read_ahead<'a>(&self, all: impl IntoIterator<Item = &'a ValueRef>) {
+        self.log.read_ahead(all.into_iter().map(place));
+    }
+
     /// Like [`ValueReader::read`], for callers that only copy the values.
     pub async fn gather(&self, all: &[ValueRequest], purpose: Purpose) -> ValueBatch {
         let gathered = self.log.gather(all, purpose).await;

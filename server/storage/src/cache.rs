@@ -3,13 +3,18 @@
 //!
 //! The cache has two FIFO partitions. The small one holds values that were just written: watchers need them briefly,
 //! and most are never read again. The large one holds values that had to be read from the WAL. Writes alone therefore
-//! never fill the cache and never evict values that are being read.
+//! never fill the cache and never evict values that are being read. Large values that are read repeatedly have a
+//! separate cache, `hot`.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
 use hashbrown::HashTable;
+
+mod hot;
+
+pub(crate) use hot::HotValues;
 
 /// A segment number and an offset in that segment.
 pub(crate) type Key = (u32, u32);
@@ -107,25 +112,15 @@ impl Cache {
 
     /// Caches a copy of a value that was read from the disk.
     pub fn read(&mut self, key: Key, value: &[u8]) {
-        if self.get(key).is_some() || !self.read.room.takes(value) {
-            return;
+        if self.get(key).is_none() {
+            self.read.insert(key, value);
         }
-        let Read { room, queue, values } = &mut self.read;
-        while room.limit_bytes < room.bytes + cost(value) {
-            let (oldest, cost) = queue.pop_front().expect("a partition over its limit is not empty");
-            room.bytes -= cost;
-            if let Ok(found) = values.find_entry(hash(oldest), |(own, _)| *own == oldest) {
-                found.remove();
-            }
-        }
-        queue.push_back((number(key), cost(value)));
-        values.insert_unique(hash(number(key)), (number(key), room.copy(value)), |(place, _)| hash(*place));
     }
 
     /// Evicts all values of a segment.
     pub fn forget(&mut self, segment: u32) {
         let (first, last) = (number((segment, 0)), number((segment, u32::MAX)));
-        self.read.values.retain(|(place, _)| !(first..=last).contains(place));
+        self.read.forget(segment);
         let Written { room, places, values } = &mut self.written;
         let gone = places.partition_point(|place| *place < first)..places.partition_point(|place| *place <= last);
         places.drain(gone.clone());
@@ -149,6 +144,28 @@ impl Written {
 }
 
 impl Read {
+    /// Caches a copy of a value that is not cached yet, and evicts the oldest values to make room.
+    fn insert(&mut self, key: Key, value: &[u8]) {
+        if !self.room.takes(value) {
+            return;
+        }
+        let Read { room, queue, values } = self;
+        while room.limit_bytes < room.bytes + cost(value) {
+            let (oldest, cost) = queue.pop_front().expect("a partition over its limit is not empty");
+            room.bytes -= cost;
+            if let Ok(found) = values.find_entry(hash(oldest), |(own, _)| *own == oldest) {
+                found.remove();
+            }
+        }
+        queue.push_back((number(key), cost(value)));
+        values.insert_unique(hash(number(key)), (number(key), room.copy(value)), |(place, _)| hash(*place));
+    }
+
+    /// Makes the values of a segment unreachable. They count until they are evicted, because they may share a chunk.
+    fn forget(&mut self, segment: u32) {
+        self.values.retain(|(place, _)| *place >> 32 != u64::from(segment));
+    }
+
     #[inline]
     fn get(&self, place: u64) -> Option<&Bytes> {
         self.values.find(hash(place), |(own, _)| *own == place).map(|(_, value)| value)

@@ -80,6 +80,9 @@ pub trait File: Send + Sync {
     fn read_cached(&self, _offset: u64, _buffer: &mut [u8]) -> bool {
         false
     }
+    /// Announces that this range will be read soon, so that the disk can work on many ranges at once. It never blocks,
+    /// and may be ignored.
+    fn read_ahead(&self, _range: Range<u64>) {}
     /// Writes `data` at `offset`, extending the file if necessary. The data is visible to reads immediately and durable
     /// after `sync`.
     fn write_at(&self, offset: u64, data: Bytes) -> Pending;

@@ -26,11 +26,13 @@ use crate::wal::{END_FILE, WAL_DIR};
 mod file;
 mod log_dir;
 mod pool;
+mod read_ahead;
 
 pub use log_dir::LogDirError;
 
 use file::RealFile;
 use pool::{Job as Waiting, Pool, QueueEnd};
+use read_ahead::ReadAhead;
 
 const LOCK: &str = "lock";
 /// The capacity of the I/O thread's queue. When it is full, the caller blocks.
@@ -85,6 +87,7 @@ struct Shared {
     root: PathBuf,
     jobs: SyncSender<Job>,
     pool: Pool,
+    read_ahead: Arc<ReadAhead>,
     unsafe_no_fsync: bool,
     /// The directory lock, which is held as long as any write is possible.
     _lock: Option<fs::File>,
@@ -126,7 +129,8 @@ impl RealDisk {
         let (jobs, queue) = sync_channel(JOBS_MAX);
         thread::Builder::new().name("disk".to_owned()).spawn(move || run(queue)).map_err(failed)?;
         let pool = Pool::start(WAITING_THREADS).map_err(failed)?;
-        Ok(RealDisk { shared: Arc::new(Shared { root, jobs, pool, unsafe_no_fsync, _lock: lock }), log: None })
+        let shared = Shared { root, jobs, pool, read_ahead: Arc::default(), unsafe_no_fsync, _lock: lock };
+        Ok(RealDisk { shared: Arc::new(shared), log: None })
     }
 
     /// Returns the disk whose threads handle `path`, and the full path.

@@ -15,7 +15,7 @@ use std::{fmt, io};
 use evenkeel_raft::{Index, Term};
 
 use crate::advice::DAMAGED;
-use crate::cache::Cache;
+use crate::cache::{Cache, HotValues};
 use crate::disk::{Disk, File};
 use crate::wal::{LogStart, segment};
 
@@ -113,6 +113,7 @@ pub struct ValueLog {
     /// Lock `segments` before this mutex.
     open: Mutex<OpenSegments>,
     cache: Mutex<Cache>,
+    hot: Mutex<HotValues>,
     holds: Mutex<Holds>,
 }
 
@@ -156,6 +157,7 @@ impl ValueLog {
             segments: Mutex::default(),
             open: Mutex::default(),
             cache: Mutex::new(Cache::new(cache_bytes)),
+            hot: Mutex::default(),
             holds: Mutex::default(),
         }
     }
@@ -190,14 +192,21 @@ impl ValueLog {
         lock(&self.cache).written((segment, offset), value);
     }
 
+    /// Sets aside up to `bytes` for the values that [`Self::append_if_cached`] reads repeatedly. The default is 0.
+    pub fn cache_hot_values(&self, bytes: usize) {
+        *lock(&self.hot) = HotValues::new(bytes);
+    }
+
     /// Returns the memory that cached values use, in bytes.
     pub fn cached_bytes(&self) -> usize {
-        lock(&self.cache).bytes()
+        let hot = lock(&self.hot).bytes();
+        hot + lock(&self.cache).bytes()
     }
 
     /// Empties the cache, unless it was used since the last call.
     pub fn clear_cache_if_unused(&self) {
         lock(&self.cache).clear_if_unused();
+        let _freed_after_unlocking = lock(&self.hot).clear_if_useless();
     }
 
     /// Records that the key index refers to `bytes` more bytes in this segment.
@@ -288,6 +297,7 @@ impl ValueLog {
         assert_eq!(removed.live_bytes, 0, "segment {segment:x} is in use");
         lock(&self.open).last_use.remove(&segment);
         lock(&self.cache).forget(segment);
+        lock(&self.hot).forget(segment);
     }
 
     pub(crate) fn set_used(&self, segment: u32, used: u32) {

@@ -174,6 +174,7 @@ impl Backup {
     async fn put(&mut self, rows: &[VersionRow]) -> Result<(), RequestError> {
         let places: Vec<ValueRef> = rows.iter().map(value).collect();
         let values = if self.layout.is_some() {
+            self.shared.values().read_ahead(&places);
             self.shared.values().read(&places, Purpose::PassOn).await
         } else {
             let zeros = Bytes::from(vec![0; places.iter().map(|at| at.len as usize).max().unwrap_or(0)]);
@@ -183,8 +184,14 @@ impl Backup {
         for (row, value) in rows.iter().zip(values) {
             self.written = row.main;
             encoded.clear();
-            let key_bytes = to_wire::bucket_row(row, value.map_err(|error| to_wire::unreadable(&error))?, &mut encoded);
-            self.writer.put(&encoded[..key_bytes], &encoded[key_bytes..]);
+            let value = value.map_err(|error| to_wire::unreadable(&error))?;
+            if self.layout.is_some() {
+                let key_bytes = to_wire::bucket_row(row, value, &mut encoded);
+                self.writer.put(&encoded[..key_bytes], &encoded[key_bytes..]);
+            } else {
+                let len = to_wire::begin_bucket_row(row, value, &mut encoded).encoded_len();
+                self.writer.put_length(&encoded, len);
+            }
         }
         Ok(())
     }

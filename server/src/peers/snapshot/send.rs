@@ -19,15 +19,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use bytes::BytesMut;
-use evenkeel_mvcc::ValueRef;
 use evenkeel_proto::peer as pb;
 use evenkeel_raft::types::SnapshotMeta;
 use evenkeel_raft::{Index, NodeId, Term, mutant};
-use evenkeel_storage::checkpoint::BlockEncoder;
-use evenkeel_storage::{Hold, Purpose};
+use evenkeel_storage::Hold;
 use tokio::sync::mpsc;
 
+use super::stream::Stream;
 use super::window::{Chunk, Next, Window};
 use crate::consensus::Consensus;
 use crate::consensus::input::Input;
@@ -37,7 +35,6 @@ use crate::member::{Context, failpoint};
 use crate::peers::{message, relay};
 use crate::state::State;
 use crate::state::shared::Shared;
-use crate::state::values::ValueReader;
 use crate::util::rate_limiter::RateLimiter;
 
 /// The maximum chunk size. [`Config::snapshot_piece_bytes`](crate::config::Config::snapshot_piece_bytes) may be lower.
@@ -55,8 +52,6 @@ const ANSWER_QUEUE: usize = 64;
 /// With a low rate limit, chunks are made smaller so that at least this many are sent per second.
 const PIECES_PER_SECOND_MIN: u64 = 4;
 const PIECE_BYTES_MIN: usize = 1024;
-/// The maximum number of records whose values are read in one batch.
-const RECORDS_MAX: usize = 256;
 /// The interval at which a long transfer logs its progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 /// The maximum time that a sender waits before it checks its leadership and its timeout again.
@@ -340,67 +335,5 @@ impl Sender {
         }
         self.done |= ack.done;
         Ok(())
-    }
-}
-
-/// Encodes the state as a byte stream and splits it into chunks.
-struct Stream<I> {
-    records: I,
-    encoder: Option<BlockEncoder>,
-    piece_bytes: usize,
-    /// Encoded bytes that are not in a chunk yet.
-    ready: BytesMut,
-    offset: u64,
-    scratch: Vec<u8>,
-}
-
-impl<'a, I: Iterator<Item = records::Record<'a>>> Stream<I> {
-    fn new(records: I, index: Index, piece_bytes: usize) -> Stream<I> {
-        let encoder = Some(BlockEncoder::new(index.0));
-        Stream { records, encoder, piece_bytes, ready: BytesMut::new(), offset: 0, scratch: Vec::new() }
-    }
-
-    /// Returns up to one chunk's worth of records, and the locations of their values.
-    fn some_records(&mut self) -> (Vec<records::Record<'a>>, Vec<ValueRef>) {
-        let (mut records, mut places, mut bytes) = (Vec::new(), Vec::new(), 0);
-        while bytes < self.piece_bytes
-            && records.len() < RECORDS_MAX
-            && let Some(record) = self.records.next()
-        {
-            let value = record.value();
-            bytes += value.len as usize;
-            records.push(record);
-            places.push(value);
-        }
-        (records, places)
-    }
-
-    /// Returns the next chunk, or `None` after the last one. An error identifies the value that cannot be read.
-    async fn next(&mut self, reader: &ValueReader) -> Result<Option<Chunk>, String> {
-        if self.encoder.is_none() && self.ready.is_empty() {
-            return Ok(None);
-        }
-        while self.encoder.is_some() && self.ready.len() < self.piece_bytes {
-            let (records, places) = self.some_records();
-            let Some(encoder) = self.encoder.as_mut().filter(|_| !records.is_empty()) else {
-                self.ready.extend_from_slice(&self.encoder.take().expect("checked by the loop condition").finish());
-                break;
-            };
-            let values = reader.read(&places, Purpose::PassOn).await;
-            for (record, value) in records.iter().zip(values) {
-                self.scratch.clear();
-                let kind = record.encode_with_value(&value.map_err(|e| e.to_string())?, &mut self.scratch);
-                encoder.push(kind, &self.scratch);
-                if 0 < encoder.ready_bytes() {
-                    self.ready.extend_from_slice(&encoder.take());
-                    // Yield to other tasks after encoding each block.
-                    tokio::task::yield_now().await;
-                }
-            }
-        }
-        let data = self.ready.split_to(self.piece_bytes.min(self.ready.len())).freeze();
-        let (offset, last) = (self.offset, self.encoder.is_none() && self.ready.is_empty());
-        self.offset += data.len() as u64;
-        Ok(Some(Chunk { offset, data, last }))
     }
 }

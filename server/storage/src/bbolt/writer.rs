@@ -35,6 +35,8 @@ pub struct Writer {
     /// The open leaf: the lengths of its keys and values. Their contents are in `bytes`.
     rows: Vec<(usize, usize)>,
     bytes: Vec<u8>,
+    /// The bytes of the open leaf that [`Writer::put_length`] has counted but not stored.
+    omitted: usize,
     last_key: Vec<u8>,
     /// The open branch of each level, lowest first, with the first key and the page number of each child.
     branches: Vec<Vec<(Vec<u8>, u64)>>,
@@ -64,16 +66,26 @@ impl Writer {
     ///
     /// Panics if the key is not greater than the previous key.
     pub fn put(&mut self, key: &[u8], value: &[u8]) {
+        self.begin_row(key, value.len());
+        self.bytes.put_slice(value);
+    }
+
+    /// Like [`Writer::put`], but only for the first pass: the layout is the same, and the pages are not valid.
+    pub fn put_length(&mut self, key: &[u8], value_len: usize) {
+        self.begin_row(key, value_len);
+        self.omitted += value_len;
+    }
+
+    fn begin_row(&mut self, key: &[u8], value_len: usize) {
         assert!(self.last_key[..] < *key, "the keys of a bucket must be added in ascending order");
         key.clone_into(&mut self.last_key);
-        let used = HEADER + self.rows.len() * ELEMENT + self.bytes.len();
+        let used = HEADER + self.rows.len() * ELEMENT + self.bytes.len() + self.omitted;
         let room = used.next_multiple_of(PAGE) - used;
-        if room < ELEMENT + key.len() + value.len() && room * EMPTY_ONE_IN <= used + room {
+        if room < ELEMENT + key.len() + value_len && room * EMPTY_ONE_IN <= used + room {
             self.close_leaf();
         }
-        self.rows.push((key.len(), value.len()));
+        self.rows.push((key.len(), value_len));
         self.bytes.put_slice(key);
-        self.bytes.put_slice(value);
     }
 
     /// Closes the open bucket, which holds the rows added since the previous call, and names it `name`.
@@ -157,7 +169,7 @@ impl Writer {
     }
 
     fn page(&mut self, kind: u16, elements: usize, body: [&[u8]; 2]) -> u64 {
-        let (number, used) = (self.pages, HEADER + body[0].len() + body[1].len());
+        let (number, used) = (self.pages, HEADER + body[0].len() + body[1].len() + std::mem::take(&mut self.omitted));
         self.out.put_u64_le(number);
         self.out.put_u16_le(kind);
         self.out.put_u16_le(u16::try_from(elements).expect("a node has fewer than 65,536 elements"));

@@ -41,7 +41,7 @@ pub(super) struct RealFile {
 }
 
 struct Inner {
-    file: fs::File,
+    file: Arc<fs::File>,
     /// The byte ranges that queued writes will change.
     queued: Mutex<Vec<Range<u64>>>,
     /// Notified when a queued write completes.
@@ -107,7 +107,7 @@ fn buffer(range: &Range<u64>) -> io::Result<BytesMut> {
 
 impl RealFile {
     pub(super) fn new(shared: Arc<Shared>, file: fs::File, is_independent: bool) -> RealFile {
-        let inner = Arc::new(Inner { file, queued: Mutex::default(), written: Condvar::new() });
+        let inner = Arc::new(Inner { file: file.into(), queued: Mutex::default(), written: Condvar::new() });
         RealFile { shared, inner, is_independent }
     }
 
@@ -183,6 +183,10 @@ impl File for RealFile {
 
     fn read_cached(&self, offset: u64, buffer: &mut [u8]) -> bool {
         !self.shared.pool.is_stalled() && self.inner.try_read(offset, buffer)
+    }
+
+    fn read_ahead(&self, range: Range<u64>) {
+        self.shared.read_ahead.add(&self.shared.pool, &self.inner.file, range);
     }
 
     fn write_at(&self, offset: u64, data: Bytes) -> Pending {
@@ -290,7 +294,7 @@ mod tests {
         let (reply, awaited) = oneshot::channel();
         let reads = Reads {
             shared: disk.shared.clone(),
-            inner: Arc::new(Inner { file, queued: Mutex::default(), written: Condvar::new() }),
+            inner: Arc::new(Inner { file: file.into(), queued: Mutex::default(), written: Condvar::new() }),
             ranges: vec![0..0; 1_000],
             next: AtomicUsize::new(0),
             slow: AtomicBool::new(true),

@@ -2,6 +2,7 @@
 //!
 //! The caller requests all values for one response together. Values that are close to each other on disk are read as
 //! one *run*. If a run fails, its values are read again one by one, so a bad sector between two values loses neither.
+//! A caller that expects to miss the page cache announces its values first, so that the disk reads them all concurrently.
 //!
 //! Segments are read with system calls and are not memory-mapped. A mapping would save the system call for an isolated
 //! value, but its page faults would block a runtime thread for as long as a slow disk takes. An I/O error or a
@@ -179,10 +180,13 @@ impl ValueLog {
     /// Appends a value to `out` if it is in this cache or in the page cache, and its checksum matches. Otherwise it
     /// returns false and leaves `out` unchanged; [`Self::read`] then reads the value or reports why that is impossible.
     ///
-    /// This costs a system call for each value, but no allocation and no copy, so it suits large values.
+    /// This costs a system call for each value, but no allocation and no copy, so it suits large values. Those that
+    /// are read repeatedly are cached.
     pub fn append_if_cached(&self, ValueRequest { place, crc }: ValueRequest, out: &mut Vec<u8>) -> bool {
-        if let Some(value) = self.in_memory().get(place) {
-            out.extend_from_slice(value);
+        let key = (place.segment, place.offset);
+        let hot = lock(&self.hot).get(key).filter(|value| value.len() == place.len as usize);
+        if let Some(value) = hot.or_else(|| self.in_memory().get(place).cloned()) {
+            out.extend_from_slice(&value);
             return true;
         }
         let file = {
@@ -198,10 +202,31 @@ impl ValueLog {
         let is_valid = file.read_cached(place.offset.into(), &mut out[start..])
             && value_crc(&out[start..]) == crc
             && lock(&self.segments).contains_key(&place.segment);
-        if !is_valid {
+        if is_valid {
+            lock(&self.hot).offer(key, &out[start..]);
+        } else {
             out.truncate(start);
         }
         is_valid
+    }
+
+    /// Lets the disk start to read values that will be requested soon.
+    pub fn read_ahead(&self, places: impl Iterator<Item = ValueLocation>) {
+        let mut places = Vec::from_iter(places.filter(|place| 0 < place.len));
+        places.sort_unstable_by_key(|place| (place.segment, place.offset));
+        let runs = runs(places.into_iter());
+        // A few runs are read concurrently anyway, and the kernel's own read-ahead is better for consecutive ones.
+        let follows =
+            |run: &Run, next: &Run| run.segment == next.segment && next.range.start <= run.range.end + GAP_BYTES_MAX;
+        if runs.chunk_by(follows).count() <= FILES_MAX {
+            return;
+        }
+        for runs in runs.chunk_by(|one, other| one.segment == other.segment) {
+            let Some(file) = lock(&self.segments).get(&runs[0].segment).and_then(|entry| entry.file.clone()) else {
+                continue;
+            };
+            runs.iter().for_each(|run| file.read_ahead(run.range.clone()));
+        }
     }
 
     /// Like [`Self::read`], but cheaper for callers that only copy the values.

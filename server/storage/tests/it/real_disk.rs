@@ -250,3 +250,32 @@ fn many_reads_are_answered_in_order() {
         }
     }
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn announced_ranges_are_loaded_into_the_page_cache() {
+    const STRIDE: u64 = 64 << 10;
+    const RANGES: u64 = 500;
+    let dir = tempfile::tempdir().unwrap();
+    run(async {
+        let disk = open(&dir);
+        let file = disk.open("file", OpenMode::Create).await.unwrap();
+        file.write_at_and_sync(0, vec![7; (STRIDE * (RANGES + 1)) as usize].into()).await.unwrap();
+        // The second round needs the background job to start again.
+        for _ in 0..2 {
+            let same = std::fs::File::open(dir.path().join("data/file")).unwrap();
+            rustix::fs::fadvise(same, 0, None, rustix::fs::Advice::DontNeed).unwrap();
+            let offsets = (1..=RANGES).map(|number| number * STRIDE);
+            offsets.clone().for_each(|offset| file.read_ahead(offset..offset + 100));
+            // A miss makes the kernel load the page, so each range is tried only once.
+            let is_hit = |offset: &u64| {
+                let is_hit = file.read_cached(*offset, &mut [0; 100]);
+                std::thread::sleep(std::time::Duration::from_millis(if is_hit { 0 } else { 40 }));
+                is_hit
+            };
+            if supports_cached_reads(&dir) {
+                assert!(RANGES / 2 < offsets.rev().filter(is_hit).count() as u64);
+            }
+        }
+    });
+}

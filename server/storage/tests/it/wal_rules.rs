@@ -339,3 +339,19 @@ fn a_list_leaves_in_memory_only_what_is_dear_to_read_again() {
         assert_eq!([reads(&[199, 0, 100]).await, reads(&[100, 150, 0, 199]).await], [3, 1]);
     });
 }
+
+#[test]
+fn only_many_scattered_values_are_read_ahead() {
+    let disk = TestDisk::new();
+    run(async {
+        let mut wal = Wal::create(disk.shared(), options(2 << 20)).await.unwrap();
+        let bytes: Vec<Bytes> = (0..200).map(|number| noise(5_000, number)).collect();
+        let places = wal.commit(Batch { carries: &bytes, ..Batch::default() }).await.unwrap().carry_places;
+        for (step, is_announced) in [(1, false), (2, true), (50, false)] {
+            let wanted = places.iter().copied().step_by(step);
+            wal.values().read_ahead(wanted.clone().rev());
+            let ranges = wanted.map(|place| u64::from(place.offset)..u64::from(place.offset + place.len));
+            assert_eq!(disk.take_announced(), Vec::from_iter(ranges.filter(|_| is_announced)), "{step}");
+        }
+    });
+}

@@ -35,6 +35,8 @@ struct State {
     changes: u64,
     /// Reads of this byte of a file fail.
     bad_byte: Option<(Handle, u64)>,
+    /// The ranges that were announced for read-ahead.
+    announced: Vec<Range<u64>>,
 }
 
 #[derive(Clone)]
@@ -43,7 +45,14 @@ pub struct TestDisk(Arc<Mutex<State>>);
 impl TestDisk {
     pub fn new() -> TestDisk {
         let store = Store::new(Seeded::new(0), Latencies::of_syncs(NOW..NOW));
-        TestDisk(Arc::new(Mutex::new(State { store, fuse: None, full: None, changes: 0, bad_byte: None })))
+        TestDisk(Arc::new(Mutex::new(State {
+            store,
+            fuse: None,
+            full: None,
+            changes: 0,
+            bad_byte: None,
+            announced: Vec::new(),
+        })))
     }
     pub fn shared(&self) -> Arc<dyn Disk> {
         Arc::new(self.clone())
@@ -57,6 +66,9 @@ impl TestDisk {
     }
     pub fn set_fuse(&self, changes: u64, kind: ErrorKind) {
         self.lock().fuse = Some((changes, kind));
+    }
+    pub fn take_announced(&self) -> Vec<Range<u64>> {
+        std::mem::take(&mut self.lock().announced)
     }
     pub fn clear_fuse(&self) {
         self.lock().fuse = None;
@@ -189,6 +201,9 @@ impl File for TestFile {
             if is_bad { Err(ErrorKind::Other.into()) } else { Ok(bytes.into()) }
         });
         Box::pin(ready(outcomes.collect()))
+    }
+    fn read_ahead(&self, range: Range<u64>) {
+        self.disk.lock().announced.push(range);
     }
     fn write_at(&self, offset: u64, data: Bytes) -> Pending {
         done(self.disk.change(|store| store.write(&self.handle, offset, data)))
