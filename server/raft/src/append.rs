@@ -49,7 +49,7 @@ impl Raft {
         if self.log.term_at(prev_index) != Some(prev_term) {
             return self.reject(leader, prev_index, prev_term);
         }
-        let conflict = entries.iter().position(|entry| self.log.get(entry.index) != Some(entry));
+        let conflict = entries.iter().position(|entry| !self.log.contains(entry));
         mutant!(self.config.mutants, TruncOnStaleAppend,
             differs !entries.is_empty() && conflict != Some(0) && last_new < self.log.last() => let conflict = Some(0));
         if let Some(new) = conflict {

@@ -6,11 +6,14 @@
 //! ```
 //!
 //! This module handles only indexes and terms. `pending_writes` tracks durability, and `Raft` tracks the commit index.
+//!
+//! The data of the oldest entries can be *evicted*: the caller keeps it, and the log keeps only its size.
 
 use alloc::collections::VecDeque;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use crate::types::{Entry, Index, Term};
+use crate::types::{Entry, Index, Payload, Term};
 
 /// The maximum number of entries in one slice. The byte limit alone is not enough, because entries can be empty.
 pub(crate) const SLICE_ENTRIES_MAX: usize = 16_384;
@@ -22,12 +25,20 @@ pub(crate) struct Log {
     entries: VecDeque<Entry>,
     /// Payload bytes of `entries`.
     bytes: usize,
+    /// The size of the evicted data of each of the oldest entries. It is 0 for an entry that is not a command.
+    evicted: VecDeque<usize>,
 }
 
 impl Log {
     /// Panics if the entries do not follow the base without gaps and with non-decreasing terms.
     pub(crate) fn new(base: Index, base_term: Term, entries: Vec<Entry>) -> Log {
-        let mut log = Log { base, base_term, entries: VecDeque::with_capacity(entries.len()), bytes: 0 };
+        let mut log = Log {
+            base,
+            base_term,
+            entries: VecDeque::with_capacity(entries.len()),
+            bytes: 0,
+            evicted: VecDeque::new(),
+        };
         for entry in entries {
             log.push(entry);
         }
@@ -54,13 +65,46 @@ impl Log {
         index.0.checked_sub(self.base.0 + 1).map(|position| position as usize)
     }
 
+    /// Returns an entry, unless it is missing or its data is evicted.
     pub(crate) fn get(&self, index: Index) -> Option<&Entry> {
-        self.entries.get(self.position(index)?)
+        let position = self.position(index)?;
+        self.entries.get(position).filter(|_| self.evicted_bytes(position) == 0)
+    }
+
+    /// Returns whether the log has this entry. Evicted data is not compared.
+    pub(crate) fn contains(&self, entry: &Entry) -> bool {
+        self.get(entry.index).map_or_else(|| self.term_at(entry.index) == Some(entry.term), |own| own == entry)
+    }
+
+    fn evicted_bytes(&self, position: usize) -> usize {
+        self.evicted.get(position).copied().unwrap_or(0)
+    }
+
+    /// The index up to which data is evicted, or the base if none is.
+    pub(crate) fn last_evicted(&self) -> Index {
+        Index(self.base.0 + self.evicted.len() as u64)
+    }
+
+    /// Replaces the data of all commands up to and including `upto` with empty data.
+    pub(crate) fn evict(&mut self, upto: Index) {
+        let empty = Arc::<[u8]>::default();
+        while self.last_evicted() < upto {
+            let size = match &mut self.entries[self.evicted.len()].payload {
+                Payload::Data(data) => core::mem::replace(data, empty.clone()).len(),
+                Payload::Empty | Payload::Config(_) => 0,
+            };
+            self.bytes -= size;
+            self.evicted.push_back(size);
+        }
     }
 
     /// `None` outside `base..=last`.
     pub(crate) fn term_at(&self, index: Index) -> Option<Term> {
-        if index == self.base { Some(self.base_term) } else { self.get(index).map(|entry| entry.term) }
+        if index == self.base {
+            Some(self.base_term)
+        } else {
+            self.entries.get(self.position(index)?).map(|entry| entry.term)
+        }
     }
 
     pub(crate) fn push(&mut self, entry: Entry) {
@@ -91,6 +135,7 @@ impl Log {
     /// Removes all entries after `keep`.
     pub(crate) fn truncate(&mut self, keep: Index) {
         assert!(self.base <= keep, "cannot truncate to {keep}: the log is compacted up to {}", self.base);
+        assert!(self.last_evicted() <= keep, "cannot truncate to {keep}: evicted entries are committed");
         self.bytes -= self.size_bytes(keep.next(), self.last());
         self.entries.truncate((keep.0 - self.base.0) as usize);
     }
@@ -99,23 +144,26 @@ impl Log {
     pub(crate) fn compact(&mut self, upto: Index) {
         let Some(term) = self.term_at(upto).filter(|_| self.base < upto) else { return };
         self.bytes -= self.size_bytes(self.first(), upto);
-        self.entries.drain(..(upto.0 - self.base.0) as usize);
+        let count = (upto.0 - self.base.0) as usize;
+        self.entries.drain(..count);
+        self.evicted.drain(..count.min(self.evicted.len()));
         (self.base, self.base_term) = (upto, term);
     }
 
     /// Removes all entries and makes a snapshot's last entry the base.
     pub(crate) fn reset(&mut self, base: Index, base_term: Term) {
-        *self = Log { base, base_term, entries: VecDeque::new(), bytes: 0 };
+        *self = Log::new(base, base_term, Vec::new());
     }
 
     /// Copies entries from `from..=upto` and returns them with their payload bytes. The result is limited to
-    /// [`SLICE_ENTRIES_MAX`] entries and `max_bytes`, except that the first entry may exceed `max_bytes`.
+    /// [`SLICE_ENTRIES_MAX`] entries and `max_bytes`, except that the first entry may exceed `max_bytes`. Evicted
+    /// data counts with its original size.
     pub(crate) fn slice(&self, from: Index, upto: Index, max_bytes: usize) -> (Vec<Entry>, usize) {
         let Some(start) = self.position(from).filter(|_| from <= upto) else { return (Vec::new(), 0) };
         let most = ((upto.0 - from.0 + 1) as usize).min(SLICE_ENTRIES_MAX);
         let (mut count, mut bytes) = (0, 0);
         for entry in self.entries.range(start..).take(most) {
-            let size = entry.payload.size_bytes();
+            let size = entry.payload.size_bytes() + self.evicted_bytes(start + count);
             if count > 0 && bytes + size > max_bytes {
                 break;
             }
@@ -228,5 +276,21 @@ mod tests {
         assert_eq!(log.bytes(), 3);
         log.reset(Index(40), Term(6));
         assert_eq!((log.bytes(), log.newest_within(0)), (0, Index(40)));
+    }
+
+    #[test]
+    fn evicted_data_takes_no_memory_but_still_limits_a_slice() {
+        let entry =
+            |index, term| Entry { term: Term(term), index: Index(index), payload: Payload::Data([7; 10].into()) };
+        let mut log = Log::new(Index(2), Term(1), (3..=8).map(|index| entry(index, 1)).collect());
+        log.evict(Index(6));
+        log.compact(Index(3));
+        assert_eq!((log.bytes(), log.last_evicted(), log.term_at(Index(6))), (20, Index(6), Some(Term(1))));
+        assert_eq!((log.get(Index(6)), log.get(Index(7))), (None, Some(&entry(7, 1))));
+        assert_eq!([entry(6, 1), entry(6, 2), entry(9, 1)].map(|entry| log.contains(&entry)), [true, false, false]);
+        let (entries, bytes) = log.slice(Index(5), Index(8), 35);
+        assert!(bytes == 30 && entries.iter().map(|entry| entry.payload.size_bytes()).eq([0, 0, 10]));
+        log.compact(Index(7));
+        assert_eq!((log.bytes(), log.last_evicted()), (10, Index(7)));
     }
 }

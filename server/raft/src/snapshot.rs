@@ -67,4 +67,20 @@ impl Raft {
         // Entries that were not submitted to the disk yet must stay, even if they are applied.
         self.log.compact(upto.min(self.applied).min(self.pending_writes.handed()));
     }
+
+    /// Frees the data of the commands up to `upto`, which the caller has stored elsewhere. They stay in the log. From now
+    /// on, appends carry them with empty data, and **the caller must restore the data before it sends such an append**.
+    ///
+    /// # Panics
+    ///
+    /// Panics unless the entries are applied.
+    pub fn evict(&mut self, upto: Index) {
+        assert!(upto <= self.applied, "cannot evict entry {upto}: only {} is applied", self.applied);
+        self.log.evict(upto);
+    }
+
+    /// Returns the index up to which data is [evicted](Raft::evict), or `first_index() - 1` if none is.
+    pub fn last_evicted(&self) -> Index {
+        self.log.last_evicted()
+    }
 }

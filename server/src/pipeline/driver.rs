@@ -51,6 +51,7 @@ mod ready;
 mod replication_stall;
 mod report;
 mod resources;
+mod spool;
 
 use apply_queue::ApplyQueue;
 use disk_full::DiskFull;
@@ -58,6 +59,7 @@ use loss::Loss;
 use pending_writes::PendingWrites;
 use replication_stall::ReplicationStall;
 use report::PositionReport;
+use spool::Spool;
 
 /// A read index request is retried with a new context if it is not confirmed within this time, or within an election
 /// timeout if that is longer.
@@ -113,6 +115,7 @@ pub struct Driver {
     loss: Loss,
     position_report: PositionReport,
     prober: Prober,
+    spool: Spool,
 }
 
 impl Driver {
@@ -142,6 +145,7 @@ impl Driver {
             loss: Loss::new(context, raft.missing_entries()),
             position_report: PositionReport::new(parts, locations),
             prober: Prober::default(),
+            spool: Spool::new(context, shared),
             first_start: FirstStart::begin(context, shared, consensus, &raft),
             raft,
             context: parts.context.clone(),
@@ -206,6 +210,10 @@ impl Driver {
                     Ok(permit) => self.apply_queue.send_next(permit),
                     Err(_) => return,
                 },
+                outcome = self.spool.next_outcome(), if self.spool.is_busy() => match outcome {
+                    Some(outcome) => self.spool.complete(&mut self.raft, outcome),
+                    None => return,
+                },
                 Some(inbound) = self.inbox.recv() => self.inbound(inbound),
                 Some(input) = self.inputs.recv() => self.input(input),
                 else => return,
@@ -223,21 +231,21 @@ impl Driver {
         }
     }
 
-    /// Drops in-memory entries that no longer need to be retained for followers.
+    /// Drops in-memory entries that no longer need to be retained for followers, and spools those that do not fit.
     fn forget(&mut self, applied: Index) {
         let config = &self.context.config;
         let limits = retention::Limits {
             entries: config.snapshot_catchup_entries,
             bytes: config.raft_log_bytes,
-            retained_bytes: retention::retained_bytes(
-                config.limits.retained_bytes,
-                self.shared.published().used_bytes(),
-                config.capacity.bytes_in_flight,
-            ),
+            retained_bytes: config.limits.retained_bytes,
         };
         let upto = self.retention.forgettable(&self.raft, applied, limits, self.context.now());
         if self.raft.first_index() <= upto {
             self.raft.step(RaftInput::Compact { upto });
+        }
+        self.spool.trim(&self.raft);
+        if 0 < self.retention.count() {
+            self.spool.fill(&self.raft, &self.log);
         }
         let entries = self.raft.last_index().0 + 1 - self.raft.first_index().0;
         self.context.observe(Event::LogHeld { entries, bytes: self.raft.log_bytes() as u64 });
@@ -307,6 +315,7 @@ impl Driver {
             self.raft.step(RaftInput::Read { context });
         }
         self.receiver.tick(now);
+        self.spool.tick(&mut self.raft);
         self.ask_if_removed();
         self.transfer_if_disk_hangs(now);
         if let Some(to) = self.disk_full.check_own_disk(&mut self.raft, self.roster.contacts(), now) {

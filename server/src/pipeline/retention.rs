@@ -9,7 +9,7 @@
 //! Otherwise the receiver would immediately need another one. After the transfer, nothing is dropped until the receiver
 //! reports its position, because the leader probes it at the first retained entry. This retention is bounded too. It
 //! ends if the receiver is silent, or has its snapshot but makes no progress, or if the log exceeds
-//! [`Limits::retained_bytes`]. That limit [grows with the store](retained_bytes), as the duration of a transfer does.
+//! [`Limits::retained_bytes`]. The driver delays that by spooling the data of retained entries to the disk.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,14 +18,8 @@ use evenkeel_raft::{Index, NodeId, Raft};
 
 /// Entries are no longer retained for a receiver that has its snapshot but makes no progress for this long.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(30);
-/// A snapshot receiver can catch up if the transfer is this many times as fast as the clients' writes.
-const TRANSFER_SPEEDUP: u64 = 8;
-
-/// Returns the limit on the entries that are retained for snapshot receivers. Beyond `minimum`, it never exceeds the
-/// memory `budget`, because a leader that runs out of memory is worse than a member that lags.
-pub fn retained_bytes(minimum: usize, store_bytes: u64, budget: usize) -> usize {
-    minimum.max((store_bytes / TRANSFER_SPEEDUP).min(budget as u64) as usize)
-}
+/// The memory that an entry still takes after its data has been spooled, including the spare capacity of the queues.
+const SPOOLED_ENTRY_BYTES: usize = 96;
 
 /// The limits on the in-memory Raft log.
 #[derive(Clone, Copy, Debug)]
@@ -34,7 +28,7 @@ pub struct Limits {
     pub entries: u64,
     /// The limit on their payload bytes.
     pub bytes: usize,
-    /// The limit on the log's payload bytes while entries are retained for snapshot receivers.
+    /// The limit on the log's memory while entries are retained for snapshot receivers.
     pub retained_bytes: usize,
 }
 
@@ -72,17 +66,18 @@ impl Retention {
 
     /// The highest index that may be dropped, given the `applied` index.
     pub fn forgettable(&mut self, raft: &Raft, applied: Index, limits: Limits, now: Duration) -> Index {
-        if limits.retained_bytes < raft.log_bytes() {
+        let spooled = (raft.last_evicted().next().0 - raft.first_index().0) as usize;
+        if limits.retained_bytes < raft.log_bytes() + spooled * SPOOLED_ENTRY_BYTES {
             for peer in std::mem::take(&mut self.receivers).into_keys() {
                 tracing::warn!(
                     remote_peer_id = %peer,
                     limit_bytes = limits.retained_bytes,
                     "too much was written during a snapshot transfer, so the receiver will need another snapshot; if this \
-                     repeats, raise --snapshot-transfer-rate or --max-bytes-in-flight, or reduce the writes"
+                     repeats, raise --snapshot-transfer-rate or reduce the writes"
                 );
             }
         }
-        let upto = Index(applied.0.saturating_sub(limits.entries));
+        let upto = Index(applied.0.saturating_sub(limits.entries)).max(raft.last_evicted());
         // The result if no entries are retained for a receiver.
         let alone = || match limits.bytes < raft.log_bytes() {
             true => upto.max(raft.newest_within(limits.bytes)).min(applied),

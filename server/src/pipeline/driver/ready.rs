@@ -8,7 +8,6 @@ use super::Driver;
 use crate::env::Event;
 use crate::member::failpoint;
 use crate::member::lifecycle::Stopped;
-use crate::peers::message;
 use crate::state::received::ReceivedSnapshot;
 
 /// The maximum number of received snapshots that wait for the core's decision.
@@ -35,7 +34,7 @@ impl Driver {
         if let Some(configuration) = configuration {
             self.reconfigured(&configuration);
         }
-        message::send_all(&self.context, self.shared.published(), messages);
+        self.spool.send(messages);
         failpoint!(self.context, "node.sent");
         if let Some(write) = write {
             self.submit_write(write).await?;

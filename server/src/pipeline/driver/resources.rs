@@ -37,6 +37,6 @@ impl Driver {
             let bytes: usize = entries.map(|entry| entry.payload.size_bytes()).sum();
             Usage::of("miscounted_raft_log_bytes", raft.log_bytes().abs_diff(bytes))
         });
-        self.context.resources.publish(usage.into_iter().chain(miscounted));
+        self.context.resources.publish(usage.into_iter().chain(self.spool.usage()).chain(miscounted));
     }
 }
