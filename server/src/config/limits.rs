@@ -173,7 +173,7 @@ limits! {
     /// Bytes of a received Raft snapshot whose values are stored in one batch.
     snapshot_store_bytes: usize = 1 << 20, least 1;
     /// Bytes of entries retained in memory for members that are receiving a Raft snapshot; above this, they need a new
-    /// snapshot. Entries that were spooled to the disk count only with their bookkeeping.
+    /// snapshot. Entries that were spooled to the disk count only with their bookkeeping. A large store raises it.
     retained_bytes: usize = 256 << 20, least 4 << 20;
 
     /// Interval between checks for WAL segments that are mostly garbage.

@@ -21,6 +21,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use evenkeel_mvcc::{Store, ValueRef};
@@ -130,7 +131,8 @@ impl Round<'_> {
         let slack = if is_full(self.stored) { 0 } else { config.limits.collect_slack as u64 };
         let segments = values.segments();
         let mut candidates = candidates(&segments, needed_from, slack * u64::from(config.wal_segment_bytes));
-        candidates.retain(|segment, _| !self.unreadable.contains(segment));
+        let first_spooled = self.stored.first_spooled.load(Ordering::Relaxed);
+        candidates.retain(|segment, _| *segment < first_spooled && !self.unreadable.contains(segment));
         if candidates.is_empty() {
             return Ok(Found::Nothing);
         }
@@ -253,8 +255,7 @@ async fn turn(count: usize) {
 }
 
 /// Returns the segments that could be collected, with their sizes, or none if the WAL is small enough. It excludes
-/// segments that a restart would replay and segments that are only waiting for a checkpoint to free them. Followers do
-/// not need old segments, because they are sent entries from memory.
+/// segments that a restart would replay and segments that are only waiting for a checkpoint to free them.
 fn candidates(segments: &[SegmentUse], needed_from: u32, slack: u64) -> BTreeMap<u32, u64> {
     let in_use = || segments.iter().filter(|segment| 0 < segment.live_bytes || needed_from <= segment.segment);
     let total: u64 = in_use().map(|segment| u64::from(segment.file_bytes)).sum();

@@ -1,6 +1,6 @@
 //! Tracks a member's newest checkpoint, its storage version, and whether an early checkpoint has been requested.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 
 use evenkeel_raft::Index;
@@ -17,6 +17,8 @@ pub struct Checkpoints {
     pub(super) newest: tokio::sync::Mutex<Index>,
     /// Set when a checkpoint would free WAL segments.
     pub(super) wanted: AtomicBool,
+    /// The oldest segment with spooled entries, or `u32::MAX`.
+    pub(super) first_spooled: AtomicU32,
     level: StorageLevel,
 }
 
@@ -29,6 +31,7 @@ impl Checkpoints {
             shared: shared.clone(),
             newest: tokio::sync::Mutex::new(newest),
             wanted: AtomicBool::new(false),
+            first_spooled: AtomicU32::new(u32::MAX),
             level: StorageLevel::new(level, newest),
         })
     }
@@ -41,6 +44,12 @@ impl Checkpoints {
     /// Requests an early checkpoint, because it would free WAL segments.
     pub fn want_checkpoint(&self) {
         self.wanted.store(true, Ordering::Relaxed);
+    }
+
+    /// Records the oldest segment with spooled entries. Garbage collection cannot move those, so it spares that segment and the
+    /// later ones.
+    pub(crate) fn set_first_spooled(&self, segment: Option<u32>) {
+        self.first_spooled.store(segment.unwrap_or(u32::MAX), Ordering::Relaxed);
     }
 
     /// Whether a checkpoint is being written.

@@ -145,7 +145,7 @@ impl Driver {
             loss: Loss::new(context, raft.missing_entries()),
             position_report: PositionReport::new(parts, locations),
             prober: Prober::default(),
-            spool: Spool::new(context, shared),
+            spool: Spool::new(parts),
             first_start: FirstStart::begin(context, shared, consensus, &raft),
             raft,
             context: parts.context.clone(),
@@ -237,7 +237,11 @@ impl Driver {
         let limits = retention::Limits {
             entries: config.snapshot_catchup_entries,
             bytes: config.raft_log_bytes,
-            retained_bytes: config.limits.retained_bytes,
+            retained_bytes: retention::retained_bytes(
+                config.limits.retained_bytes,
+                self.shared.published().used_bytes(),
+                config.capacity.bytes_in_flight,
+            ),
         };
         let upto = self.retention.forgettable(&self.raft, applied, limits, self.context.now());
         if self.raft.first_index() <= upto {

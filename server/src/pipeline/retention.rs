@@ -9,7 +9,8 @@
 //! Otherwise the receiver would immediately need another one. After the transfer, nothing is dropped until the receiver
 //! reports its position, because the leader probes it at the first retained entry. This retention is bounded too. It
 //! ends if the receiver is silent, or has its snapshot but makes no progress, or if the log exceeds
-//! [`Limits::retained_bytes`]. The driver delays that by spooling the data of retained entries to the disk.
+//! [`Limits::retained_bytes`]. That limit [grows with the store](retained_bytes), as the duration of a transfer does.
+//! The driver spools the data of retained entries to the disk, after which only their bookkeeping counts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,6 +21,14 @@ use evenkeel_raft::{Index, NodeId, Raft};
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(30);
 /// The memory that an entry still takes after its data has been spooled, including the spare capacity of the queues.
 const SPOOLED_ENTRY_BYTES: usize = 96;
+/// A snapshot receiver can catch up if the transfer is this many times as fast as the clients' writes.
+const TRANSFER_SPEEDUP: u64 = 8;
+
+/// Returns the limit on the entries that are retained for snapshot receivers. Beyond `minimum`, it never exceeds the
+/// memory `budget`, because a leader that runs out of memory is worse than a member that lags.
+pub fn retained_bytes(minimum: usize, store_bytes: u64, budget: usize) -> usize {
+    minimum.max((store_bytes / TRANSFER_SPEEDUP).min(budget as u64) as usize)
+}
 
 /// The limits on the in-memory Raft log.
 #[derive(Clone, Copy, Debug)]
@@ -73,7 +82,7 @@ impl Retention {
                     remote_peer_id = %peer,
                     limit_bytes = limits.retained_bytes,
                     "too much was written during a snapshot transfer, so the receiver will need another snapshot; if this \
-                     repeats, raise --snapshot-transfer-rate or reduce the writes"
+                     repeats, raise --snapshot-transfer-rate or --max-bytes-in-flight, or reduce the writes"
                 );
             }
         }

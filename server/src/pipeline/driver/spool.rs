@@ -16,24 +16,29 @@ use evenkeel_mvcc::ValueRef;
 use evenkeel_raft::message::{Body, Message};
 use evenkeel_raft::ready::Input as RaftInput;
 use evenkeel_raft::{Index, NodeId, Payload, Raft, mutant};
-use evenkeel_storage::{Purpose, ValueError, value_crc};
+use evenkeel_storage::{Purpose, ValueError, value_crc, without_advice};
 use tokio::task::JoinHandle;
 
 use crate::disk::log::Log;
+use crate::disk::stored::Checkpoints;
 use crate::member::Context;
 use crate::member::resources::Usage;
 use crate::member::space::FreeSpace;
 use crate::peers::message;
+use crate::pipeline::Parts;
 use crate::state::shared::Shared;
 use crate::state::values::{Pin, ValueReader};
 
 /// The limits of one write to the spool. A single larger entry is not split.
 const BATCH_BYTES: usize = 2 << 20;
 const BATCH_ENTRIES: usize = 16_384;
+/// The spool logs its size when it starts, and whenever it has grown by this much.
+const REPORT_BYTES: u64 = 128 << 20;
 
 pub(super) struct Spool {
     context: Arc<Context>,
     shared: Arc<Shared>,
+    stored: Arc<Checkpoints>,
     /// The location of the data of each evicted command, by ascending index.
     places: VecDeque<(Index, ValueRef)>,
     /// The last index of each batch, and the pin that keeps the batch in the WAL.
@@ -64,10 +69,10 @@ pub(super) enum Outcome {
 }
 
 impl Spool {
-    pub fn new(context: &Arc<Context>, shared: &Arc<Shared>) -> Spool {
+    pub fn new(parts: &Parts<'_>) -> Spool {
         let (places, pins, bytes, delayed, writing, reading, is_paused) = Default::default();
-        let (context, shared) = (context.clone(), shared.clone());
-        Spool { context, shared, places, pins, bytes, delayed, writing, reading, is_paused }
+        let (context, shared, stored) = (parts.context.clone(), parts.shared.clone(), parts.stored.clone());
+        Spool { context, shared, stored, places, pins, bytes, delayed, writing, reading, is_paused }
     }
 
     pub fn usage(&self) -> [Usage; 3] {
@@ -76,6 +81,10 @@ impl Spool {
             Usage::of("spooled_batches", self.pins.len()),
             Usage::of("delayed_appends", self.delayed.len()),
         ]
+    }
+
+    fn limit_bytes(&self) -> u64 {
+        self.shared.published().used_bytes().max(self.context.config.limits.retained_bytes as u64)
     }
 
     fn has_disk_space(&self) -> bool {
@@ -95,11 +104,16 @@ impl Spool {
 
     /// Releases the data of the entries that the core has dropped.
     pub fn trim(&mut self, raft: &Raft) {
+        if self.places.is_empty() {
+            return;
+        }
         while let Some((_, place)) = self.places.pop_front_if(|(index, _)| *index < raft.first_index()) {
             self.bytes -= u64::from(place.len);
         }
         while self.pins.pop_front_if(|(last, _)| *last < raft.first_index()).is_some() {}
+        self.stored.set_first_spooled(self.places.front().map(|(_, place)| place.segment));
         if self.places.is_empty() {
+            tracing::info!("released the spooled entries");
             self.places.shrink_to_fit();
         }
     }
@@ -107,7 +121,7 @@ impl Spool {
     /// Starts to write a batch if the core's log is too large.
     pub fn fill(&mut self, raft: &Raft, log: &Log) {
         let config = &self.context.config;
-        let is_full = self.shared.published().used_bytes().max(config.limits.retained_bytes as u64) <= self.bytes;
+        let is_full = self.limit_bytes() <= self.bytes;
         let may_write = self.writing.is_none() && !self.is_paused && !is_full && self.has_disk_space();
         // Each batch costs an fsync, so wait until there is a full one.
         let batch_bytes = BATCH_BYTES.min(config.raft_log_bytes);
@@ -193,10 +207,15 @@ impl Spool {
     pub fn complete(&mut self, raft: &mut Raft, outcome: Outcome) {
         match outcome {
             Outcome::Written { upto, places, pin } => {
+                let before = self.bytes;
                 self.bytes += places.iter().map(|(_, place)| u64::from(place.len)).sum::<u64>();
                 self.places.extend(places);
                 self.pins.push_back((upto, pin));
                 raft.evict(upto);
+                if before.div_ceil(REPORT_BYTES) < self.bytes.div_ceil(REPORT_BYTES) {
+                    let (bytes, limit_bytes, entries) = (self.bytes, self.limit_bytes(), self.places.len());
+                    tracing::info!(bytes, limit_bytes, entries, "spooling entries for a snapshot receiver");
+                }
             }
             Outcome::NotWritten => self.is_paused = true,
             Outcome::Restored(to, message) => {
@@ -205,7 +224,12 @@ impl Spool {
             // The entry was dropped and released while its append was waiting.
             Outcome::Unreadable(index, _) if index < raft.first_index() => {}
             Outcome::Unreadable(index, error) => {
-                tracing::warn!(index = index.0, %error, "an entry for a snapshot receiver cannot be read; it will need another snapshot");
+                let error = without_advice(&error);
+                tracing::warn!(
+                    index = index.0,
+                    error,
+                    "a spooled entry cannot be read, so its receiver will need another snapshot; check this disk"
+                );
                 raft.step(RaftInput::Compact { upto: index });
             }
         }

@@ -125,3 +125,10 @@ fn whoever_had_a_snapshot_is_asked_before_it_gets_another_one() {
         assert_eq!(last, Some(leader.raft.last_index()), "it gets what it lacks from the log");
     }
 }
+
+#[test]
+fn the_limit_grows_with_the_store_up_to_the_memory_budget() {
+    let mebibytes = |store: u64, budget: usize| retained_bytes(256 << 20, store << 20, budget << 20) >> 20;
+    assert_eq!([0, 2_048, 6_144, 20_480].map(|store| mebibytes(store, 1_024)), [256, 256, 768, 1_024]);
+    assert_eq!(mebibytes(20_480, 32), 256);
+}
