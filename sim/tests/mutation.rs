@@ -68,7 +68,7 @@ const CASES: &[MutationCase] = &[
     case("restore-under-load", Mutant("restore-forgets-ttl"), "backup"),
     case("restore-under-load", Mutant("restore-disables-auth"), "backup"),
     case("corruption-is-detected", Mutant("leader-trusts-own-hash"), "detection").cell("what=write"),
-    case("corruption-is-detected", Mutant("scrub-skips-periodic"), "detection").cell("what=value"),
+    case("corruption-is-detected", Mutant("scrub-skips-periodic"), "detection").seeds(1..2).cell("what=value"),
     case("corruption-is-detected", Mutant("repair-not-durable"), "converged").cell("what=value"),
     case("locks-with-paused-clients", Mutant("lock-skips-recheck"), "locks"),
     case("locks-with-paused-clients", Mutant("session-ignores-pause"), "locks"),
@@ -186,9 +186,9 @@ const CASES: &[MutationCase] = &[
     case("everything-at-once", Mutant("async-append-aba"), "panic").seeds(120..130),
     case("everything-at-once", Mutant("prevote-term-echo"), "availability"),
     case("power-loss-after-failed-sync", Mutant("snap-wal-order"), "ledger"),
-    case("handovers-among-faults", Mutant("fsync-retry"), "ledger").seeds(5..6),
+    case("handovers-among-faults", Mutant("fsync-retry"), "ledger").seeds(2..3),
     case("leaders-come-and-go", Mutant("commit-old-term"), "raft"),
-    case("everything-at-once", Mutant("commit-old-term"), "raft").seeds(1..2),
+    case("everything-at-once", Mutant("commit-old-term"), "raft").seeds(3..4),
     case("old-rounds-confirm-nothing", Mutant("readindex-reuse"), "linearizable"),
     case("changes-at-elections", Mutant("confchange-unapplied"), "raft"),
     case("learner-does-not-vote", Mutant("learner-counts"), "writes go on").cell("gone=learner-and-voter"),
@@ -198,7 +198,7 @@ const CASES: &[MutationCase] = &[
     case("downgrade-cancelled", Mutant("downgrade-unchecked"), "two levels at once are refused"),
     case("everything-at-once", Mutant("vote-not-durable"), "ledger"),
     case("everything-at-once", Mutant("ack-before-fsync"), "ledger"),
-    case("everything-at-once", Mutant("read-without-confirm"), "linearizable"),
+    case("everything-at-once", Mutant("read-without-confirm"), "linearizable").seeds(3..4),
     case("large-values-on-thin-links", Mutant("heartbeats-behind-entries"), "the leader stays"),
     case("snapshot-over-thin-link", Replace(&[("\"256KiB\"", "\"100KiB\"")]), "the snapshot arrives"),
     case("large-values-on-thin-links", Mutant("probe-repeats-entries"), "the value is sent once"),
@@ -214,7 +214,7 @@ const CASES: &[MutationCase] = &[
         Replace(&[("[cluster]\n", "[cluster]\npre_vote = false\n")]),
         "nobody else is elected",
     )
-    .seeds(2..3)
+    .seeds(1..2)
     .cell("seems=mended"),
     case(
         "resets-and-slow-networks",

@@ -184,6 +184,10 @@ words! {
         WrongBackups = "wrong-backups",
         /// The leader is elected again during a Raft snapshot, which is all that its receiver hears from it.
         ReelectedSender = "reelected-sender",
+        /// Clients write more during a Raft snapshot than the leader may keep in memory.
+        WritesDuringSnapshot = "writes-during-snapshot",
+        /// A client repeats a range of large values that do not all fit into the cache.
+        RepeatedRanges = "repeated-ranges",
     }
 }
 

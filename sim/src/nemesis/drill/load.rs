@@ -247,3 +247,37 @@ pub async fn repeated_reads(side: &SideCluster<'_>) -> Result<(), String> {
     let used = cluster.metric(0, "evenkeel_memory_bytes{part=\"values\"")?;
     require_within("the memory of a full cache", used, CACHE_BYTES * 3 / 4..=CACHE_BYTES * 9 / 8)
 }
+
+/// Large values are cached only once a range is repeated. That cache keeps its size, and never serves an overwritten value.
+pub async fn repeated_ranges(side: &SideCluster<'_>) -> Result<(), String> {
+    const CACHE_BYTES: u64 = 4 << 10;
+    const HOT_BYTES: u64 = 32 * CACHE_BYTES;
+    const SLOW: Duration = Duration::from_millis(50);
+    let cluster = DrillCluster::bootstrap(side, 1, |config| config.value_cache_bytes = CACHE_BYTES as usize).await?;
+    let (client, size) = (&cluster.client(0), 3_000 + side.below("size", 5_000));
+    let (cluster, keys) = (&cluster, 3 * HOT_BYTES / size);
+    let all = |round: u64| BTreeMap::from_iter((0..keys).map(|n| (key(n), vec![(round + n) as u8; size as usize])));
+    let write = |round| try_join_all(all(round).into_iter().map(|(key, value)| client.put(key, value, None)));
+    let read = |round| async move {
+        let found = client.get("", Some(GetOptions::new().with_all_keys())).await.must_succeed("a range")?;
+        let is_right = found.kvs().iter().map(|kv| kv.value().to_vec()).eq(all(round).into_values());
+        require_equal("whether a range has the newest values", is_right, true)?;
+        cluster.metric(0, "evenkeel_memory_bytes{part=\"values\"")
+    };
+    write(0).await.must_succeed("a put")?;
+    require_within("the cache's memory after one range", read(0).await?, 0..=HOT_BYTES / 4)?;
+    let used = read(0).await?;
+    require_within("the cache's memory after two ranges", used, HOT_BYTES / 2..=HOT_BYTES + CACHE_BYTES)?;
+    read(0).await?;
+    cluster.disk(0).set_faults(|faults| faults.slow_read = Some(SLOW..2 * SLOW));
+    let mut hit_bytes = 0;
+    for number in 0..keys {
+        let began = cluster.now();
+        client.get(key(number), None).await.must_succeed("a read")?;
+        hit_bytes += if cluster.now() - began < SLOW { size } else { 0 };
+    }
+    require_within("the bytes that need no disk access", hit_bytes, used * 3 / 4..=HOT_BYTES)?;
+    cluster.disk(0).set_faults(|faults| faults.slow_read = None);
+    write(1).await.must_succeed("a put")?;
+    read(1).await.map(drop)
+}

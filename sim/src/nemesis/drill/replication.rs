@@ -85,12 +85,17 @@ pub async fn diverged_log(side: &SideCluster<'_>) -> Result<(), String> {
 }
 
 /// Starts a Raft snapshot of [`SNAPSHOT_KEYS`] keys that takes this long. Returns its sender, its receiver and the third member.
-async fn begin_snapshot<'a>(side: &'a SideCluster<'a>, seconds: u64) -> Result<(DrillCluster<'a>, [usize; 3]), String> {
+async fn begin_snapshot<'a>(
+    side: &'a SideCluster<'a>,
+    seconds: u64,
+    more_flags: fn(&mut Config),
+) -> Result<(DrillCluster<'a>, [usize; 3]), String> {
     // A snapshot is decoded in blocks of 64 KiB, so it needs several.
     let size = 10_000 + side.below("size", 4_000);
     let flags = |config: &mut Config| {
         (config.snapshot_count, config.snapshot_catchup_entries, config.limits.snapshot_store_bytes) = (5, 0, 1);
         (config.snapshot_transfer_rate, config.snapshot_piece_bytes) = (SNAPSHOT_KEYS * size / seconds, 4_096);
+        more_flags(config);
     };
     let mut cluster = DrillCluster::bootstrap(side, 3, flags).await?;
     let members @ [leader, lagging, _] = cluster.leader_first().await?;
@@ -106,7 +111,7 @@ async fn begin_snapshot<'a>(side: &'a SideCluster<'a>, seconds: u64) -> Result<(
 
 /// The leader changes in the middle of a Raft snapshot. The follower gets the values again, but stores each of them only once.
 pub async fn restarted_snapshot(side: &SideCluster<'_>) -> Result<(), String> {
-    let (cluster, [leader, lagging, successor]) = begin_snapshot(side, 3).await?;
+    let (cluster, [leader, lagging, successor]) = begin_snapshot(side, 3, |_| {}).await?;
     for (sender, next) in [(leader, successor), (successor, leader)] {
         // Each transfer gets halfway.
         cluster.sleep(Duration::from_millis(1_500)).await;
@@ -119,7 +124,7 @@ pub async fn restarted_snapshot(side: &SideCluster<'_>) -> Result<(), String> {
 /// The leader loses its quorum during a Raft snapshot, and is elected again. The transfer continues, and the follower learns of the
 /// new term only from the snapshot. It must write that term to its WAL.
 pub async fn reelected_sender(side: &SideCluster<'_>) -> Result<(), String> {
-    let (mut cluster, [leader, lagging, third]) = begin_snapshot(side, 8).await?;
+    let (mut cluster, [leader, lagging, third]) = begin_snapshot(side, 8, |_| {}).await?;
     cluster.sleep(Duration::from_secs(1)).await;
     let others = Kinds::ALL.names().filter(|kind| *kind != MessageKind::Snapshot.name());
     cluster.cut(Kinds::named(others)?, |from, to| from == lagging || to == lagging);
@@ -134,4 +139,41 @@ pub async fn reelected_sender(side: &SideCluster<'_>) -> Result<(), String> {
     cluster.power_off(lagging);
     let wal = Directory::read(cluster.disk(lagging).mount()).await?.wal.must_succeed("reading the WAL")?;
     require_equal("the term in the follower's WAL", wal.hard_state().term.0, term)
+}
+
+/// Clients write more during a Raft snapshot than the leader may keep in memory. The leader spools the entries, so one
+/// snapshot is enough, even if they are compacted. If a spooled entry is corrupt, the follower gets another snapshot instead.
+pub async fn writes_during_snapshot(side: &SideCluster<'_>) -> Result<(), String> {
+    const MEMORY_BYTES: usize = 64 << 10;
+    const SENT: &str = "etcd_network_snapshot_send_success";
+    let flags = |config: &mut Config| {
+        config.raft_log_bytes = MEMORY_BYTES / 4;
+        (config.wal_segment_bytes, config.limits.append_bytes) = (32 << 10, 20 << 10);
+    };
+    let (cluster, [leader, lagging, _]) = begin_snapshot(side, 4, flags).await?;
+    cluster.sleep(Duration::from_secs(1)).await;
+    let (client, sent_before) = (cluster.client(leader), cluster.metric(leader, SENT).unwrap_or(0));
+    let (size, mut revision) = (4_000 + side.below("write-size", 4_000) as usize, 0);
+    for number in SNAPSHOT_KEYS..SNAPSHOT_KEYS + (3 * MEMORY_BYTES / size) as u64 {
+        let put =
+            client.put(key(SNAPSHOT_KEYS), value(number) + &".".repeat(size), None).await.must_succeed("a put")?;
+        revision = put.header().map_or(0, |header| header.revision());
+        client.compact(revision, None).await.must_succeed("a compaction")?;
+    }
+    // The metric is updated at each tick.
+    cluster.sleep(Duration::from_millis(300)).await;
+    let held = cluster.metric(leader, "evenkeel_memory_bytes{part=\"entries\"")?;
+    require_within("the memory of the leader's entries", held, 1..=MEMORY_BYTES as u64)?;
+    let is_corrupt = side.below("corrupt", 3) == 0;
+    if is_corrupt {
+        for (file, offset) in cluster.copies(leader, &value(SNAPSHOT_KEYS)) {
+            cluster.disk(leader).rot(&file, offset, 1);
+        }
+    }
+    cluster.await_metrics(lagging, &[("etcd_debugging_mvcc_compact_revision", revision as u64)]).await?;
+    cluster.sleep(PROMPT).await;
+    cluster.require_metrics(leader, &[(SENT, sent_before + 1 + u64::from(is_corrupt))])?;
+    let hash = async |member| cluster.client(member).hash_kv(0).await.must_succeed("`hashkv`").map(|it| it.hash());
+    require_equal("the follower's hash", hash(lagging).await?, hash(leader).await?)?;
+    cluster.require_released(leader, &["snapshot_receivers", "spooled_bytes", "spooled_batches", "delayed_appends"])
 }
