@@ -100,6 +100,18 @@ fn waiting_for_a_cpu_is_not_a_hang_but_an_endless_loop_is() {
     assert_eq!(killed, [0]);
 }
 
+fn a_suspension_of_the_whole_command_is_not_a_hang() {
+    let suspend = || {
+        let both = format!("{} {}", std::os::unix::process::parent_id(), std::process::id());
+        let script = format!("kill -STOP {both}; sleep 3; kill -CONT {both}; sleep 0.2");
+        assert!(std::process::Command::new("sh").args(["-c", &script]).status().unwrap().success());
+        vec![7]
+    };
+    // The suspended parent is itself a child, so that a terminal does not see this test stop.
+    let finished = one(LIMITS, || one(Limits { jobs: 1, wall: Duration::from_secs(2) }, suspend).result.unwrap());
+    assert_eq!(finished.result, Ok(vec![7]));
+}
+
 fn cpu_time_and_memory_are_measured() {
     let finished = one(LIMITS, || {
         let start = Instant::now();
@@ -129,6 +141,7 @@ fn main() {
         an_abort_is_reported_by_its_signal,
         a_child_that_hangs_is_killed_and_the_others_go_on,
         waiting_for_a_cpu_is_not_a_hang_but_an_endless_loop_is,
+        a_suspension_of_the_whole_command_is_not_a_hang,
         cpu_time_and_memory_are_measured,
     ];
     for (name, claim) in claims {

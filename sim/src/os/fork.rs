@@ -30,6 +30,10 @@ const OUTPUT_TAIL_BYTES: u64 = 4096;
 /// The maximum size of a result. A child that sends more is assumed to be broken.
 const RESULT_BYTES_MAX: usize = 256 << 20;
 
+/// The parent checks its children this many times within their timeout, but at most once per `CHECK_INTERVAL_MIN`.
+const CHECKS_PER_TIMEOUT: u32 = 50;
+const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(20);
+
 /// Exit code of a child that panicked outside every run.
 const EXIT_PANIC: i32 = 101;
 
@@ -45,7 +49,8 @@ const HEAP_STEP_BYTES: i32 = 4 << 20;
 pub struct Limits {
     /// The maximum number of concurrent children.
     pub jobs: usize,
-    /// The wall-clock time after which a child is killed. On Linux, the time that it waits for a CPU does not count.
+    /// The wall-clock time after which a child is killed. The time during which the whole command is suspended does not
+    /// count. On Linux, neither does the time that the child waits for a CPU.
     pub wall: Duration,
 }
 
@@ -138,6 +143,9 @@ struct Child {
     received: Vec<u8>,
     output: File,
     born: Instant,
+    checked_at: Instant,
+    /// The child's age at `checked_at`, without the time during which the parent was suspended.
+    age: Duration,
     /// The time that the child is known to have waited for a CPU.
     starved: Duration,
     /// The reason, if the parent killed the child.
@@ -159,8 +167,18 @@ impl Child {
             pid => {
                 drop(write_end);
                 let pipe = File::from(read_end);
-                let (born, starved) = (Instant::now(), Duration::ZERO);
-                Ok(Child { pid, pipe, received: Vec::new(), output, born, starved, killed: None })
+                let (born, age, starved) = (Instant::now(), Duration::ZERO, Duration::ZERO);
+                Ok(Child {
+                    pid,
+                    pipe,
+                    received: Vec::new(),
+                    output,
+                    born,
+                    checked_at: born,
+                    age,
+                    starved,
+                    killed: None,
+                })
             }
         }
     }
@@ -182,13 +200,14 @@ impl Child {
         }
     }
 
-    /// Returns the time until the child is considered hung, or `None` if it is. A busy machine must not fail a correct run.
-    fn time_left(&mut self, limit: Duration, now: Instant) -> Option<Duration> {
-        let active = |starved| (now - self.born).saturating_sub(starved);
-        if limit < active(self.starved) {
+    /// Returns whether the child has exceeded its timeout. Neither a busy machine nor a suspension may fail a correct run.
+    fn is_hung(&mut self, limit: Duration, check_interval: Duration) -> bool {
+        // A much longer time between two checks means that the parent was suspended, for example by Ctrl-Z or with its container.
+        self.age += std::mem::replace(&mut self.checked_at, Instant::now()).elapsed().min(2 * check_interval);
+        if limit < self.age.saturating_sub(self.starved) {
             self.starved = self.starved.max(run_queue_delay(self.pid).unwrap_or_default());
         }
-        limit.checked_sub(active(self.starved))
+        limit < self.age.saturating_sub(self.starved)
     }
 
     fn kill(&mut self, reason: Death) {
@@ -300,18 +319,16 @@ fn write_counts() {
     }
 }
 
-/// Kills the children that have exceeded the timeout, then sleeps until a pipe is readable or the next timeout expires.
+/// Kills the children that have exceeded the timeout, then sleeps until a pipe is readable or the next check is due.
 fn wait_for_any<J>(children: &mut [(J, Child)], limit: Duration) {
-    let now = Instant::now();
-    let mut next = limit;
+    let check_interval = (limit / CHECKS_PER_TIMEOUT).max(CHECK_INTERVAL_MIN);
     for (_, child) in children.iter_mut().filter(|(_, child)| child.killed.is_none()) {
-        match child.time_left(limit, now) {
-            Some(left) => next = next.min(left),
-            None => child.kill(Death::Timeout(limit)),
+        if child.is_hung(limit, check_interval) {
+            child.kill(Death::Timeout(limit));
         }
     }
     let pipes: Vec<&File> = children.iter().map(|(_, child)| &child.pipe).collect();
-    poll_readable(&pipes, next + Duration::from_millis(1));
+    poll_readable(&pipes, check_interval);
 }
 
 /// Waits up to `timeout` until one of the files is readable or closed, and returns whether that happened.
