@@ -258,12 +258,14 @@ impl Shared {
         }
     }
 
-    pub(crate) fn usage(&self) -> [Usage; 4] {
+    pub(crate) fn usage(&self) -> [Usage; 5] {
         let (config, log) = (&self.context.config, self.values.log());
         let overdue = config.auth.token_ttl.saturating_add(2 * IDLE);
+        let (ordinary, hot) = log.bytes_by_cache();
         [
             Usage::of("segment_holds", log.holds().0),
-            Usage::of("value_cache", log.cached_bytes()).at_most(config.value_cache_bytes + hot_value_bytes(config)),
+            Usage::of("value_cache", ordinary).at_most(config.value_cache_bytes),
+            Usage::of("hot_value_cache", hot).at_most(hot_value_bytes(config)),
             Usage::of("free_buffer_bytes", self.buffers.bytes()).at_most(FREE_BYTES_MAX),
             Usage::of("expired_tokens", self.sessions.count_idle(self.context.now(), overdue)),
         ]

@@ -199,8 +199,14 @@ impl ValueLog {
 
     /// Returns the memory that cached values use, in bytes.
     pub fn cached_bytes(&self) -> usize {
+        let (ordinary, hot) = self.bytes_by_cache();
+        ordinary + hot
+    }
+
+    /// Returns the memory of the ordinary value cache and that of the [hot values](Self::cache_hot_values), in bytes.
+    pub fn bytes_by_cache(&self) -> (usize, usize) {
         let hot = lock(&self.hot).bytes();
-        hot + lock(&self.cache).bytes()
+        (lock(&self.cache).bytes(), hot)
     }
 
     /// Empties the cache, unless it was used since the last call.

@@ -6,7 +6,8 @@
 //! back and verified. To Raft that is only a delayed message, and the follower sees no difference.
 //!
 //! The spool is not needed for safety. A restart forgets it, and so does a full disk or a failed read, after which the
-//! follower gets another snapshot. It holds no more than the store, because another snapshot would be cheaper.
+//! follower gets another snapshot. It stops growing at the size of the store, because another snapshot would then be cheaper,
+//! or at the limit `retained_bytes` if that is larger.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
