@@ -1,9 +1,10 @@
-//! The interface for cryptographic operations: random tokens, password hashes and signatures.
+//! The interface for cryptographic operations: random tokens, password hashes, signatures and the checksums of backups.
 //!
 //! These do not use the seed, which has only 64 bits and can be inferred from IDs. Hashing a password deliberately
 //! takes about 100 ms of CPU time. Production runs it on separate threads, and the simulator models it as elapsed time.
 
 use futures_core::future::BoxFuture;
+use sha2::Digest;
 
 #[cfg(not(madsim))]
 pub use super::real::secrets::RealSecrets;
@@ -25,4 +26,26 @@ pub trait Secrets: Send + Sync {
     fn sign(&self, message: &[u8]) -> Option<Vec<u8>>;
     /// Whether the configured key and method made this signature.
     fn has_signed(&self, message: &[u8], signature: &[u8]) -> bool;
+    /// Starts to hash a large amount of data. The default implementation is portable.
+    fn sha256(&self) -> Box<dyn Sha256> {
+        Box::new(sha2::Sha256::new())
+    }
+}
+
+/// A SHA-256 that is being computed.
+pub trait Sha256: Send {
+    /// Adds bytes to the hashed data.
+    fn append(&mut self, bytes: &[u8]);
+    /// Returns the hash.
+    fn into_hash(self: Box<Self>) -> Vec<u8>;
+}
+
+impl Sha256 for sha2::Sha256 {
+    fn append(&mut self, bytes: &[u8]) {
+        self.update(bytes);
+    }
+
+    fn into_hash(self: Box<Self>) -> Vec<u8> {
+        (*self).finalize().to_vec()
+    }
 }

@@ -10,7 +10,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use evenkeel_auth::Caller;
 use evenkeel_proto::etcdserverpb as pb;
-use sha2::{Digest, Sha256};
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
 
@@ -103,16 +102,16 @@ impl Backups {
                 () = self.context.timer(STALL_MAX) => Err(RequestError::DeadlineExceeded),
             }
         };
-        let (mut sha, mut left) = (Sha256::new(), total_bytes);
+        let (mut sha, mut left) = (self.context.env.secrets.sha256(), total_bytes);
         while let Some(mut pages) = backup.next_pages().await? {
-            sha.update(&pages);
+            sha.append(&pages);
             while !pages.is_empty() {
                 let blob = pages.split_to(pages.len().min(self.context.config.snapshot_piece_bytes));
                 left -= blob.len() as u64;
                 send(blob, left).await?;
             }
         }
-        send(sha.finalize().to_vec().into(), 0).await?;
+        send(sha.into_hash().into(), 0).await?;
         let took = self.context.now().saturating_sub(began);
         tracing::info!(total_bytes, revision, ?took, "successfully sent database snapshot to client");
         self.context.metrics.backups.inc();

@@ -3,12 +3,13 @@
 
 use std::sync::Arc;
 
+use aws_lc_rs::digest;
 use futures_core::future::BoxFuture;
 use tokio::sync::Semaphore;
 
 use super::jwt_keys::Key;
 use crate::config::auth::{AuthConfig, Tokens};
-use crate::env::secrets::{Password, Secrets};
+use crate::env::secrets::{Password, Secrets, Sha256};
 
 /// The `Secrets` of a real process.
 pub struct RealSecrets {
@@ -80,5 +81,20 @@ impl Secrets for RealSecrets {
 
     fn has_signed(&self, message: &[u8], signature: &[u8]) -> bool {
         self.key.as_ref().is_some_and(|key| key.has_signed(message, signature))
+    }
+
+    fn sha256(&self) -> Box<dyn Sha256> {
+        // Without the CPU's SHA instructions, AWS-LC is twice as fast as the portable implementation.
+        Box::new(digest::Context::new(&digest::SHA256))
+    }
+}
+
+impl Sha256 for digest::Context {
+    fn append(&mut self, bytes: &[u8]) {
+        self.update(bytes);
+    }
+
+    fn into_hash(self: Box<Self>) -> Vec<u8> {
+        (*self).finish().as_ref().to_vec()
     }
 }
