@@ -9,6 +9,7 @@
 //! contain only zeros, so a failed write or sync loses no data.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 
@@ -20,6 +21,10 @@ use crate::disk::{Disk, File, OpenMode, Pending};
 pub(crate) const SPARES_MAX: usize = 2;
 const CHUNK_BYTES_MIN: u64 = 64 << 10;
 const CHUNK_BYTES_MAX: u64 = 1 << 20;
+
+/// The contents of a chunk. The unused atomic places it in `.bss`, where it takes no memory as long as it is only read. A plain
+/// array would be stored in the executable, and would stay resident.
+static ZEROS: ([u8; CHUNK_BYTES_MAX as usize], AtomicBool) = ([0; CHUNK_BYTES_MAX as usize], AtomicBool::new(false));
 
 /// A file that has been written to its full length.
 pub(crate) struct Spare {
@@ -202,8 +207,7 @@ impl Filling {
 
     fn write(&mut self, bytes: u64) {
         if bytes > 0 {
-            static ZEROS: [u8; CHUNK_BYTES_MAX as usize] = [0; CHUNK_BYTES_MAX as usize];
-            let chunk = Bytes::from_static(&ZEROS[..bytes as usize]);
+            let chunk = Bytes::from_static(&ZEROS.0[..bytes as usize]);
             self.pending = Some((self.file.write_at_and_sync(self.filled, chunk), bytes));
             self.filled += bytes;
         }
