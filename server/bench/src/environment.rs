@@ -10,7 +10,8 @@ use crate::options::Options;
 /// Returns one sentence. Fails if a server binary cannot be run.
 pub fn describe(options: &Options) -> Result<String, Error> {
     std::fs::create_dir_all(&options.data)?;
-    let commit = last_line("git", ["describe", "--always", "--dirty", "--exclude=*"]);
+    // The binary may have been built from another commit than the one that is checked out.
+    let commit = version(&options.evenkeel, "Git SHA")?;
     let mut versions = format!("Evenkeel {} (commit {commit})", version(&options.evenkeel, "Evenkeel Version")?);
     if let Some(etcd) = options.etcd() {
         versions += &format!(" and etcd {}", version(etcd, "etcd Version")?);

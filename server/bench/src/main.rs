@@ -26,6 +26,7 @@ mod objects;
 mod options;
 mod page;
 mod probe;
+mod regressions;
 mod results;
 mod scale;
 mod suite;

@@ -37,7 +37,7 @@ pub struct Options {
     /// The etcd binary to compare with, or `none`. etcdctl and etcdutl must be in the same directory
     #[arg(long, alias = "reference", value_name = "PROGRAM")]
     etcd: Option<PathBuf>,
-    /// Another Evenkeel binary to compare with, such as an earlier build
+    /// Another Evenkeel binary to compare with, such as an earlier build. Results that are more than 10% worse are listed
     #[arg(long, alias = "before", value_name = "PROGRAM")]
     baseline: Option<PathBuf>,
     /// A scratch directory. Its subdirectory `data` is deleted and used for the servers' data and logs
@@ -159,6 +159,9 @@ fn gibibytes(text: &str) -> Result<f64, &'static str> {
     text.parse().ok().filter(|size| (0.2..=1e4).contains(size)).ok_or("expected a size from 0.2 to 10000 GiB")
 }
 
+/// The name of the server of `--baseline` in all tables.
+pub const BASELINE: &str = "Baseline";
+
 impl Options {
     /// Rejects combinations of options that cannot work.
     pub fn validate(&self) -> Result<(), &'static str> {
@@ -200,7 +203,7 @@ impl Options {
     /// Returns Evenkeel, followed by etcd and the baseline if they were given.
     pub fn servers(&self) -> Vec<Server<'_>> {
         let programs =
-            [("Evenkeel", Some(&*self.evenkeel)), ("etcd", self.etcd()), ("Baseline", self.baseline.as_deref())];
+            [("Evenkeel", Some(&*self.evenkeel)), ("etcd", self.etcd()), (BASELINE, self.baseline.as_deref())];
         let server =
             |(name, program): (_, Option<_>)| Some(Server { name, program: program?, is_etcd: name == "etcd" });
         programs.into_iter().filter_map(server).collect()

@@ -1,6 +1,8 @@
 //! Collects the samples of several servers over several rounds, and formats their medians as Markdown tables.
 
 use crate::measure::Sample;
+use crate::options::BASELINE;
+use crate::regressions::{self, Comparison};
 
 /// A table with one number for each row and server.
 #[derive(Clone, Copy)]
@@ -119,6 +121,31 @@ impl Results {
         table
     }
 
+    /// Compares all results with those of the baseline. Returns `None` if there is nothing to compare.
+    pub fn regressions(&self) -> Option<String> {
+        let baseline = self.servers.iter().position(|server| *server == BASELINE)?;
+        let mut all = Vec::new();
+        for (label, samples) in self.requests.0.iter().chain(&self.watches.0) {
+            let mut compare = |column: &str, cost: fn(&Sample) -> f64| {
+                all.push(Comparison::new(format!("{label}: {column}"), &samples[0], &samples[baseline], cost));
+            };
+            compare("throughput", |sample| sample.operations_per_second.recip());
+            compare("p50", |sample| sample.p50_millis);
+            compare("p99", |sample| sample.p99_millis);
+            compare("CPU time", |sample| sample.cpu_micros);
+        }
+        for (label, values) in self.memory.0.iter().chain(&self.large_store.0) {
+            all.push(Comparison::new(label.clone(), &values[0], &values[baseline], |value| *value));
+        }
+        for (label, values) in &self.objects.0 {
+            all.push(Comparison::new(label.clone(), &values[0], &values[baseline], |(goal, value)| match goal {
+                Goal::Higher(_) => value.recip(),
+                Goal::Lower(_) => *value,
+            }));
+        }
+        (!all.is_empty()).then(|| regressions::report(&all))
+    }
+
     fn sample_table(&self, rows: &Rows<Sample>, rate: &str, unit: &str) -> String {
         let Some((_, first)) = rows.0.first() else { return String::new() };
         let has_events = first.iter().flatten().any(|sample| sample.events_per_response.is_some());
@@ -158,7 +185,7 @@ impl Results {
     }
 }
 
-fn median(values: &[f64]) -> f64 {
+pub fn median(values: &[f64]) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
     sorted[(sorted.len() - 1) / 2].midpoint(sorted[sorted.len() / 2])

@@ -112,6 +112,7 @@ pub async fn run_parts(options: &Options, parts: &[Part], environment: &str) -> 
     }
     // Publish these results now, so that a failure of the next part does not lose them.
     publish(options, &sections)?;
+    print!("{}", results.regressions().unwrap_or_default());
     if parts.contains(&Part::Nodes) {
         publish(options, &[("nodes", nodes::run(options, environment).await?)])?;
     }
@@ -139,6 +140,7 @@ pub async fn run_operations(options: &Options) -> Result<(), Error> {
     })
     .await?;
     print(&results.sections(&describe_settings(options, options.duration(), &results)));
+    print!("{}", results.regressions().unwrap_or_default());
     Ok(())
 }
 
