@@ -1,6 +1,7 @@
 //! Small concurrency and scheduling helpers that know nothing about a member.
 
 pub mod blocking_drop;
+pub(crate) mod duty_cycle;
 pub mod lock;
 pub mod poll_on_wake;
 pub(crate) mod random;

@@ -3,9 +3,13 @@
 //!
 //! Each hash is computed in the background from a pinned copy of the key index. The index has every value's checksum,
 //! so no values are read and the WAL can shrink in the meantime. The cache is not part of the replicated state.
+//!
+//! Hashing a large store takes seconds, so it pauses regularly to leave the CPU to requests. It stops pausing while a request
+//! waits for the hash, or while a later compaction is being hashed.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use evenkeel_mvcc::{ByRevision, Revision, Store};
 use tokio::sync::watch;
@@ -13,6 +17,7 @@ use tokio::sync::watch;
 use super::{HashKv, Hasher, VERSIONS_PER_TURN, counts};
 use crate::env::block_in_place;
 use crate::member::Context;
+use crate::util::duty_cycle::DutyCycle;
 
 /// The number of compactions to cache, as in etcd.
 const COMPACTIONS_MAX: usize = 10;
@@ -23,6 +28,8 @@ const UNFINISHED_MAX: usize = 2;
 const SLICES_MAX: usize = 16;
 /// An index with at most this many versions is scanned only once.
 const SLICE_VERSIONS_MIN: usize = 1 << 16;
+/// The limit for the total of one hash's pauses, because its copy of the key index takes memory.
+const DELAY_MAX: Duration = Duration::from_secs(30);
 
 type Compactions = VecDeque<(Revision, watch::Receiver<Option<HashKv>>)>;
 
@@ -42,12 +49,15 @@ impl CompactionHashCache {
             all.pop_front();
         }
         let ((found, hash), context) = (watch::channel(None), context.clone());
+        let previous = all.back().map(|(_, hash)| hash.clone());
         all.push_back((revision, hash));
         tokio::spawn(async move {
+            // The cache has one receiver. Each further one belongs to a waiting request or to the next compaction's task.
+            let (_previous, is_urgent) = (previous, || 1 < found.receiver_count());
             tokio::select! {
                 biased;
                 () = found.closed() => {}
-                hash = of_compaction(&before, revision) => { found.send_replace(Some(hash)); }
+                hash = of_compaction(&context, &before, revision, is_urgent) => { found.send_replace(Some(hash)); }
             }
             block_in_place(&*context.env.clock, SLICE_VERSIONS_MIN < before.version_count() as usize, || drop(before));
         });
@@ -69,17 +79,21 @@ impl CompactionHashCache {
     }
 }
 
-async fn of_compaction(before: &Store, revision: Revision) -> HashKv {
-    let mut hasher = Hasher::new();
+async fn of_compaction(context: &Context, before: &Store, revision: Revision, is_urgent: impl Fn() -> bool) -> HashKv {
+    let (mut hasher, mut cycle) = (Hasher::new(), DutyCycle::new(DELAY_MAX));
     let mut versions = ByRevision::new(revision, SLICE_VERSIONS_MIN.max(before.version_count() as usize / SLICES_MAX));
     while !versions.is_done() {
+        let began = context.now();
         versions.scan(before, VERSIONS_PER_TURN);
         let some = std::iter::from_fn(|| versions.take()).take(VERSIONS_PER_TURN);
         // In etcd's compaction the set of live versions is never empty: it has at least the tombstones of that
         // revision.
         some.filter(|version| counts(before, version, revision, false)).for_each(|version| hasher.unread(&version));
         if !versions.is_done() {
-            tokio::task::yield_now().await;
+            match cycle.pause_after(context.since(began)) {
+                Some(pause) if !is_urgent() => context.timer(pause).await,
+                _ => tokio::task::yield_now().await,
+            }
         }
     }
     HashKv { hash: hasher.crc, compacted: before.compacted(), revision }
