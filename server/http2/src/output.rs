@@ -1,5 +1,12 @@
 //! The output buffer, which collects outgoing frames for a single write. Bytes never change after they have been
 //! returned to the connection's owner.
+//!
+//! Large payloads are *shared*: the buffer refers to them instead of copying them, so that a vectored write can send them from
+//! where they are. A reference keeps its whole allocation alive, so they are copied after all if the write has to wait.
+
+use std::collections::VecDeque;
+
+use bytes::{Buf, Bytes};
 
 use crate::ErrorCode;
 use crate::frame::{CONNECTION, FrameHeader, HEAD_BYTES, PAYLOAD_BYTES, PREFACE, StreamId, flag, kind};
@@ -8,15 +15,20 @@ use crate::limits::IDLE_BUFFER_BYTES;
 
 /// DATA frames are added until the buffer reaches this size. Other frames are always added.
 const FULL_BYTES: usize = 256 << 10;
+/// Copying a smaller payload costs less than a reference to it.
+const SHARED_BYTES_MIN: usize = 8 << 10;
 
 #[derive(Default)]
 pub(crate) struct Output {
     bytes: Vec<u8>,
     /// The bytes before this offset have been sent.
     start: usize,
-    /// The offset and header of the last DATA frame, until the owner sees it. More data of the same stream may be
-    /// appended to that frame.
-    growing: Option<(usize, FrameHeader)>,
+    /// The shared payloads, each with the offset in `bytes` before which it is sent.
+    shared: VecDeque<(usize, Bytes)>,
+    shared_len: usize,
+    /// The start and end in `bytes` and the header of the last DATA frame, until the owner sees it. More data of the same
+    /// stream may be appended to that frame.
+    growing: Option<(usize, usize, FrameHeader)>,
     /// The maximum length since the last trim.
     peak: usize,
     pub encoder: Encoder,
@@ -24,24 +36,57 @@ pub(crate) struct Output {
 
 impl Output {
     pub fn len(&self) -> usize {
-        self.bytes.len() - self.start
+        self.bytes.len() - self.start + self.shared_len
     }
 
     pub fn room(&self) -> usize {
         FULL_BYTES.saturating_sub(self.len())
     }
 
+    /// Returns the unsent bytes as one slice, which ends all sharing.
     pub fn show(&mut self) -> &[u8] {
         self.growing = None;
+        if let Some(&(first, _)) = self.shared.front() {
+            let (own, mut done) = (self.bytes[first..].to_vec(), 0);
+            self.bytes.truncate(first);
+            self.bytes.reserve(own.len() + std::mem::take(&mut self.shared_len));
+            for (at, payload) in self.shared.drain(..) {
+                self.bytes.extend_from_slice(&own[done..at - first]);
+                self.bytes.extend_from_slice(&payload);
+                done = at - first;
+            }
+            self.bytes.extend_from_slice(&own[done..]);
+        }
         &self.bytes[self.start..]
     }
 
-    pub fn sent(&mut self, bytes: usize) {
+    /// Returns the unsent bytes as slices that are not empty.
+    pub fn slices(&mut self) -> impl Iterator<Item = &[u8]> {
+        self.growing = None;
+        let (bytes, mut done) = (&self.bytes, self.start);
+        let shared = self.shared.iter().map(|(at, payload)| (*at, &payload[..])).chain([(bytes.len(), &[][..])]);
+        let slices = shared.flat_map(move |(at, payload)| [&bytes[std::mem::replace(&mut done, at)..at], payload]);
+        slices.filter(|slice| !slice.is_empty())
+    }
+
+    pub fn is_sharing(&self) -> bool {
+        0 < self.shared_len
+    }
+
+    pub fn sent(&mut self, mut bytes: usize) {
         assert!(bytes <= self.len(), "{bytes} bytes sent of {}", self.len());
         self.peak = self.peak.max(self.bytes.len());
         self.growing = None;
+        while let Some((at, payload)) = self.shared.front_mut().filter(|(at, _)| *at < self.start + bytes) {
+            bytes -= *at - std::mem::replace(&mut self.start, *at);
+            let taken = bytes.min(payload.len());
+            payload.advance(taken);
+            (bytes, self.shared_len) = (bytes - taken, self.shared_len - taken);
+            self.shared.pop_front_if(|(_, payload)| payload.is_empty());
+        }
         self.start += bytes;
-        if self.len() <= self.start {
+        if self.bytes.len() <= 2 * self.start {
+            self.shared.iter_mut().for_each(|(at, _)| *at -= self.start);
             self.bytes.drain(..std::mem::take(&mut self.start));
         }
     }
@@ -86,19 +131,30 @@ impl Output {
         self.frame(kind::GOAWAY, 0, CONNECTION, &payload);
     }
 
-    pub fn data(&mut self, stream: StreamId, mut data: &[u8], end: bool) {
+    /// Adds data to a stream. `owner` is the buffer that contains it, if that may be shared.
+    pub fn data(&mut self, stream: StreamId, mut data: &[u8], owner: Option<&Bytes>, end: bool) {
         loop {
-            let can_grow = |(at, head): &(usize, FrameHeader)| {
-                head.stream == stream && head.len < PAYLOAD_BYTES && at + HEAD_BYTES + head.len == self.bytes.len()
+            let (at, mut head) = match self.growing {
+                Some((at, last, head))
+                    if head.stream == stream && head.len < PAYLOAD_BYTES && last == self.bytes.len() =>
+                {
+                    (at, head)
+                }
+                _ => self.begin(kind::DATA, stream),
             };
-            let (at, mut head) = self.growing.filter(can_grow).unwrap_or_else(|| self.begin(kind::DATA, stream));
             let piece;
             (piece, data) = data.split_at(data.len().min(PAYLOAD_BYTES - head.len));
-            self.bytes.extend_from_slice(piece);
+            match owner.filter(|_| SHARED_BYTES_MIN <= piece.len()) {
+                Some(owner) => {
+                    self.shared.push_back((self.bytes.len(), owner.slice_ref(piece)));
+                    self.shared_len += piece.len();
+                }
+                None => self.bytes.extend_from_slice(piece),
+            }
             head.len += piece.len();
             head.flags = if end && data.is_empty() { flag::END_STREAM } else { 0 };
             self.bytes[at..at + HEAD_BYTES].copy_from_slice(&head.bytes());
-            self.growing = Some((at, head));
+            self.growing = Some((at, self.bytes.len(), head));
             if data.is_empty() {
                 return;
             }

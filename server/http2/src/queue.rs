@@ -50,20 +50,23 @@ impl Queue {
         }
     }
 
-    /// Removes the first `bytes` bytes and passes them to `to` in chunks.
-    pub fn take(&mut self, mut bytes: usize, mut to: impl FnMut(&[u8])) {
+    /// Removes the first `bytes` bytes and passes them to `to` in chunks, each with its buffer if that may be shared.
+    pub fn take(&mut self, mut bytes: usize, mut to: impl FnMut(&[u8], Option<&Bytes>)) {
         self.len -= bytes;
         while let Some(piece) = self.pieces.pop_front_if(|piece| piece.len() <= bytes) {
-            to(&piece);
+            to(&piece, Some(&piece));
             bytes -= piece.len();
         }
-        if 0 < bytes {
-            let next: &mut dyn Buf = match self.pieces.front_mut() {
-                Some(piece) => piece,
-                None => &mut self.tail,
-            };
-            to(&next.chunk()[..bytes]);
-            next.advance(bytes);
+        match self.pieces.front_mut() {
+            _ if bytes == 0 => {}
+            Some(piece) => {
+                to(&piece[..bytes], Some(piece));
+                piece.advance(bytes);
+            }
+            None => {
+                to(&self.tail[..bytes], None);
+                self.tail.advance(bytes);
+            }
         }
     }
 }

@@ -123,7 +123,7 @@ impl Connection {
 
     /// Sends a chunk of a body. Data that does not fit into the flow-control windows or the output buffer is queued.
     pub fn send_data(&mut self, stream: StreamId, mut data: Bytes, end: bool) {
-        if let Some((written, queue)) = self.write_at_once(stream, &data, end) {
+        if let Some((written, queue)) = self.write_at_once(stream, &data, Some(&data), end) {
             data.advance(written);
             queue.push(data);
         }
@@ -132,14 +132,20 @@ impl Connection {
     /// Like [`Connection::send_data`], but allocates only for data that must be queued. Consecutive chunks share a
     /// frame.
     pub fn send_slice(&mut self, stream: StreamId, data: &[u8]) {
-        if let Some((written, queue)) = self.write_at_once(stream, data, false) {
+        if let Some((written, queue)) = self.write_at_once(stream, data, None, false) {
             queue.push_slice(&data[written..]);
         }
     }
 
     /// Writes as much as possible to the output. If data remains, returns the number of bytes written and the queue to
     /// which the caller must add the remainder.
-    fn write_at_once(&mut self, id: StreamId, data: &[u8], end: bool) -> Option<(usize, &mut Queue)> {
+    fn write_at_once(
+        &mut self,
+        id: StreamId,
+        data: &[u8],
+        owner: Option<&Bytes>,
+        end: bool,
+    ) -> Option<(usize, &mut Queue)> {
         let stream = self.streams.get_mut(id).filter(|stream| !stream.is_ended)?;
         stream.is_ended = end;
         let (initial, mut written) = (self.peer.stream_window, 0);
@@ -149,7 +155,7 @@ impl Connection {
             }
             let is_all = written == data.len();
             if 0 < written || is_all && end {
-                self.output.data(id, &data[..written], is_all && end);
+                self.output.data(id, &data[..written], owner, is_all && end);
                 self.floods.note_traffic(written);
                 self.timers.note_progress();
             }
@@ -171,7 +177,7 @@ impl Connection {
         let mut queue = stream.queue.take().expect("only streams with a queue are scheduled");
         let bytes = self.flow.spend(stream, self.peer.stream_window, queue.len().min(PAYLOAD_BYTES));
         if 0 < bytes {
-            queue.take(bytes, |piece| self.output.data(id, piece, false));
+            queue.take(bytes, |piece, owner| self.output.data(id, piece, owner, false));
             self.flow.queued -= bytes;
             self.floods.note_traffic(bytes);
             self.timers.note_progress();
@@ -186,7 +192,7 @@ impl Connection {
                     let fields: Vec<_> = trailers.iter().map(|(name, value)| (&name[..], &value[..])).collect();
                     self.output.headers(id, &fields, true);
                 }
-                None => self.output.data(id, &[], true),
+                None => self.output.data(id, &[], None, true),
             }
             self.end_has_left(id);
         }
@@ -269,13 +275,26 @@ impl Connection {
 
     /// Fills the output buffer from the stream queues, and returns the bytes to write to the socket.
     pub fn output(&mut self) -> &[u8] {
+        self.fill_output();
+        self.output.show()
+    }
+
+    /// Returns the bytes of [`Connection::output`] as slices for a vectored write, or `None` if that would save no copy.
+    ///
+    /// The slices refer to the buffers that were passed to [`Connection::send_data`], even if their streams count as
+    /// drained. Call [`Connection::output`] before you wait for the socket, so that these buffers are released.
+    pub fn vectored_output(&mut self) -> Option<impl Iterator<Item = &[u8]>> {
+        self.fill_output();
+        self.output.is_sharing().then(|| self.output.slices())
+    }
+
+    fn fill_output(&mut self) {
         while 0 < self.output.room()
             && 0 < self.flow.window
             && let Some(stream) = self.flow.next_turn(self.peer.stream_window)
         {
             self.take_turn(stream);
         }
-        self.output.show()
     }
 
     /// Reports that the first `bytes` bytes of the output were written.

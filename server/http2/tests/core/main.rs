@@ -7,4 +7,5 @@ mod grpc;
 mod other_end;
 mod passive;
 mod scripts;
+mod vectored;
 mod wire;

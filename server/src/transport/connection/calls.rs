@@ -260,10 +260,11 @@ impl Calls {
     }
 
     /// Records that the socket accepted `bytes`, and returns whether the output is now empty. `input_bytes` is the
-    /// memory that the connection's loop holds.
-    pub(super) fn sent(&mut self, bytes: usize, input_bytes: usize) -> bool {
+    /// memory that the connection's loop holds. After the last write of a turn, the output refers to no response's buffer,
+    /// because the reservations of those buffers may have ended.
+    pub(super) fn sent(&mut self, bytes: usize, input_bytes: usize, is_last: bool) -> bool {
         self.http2.sent(bytes);
-        let is_all = self.http2.output().is_empty();
+        let is_all = (is_last || self.http2.vectored_output().is_none()) && self.http2.output().is_empty();
         self.pulled_bytes = if is_all { 0 } else { self.pulled_bytes.saturating_sub(bytes) };
         while let Some(stream) = self.http2.next_drained() {
             self.forget_unsent(stream);

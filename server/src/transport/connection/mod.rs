@@ -23,6 +23,7 @@ mod unsent;
 mod window;
 
 use std::future::poll_fn;
+use std::io::IoSlice;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -209,30 +210,35 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> Serving<Io> {
     fn write_all_possible(&mut self, cx: &mut Context<'_>) -> Result<bool, End> {
         let mut total = 0;
         loop {
-            let Some(written) = self.write(cx)? else { return Ok(false) };
+            let written = self.write(cx)?;
             total += written;
-            if WRITE_BYTES <= total || self.listener.is_overloaded() {
-                return Ok(true);
+            let is_last = written == 0 || WRITE_BYTES <= total || self.listener.is_overloaded();
+            if self.calls.sent(written, CONNECTION_BYTES + self.input.capacity(), is_last) {
+                let has_failed = matches!(Pin::new(&mut self.io).poll_flush(cx), Poll::Ready(Err(_)));
+                return if has_failed { Err(End::Lost) } else { Ok(false) };
+            }
+            if is_last {
+                return Ok(0 < written);
             }
         }
     }
 
-    /// Writes once. Returns the number of bytes if output remains and the socket may accept more.
-    fn write(&mut self, cx: &mut Context<'_>) -> Result<Option<usize>, End> {
-        let output = self.calls.http2.output();
-        let written = match output.is_empty() {
-            true => 0,
-            false => match Pin::new(&mut self.io).poll_write(cx, output) {
-                Poll::Pending => 0,
-                Poll::Ready(Ok(0) | Err(_)) => return Err(End::Lost),
-                Poll::Ready(Ok(bytes)) => bytes,
+    /// Writes once, and returns the number of bytes that the socket has accepted.
+    fn write(&mut self, cx: &mut Context<'_>) -> Result<usize, End> {
+        let (http2, io) = (&mut self.calls.http2, Pin::new(&mut self.io));
+        let slices = http2.vectored_output().filter(|_| io.is_write_vectored());
+        let outcome = match slices.map(|slices| Vec::from_iter(slices.map(IoSlice::new))) {
+            Some(slices) => io.poll_write_vectored(cx, &slices),
+            None => match http2.output() {
+                [] => return Ok(0),
+                output => io.poll_write(cx, output),
             },
         };
-        let is_all = self.calls.sent(written, CONNECTION_BYTES + self.input.capacity());
-        if is_all && matches!(Pin::new(&mut self.io).poll_flush(cx), Poll::Ready(Err(_))) {
-            return Err(End::Lost);
+        match outcome {
+            Poll::Pending => Ok(0),
+            Poll::Ready(Ok(0) | Err(_)) => Err(End::Lost),
+            Poll::Ready(Ok(bytes)) => Ok(bytes),
         }
-        Ok((0 < written && !is_all).then_some(written))
     }
 
     fn poll_timer(&mut self, cx: &mut Context<'_>, now: Duration) -> Poll<()> {
