@@ -46,6 +46,8 @@ const CACHED_MISSES_MAX: usize = 16;
 /// The maximum number of rows and of bytes to copy while holding the value cache's lock.
 const ROWS_PER_LOOK: usize = 32;
 const BYTES_PER_LOOK: usize = 64 << 10;
+/// Large values are looked up together until they reach this size.
+const LARGE_BYTES_PER_LOOK: usize = 256 << 10;
 /// The number of CPU cache lines to prefetch for each value. The hardware prefetcher loads the rest.
 const LINES_AHEAD: usize = 8;
 const LINE_BYTES: usize = 64;
@@ -196,18 +198,35 @@ fn append_from_memory(field: u8, rows: &[Row<&Key>], out: &mut Vec<u8>, shared: 
 
 /// Appends rows with large values. A value that needs the disk leaves a gap, and all gaps are filled at the end.
 async fn append_large(field: u8, rows: &[Row<&Key>], out: &mut Vec<u8>, shared: &Shared) -> Result<(), RequestError> {
-    let (mut gaps, mut turn_start) = (Vec::new(), out.len());
-    for row in rows {
+    let (mut gaps, mut turn_start, mut rest) = (Vec::new(), out.len(), rows);
+    while !rest.is_empty() && gaps.len() < MISSES_MAX {
         if LARGE_BYTES_PER_TURN <= out.len() - turn_start {
             tokio::task::yield_now().await;
             turn_start = out.len();
         }
-        begin_row(field, row, out);
-        if MISSES_MAX <= gaps.len() || !shared.values().log().append_if_cached(wanted(&row.value), out) {
-            let gap = out.len()..out.len() + row.value.len as usize;
-            out.resize(gap.end, 0);
-            gaps.push((row, gap));
+        let (mut values, mut bytes) = (Vec::with_capacity(ROWS_PER_LOOK), 0);
+        for row in rest.iter().take(ROWS_PER_LOOK.min(MISSES_MAX - gaps.len())) {
+            values.push(wanted(&row.value));
+            bytes += row.value.len as usize;
+            if LARGE_BYTES_PER_LOOK <= bytes {
+                break;
+            }
         }
+        let batch = rest.split_off(..values.len()).expect("the values are those of the first rows");
+        fetch(batch.iter().map(|row| &row.key[..]));
+        let mut lease = 0;
+        let missed = shared.values().log().append_cached(&values, out, |next, out| {
+            number(LEASE, std::mem::replace(&mut lease, batch[next].lease.0), out);
+            begin_row(field, &batch[next], out);
+        });
+        number(LEASE, lease, out);
+        gaps.extend(missed.into_iter().map(|(position, gap)| (&batch[position], gap)));
+    }
+    for row in rest {
+        begin_row(field, row, out);
+        let gap = out.len()..out.len() + row.value.len as usize;
+        out.resize(gap.end, 0);
+        gaps.push((row, gap));
         number(LEASE, row.lease.0, out);
     }
     if gaps.is_empty() {

@@ -19,6 +19,7 @@ use crate::cache::{Cache, HotValues};
 use crate::disk::{Disk, File};
 use crate::wal::{LogStart, segment};
 
+mod direct;
 mod reads;
 
 #[doc(hidden)]
@@ -192,7 +193,7 @@ impl ValueLog {
         lock(&self.cache).written((segment, offset), value);
     }
 
-    /// Sets aside up to `bytes` for the values that [`Self::append_if_cached`] reads repeatedly. The default is 0.
+    /// Sets aside up to `bytes` for the values that [`Self::append_cached`] reads repeatedly. The default is 0.
     pub fn cache_hot_values(&self, bytes: usize) {
         *lock(&self.hot) = HotValues::new(bytes);
     }

@@ -66,7 +66,7 @@ struct Run {
     values: Range<usize>,
 }
 
-fn range_of(place: ValueLocation) -> Range<u64> {
+pub(super) fn range_of(place: ValueLocation) -> Range<u64> {
     let start = u64::from(place.offset);
     start..start + u64::from(place.len)
 }
@@ -175,39 +175,6 @@ impl ValueLog {
     /// Reads values and verifies their checksums. The results are in the order of `wanted`.
     pub async fn read(&self, wanted: &[ValueRequest], purpose: Purpose) -> Vec<Result<Bytes, ValueError>> {
         self.gather(wanted, purpose).await.into_values()
-    }
-
-    /// Appends a value to `out` if it is in this cache or in the page cache, and its checksum matches. Otherwise it
-    /// returns false and leaves `out` unchanged; [`Self::read`] then reads the value or reports why that is impossible.
-    ///
-    /// This costs a system call for each value, but no allocation and no copy, so it suits large values. Those that
-    /// are read repeatedly are cached.
-    pub fn append_if_cached(&self, ValueRequest { place, crc }: ValueRequest, out: &mut Vec<u8>) -> bool {
-        let key = (place.segment, place.offset);
-        let hot = lock(&self.hot).get(key).filter(|value| value.len() == place.len as usize);
-        if let Some(value) = hot.or_else(|| self.in_memory().get(place).cloned()) {
-            out.extend_from_slice(&value);
-            return true;
-        }
-        let file = {
-            let mut segments = lock(&self.segments);
-            let entry = segments.get(&place.segment).filter(|entry| range_of(place).end <= u64::from(entry.used));
-            let Some(file) = entry.and_then(|entry| entry.file.clone()) else { return false };
-            self.used_now(&mut segments, place.segment);
-            file
-        };
-        let start = out.len();
-        out.resize(start + place.len as usize, 0);
-        // A segment that was freed during the read may have been overwritten.
-        let is_valid = file.read_cached(place.offset.into(), &mut out[start..])
-            && value_crc(&out[start..]) == crc
-            && lock(&self.segments).contains_key(&place.segment);
-        if is_valid {
-            lock(&self.hot).offer(key, &out[start..]);
-        } else {
-            out.truncate(start);
-        }
-        is_valid
     }
 
     /// Lets the disk start to read values that will be requested soon.

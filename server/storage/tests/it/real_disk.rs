@@ -86,30 +86,36 @@ fn supports_cached_reads(dir: &tempfile::TempDir) -> bool {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn a_direct_read_appends_the_right_value_or_nothing() {
+fn a_direct_read_appends_the_right_value_or_reports_a_gap() {
     let dir = tempfile::tempdir().unwrap();
     run(async {
         let (mut wal, entries) = (Wal::create(open(&dir), options(64 << 10)).await.unwrap(), [entry(1, 1, 4_000, 0)]);
         let place = wal.commit(Batch { entries: &entries, ..Batch::default() }).await.unwrap().places[0];
         let right = ValueRequest { place, crc: value_crc(payload(&entries[0])) };
-        let appended = |wanted| {
-            let mut out = b"head".to_vec();
-            (wal.values().append_if_cached(wanted, &mut out), out)
-        };
         let elsewhere = |segment, offset| ValueRequest {
             place: evenkeel_storage::ValueLocation { segment, offset, ..place },
             ..right
         };
-        let wrong = [
+        let wanted = [
             ValueRequest { crc: right.crc ^ 1, ..right },
             elsewhere(place.segment, place.offset + 1),
             elsewhere(place.segment, u32::MAX),
             elsewhere(place.segment + 9, place.offset),
+            right,
         ];
-        assert_eq!(wrong.map(appended), [(); 4].map(|()| (false, b"head".to_vec())));
+        let (began, is_supported, len) =
+            (std::time::Instant::now(), supports_cached_reads(&dir), place.len as usize + 1);
         // An attempt can fail while the disk is busy with the next segment, or if the page has been evicted.
-        let (began, is_supported) = (std::time::Instant::now(), supports_cached_reads(&dir));
-        while is_supported && appended(right) != (true, [&b"head"[..], payload(&entries[0])].concat()) {
+        loop {
+            let mut out = Vec::new();
+            let gaps = wal.values().append_cached(&wanted, &mut out, |number, out| out.push(number as u8));
+            assert_eq!(gaps[..4], [0, 1, 2, 3].map(|number| (number, number * len + 1..(number + 1) * len)));
+            assert_eq!(Vec::from_iter(out.iter().step_by(len).copied()), [0, 1, 2, 3, 4]);
+            if gaps.len() == 4 {
+                break assert_eq!(&out[4 * len + 1..], payload(&entries[0]));
+            } else if !is_supported {
+                break;
+            }
             assert!(began.elapsed().as_secs() < 30, "the value is never read from the page cache");
             wal.values().read(&[right], Purpose::Verify).await.pop().unwrap().unwrap();
         }

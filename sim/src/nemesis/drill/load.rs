@@ -6,7 +6,7 @@ use std::time::Duration;
 use evenkeel::config::CompactionRetention;
 use evenkeel::config::capacity::Capacity;
 use evenkeel_client::raw::Call;
-use evenkeel_client::{GetOptions, SortOrder, SortTarget, Txn, TxnOp};
+use evenkeel_client::{GetOptions, PutOptions, SortOrder, SortTarget, Txn, TxnOp};
 use evenkeel_proto::etcdserverpb as pb;
 use futures_util::future::try_join_all;
 
@@ -257,11 +257,16 @@ pub async fn repeated_ranges(side: &SideCluster<'_>) -> Result<(), String> {
     let (client, size) = (&cluster.client(0), 3_000 + side.below("size", 5_000));
     let (cluster, keys) = (&cluster, 3 * HOT_BYTES / size);
     let all = |round: u64| BTreeMap::from_iter((0..keys).map(|n| (key(n), vec![(round + n) as u8; size as usize])));
-    let write = |round| try_join_all(all(round).into_iter().map(|(key, value)| client.put(key, value, None)));
+    // A row's lease follows its value in the response, also where a batch of values ends.
+    let leases = [client.lease_grant(1_000, None).await.must_succeed("`lease grant`")?.id(), 0, 0];
+    let all = |round| all(round).into_iter().zip(leases.into_iter().cycle());
+    let put = |((key, value), lease)| client.put(key, value, Some(PutOptions::new().with_lease(lease)));
+    let write = |round| try_join_all(all(round).map(put));
     let read = |round| async move {
         let found = client.get("", Some(GetOptions::new().with_all_keys())).await.must_succeed("a range")?;
-        let is_right = found.kvs().iter().map(|kv| kv.value().to_vec()).eq(all(round).into_values());
-        require_equal("whether a range has the newest values", is_right, true)?;
+        let expected = all(round).map(|((_, value), lease)| (value, lease));
+        let is_right = found.kvs().iter().map(|kv| (kv.value().to_vec(), kv.lease())).eq(expected);
+        require_equal("whether a range has the newest values and leases", is_right, true)?;
         cluster.metric(0, "evenkeel_memory_bytes{part=\"values\"")
     };
     write(0).await.must_succeed("a put")?;

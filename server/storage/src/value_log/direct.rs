@@ -1,0 +1,89 @@
+//! Copies values from the value caches or the page cache directly into a response.
+//!
+//! This costs a system call for each value in the page cache, but no allocation and no further copy, so it suits large
+//! values. All readers share the locks of the caches and of the segments, so each is taken for many values at once.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::reads::range_of;
+use super::{ValueLog, ValueRequest, lock, value_crc};
+use crate::disk::File;
+
+/// Where a value can be found without waiting for the disk.
+enum Source {
+    Memory(Bytes),
+    File(Arc<dyn File>),
+}
+
+impl ValueLog {
+    /// Appends the values to `out`, and calls `before` with each value's position in `wanted` to append what precedes it.
+    /// Values that are read repeatedly are cached.
+    ///
+    /// Returns the position and the range in `out` of each value that needs the disk or has a wrong checksum. The caller
+    /// must overwrite these gaps. [`Self::read`] reads such a value or reports why that is impossible.
+    #[must_use]
+    pub fn append_cached(
+        &self,
+        wanted: &[ValueRequest],
+        out: &mut Vec<u8>,
+        mut before: impl FnMut(usize, &mut Vec<u8>),
+    ) -> Vec<(usize, Range<usize>)> {
+        let (sources, mut gaps, mut read) = (self.sources(wanted), Vec::new(), Vec::with_capacity(wanted.len()));
+        for (number, (ValueRequest { place, crc }, source)) in wanted.iter().zip(&sources).enumerate() {
+            before(number, out);
+            if let Some(Source::Memory(value)) = source {
+                out.extend_from_slice(value);
+                continue;
+            }
+            let range = out.len()..out.len() + place.len as usize;
+            out.resize(range.end, 0);
+            let value = &mut out[range.clone()];
+            match source {
+                Some(Source::File(file))
+                    if file.read_cached(place.offset.into(), value) && value_crc(value) == *crc =>
+                {
+                    read.push((number, range));
+                }
+                _ => gaps.push((number, range)),
+            }
+        }
+        if !read.is_empty() {
+            // A segment that was freed during the read may have been overwritten.
+            let segments = lock(&self.segments);
+            gaps.extend(read.extract_if(.., |(number, _)| !segments.contains_key(&wanted[*number].place.segment)));
+            drop(segments);
+            let mut hot = lock(&self.hot);
+            for (number, range) in read {
+                hot.offer((wanted[number].place.segment, wanted[number].place.offset), &out[range]);
+            }
+        }
+        gaps
+    }
+
+    fn sources(&self, wanted: &[ValueRequest]) -> Vec<Option<Source>> {
+        let places = || wanted.iter().map(|value| value.place);
+        let mut sources = {
+            let mut hot = lock(&self.hot);
+            let found = places()
+                .map(|place| hot.get((place.segment, place.offset)).filter(|value| value.len() == place.len as usize));
+            Vec::from_iter(found.map(|value| value.map(Source::Memory)))
+        };
+        let memory = self.in_memory();
+        for (source, place) in sources.iter_mut().zip(places()).filter(|(source, _)| source.is_none()) {
+            *source = memory.get(place).cloned().map(Source::Memory);
+        }
+        drop(memory);
+        let mut segments = lock(&self.segments);
+        for (source, place) in sources.iter_mut().zip(places()).filter(|(source, _)| source.is_none()) {
+            let entry = segments.get(&place.segment).filter(|entry| range_of(place).end <= u64::from(entry.used));
+            if let Some(file) = entry.and_then(|entry| entry.file.clone()) {
+                self.used_now(&mut segments, place.segment);
+                *source = Some(Source::File(file));
+            }
+        }
+        sources
+    }
+}
