@@ -30,6 +30,9 @@ const TRIED_BYTES_MAX: u64 = 256 << 10;
 /// A read that takes longer than this is assumed to have missed the page cache, so other threads may help with the
 /// remaining ranges. This is also the time slice after which a job yields to the next.
 const QUICK: Duration = Duration::from_micros(200);
+/// The most that one system call writes. Linux caches a file in units (folios) as large as the writes that created it, and ext4
+/// visits all blocks of a unit for each later write to it. Large writes of zeros would thus slow down every small commit.
+const WRITE_BYTES_MAX: usize = 128 << 10;
 
 /// An open file.
 pub(super) struct RealFile {
@@ -46,6 +49,9 @@ struct Inner {
     queued: Mutex<Vec<Range<u64>>>,
     /// Notified when a queued write completes.
     written: Condvar,
+    /// The number of threads that wait for `written`. It changes only under the lock of `queued`, and saves the system call
+    /// that a notification costs even if nobody waits.
+    waiters: AtomicUsize,
 }
 
 fn overlap(one: &Range<u64>, other: &Range<u64>) -> bool {
@@ -53,6 +59,10 @@ fn overlap(one: &Range<u64>, other: &Range<u64>) -> bool {
 }
 
 impl Inner {
+    fn new(file: fs::File) -> Arc<Inner> {
+        Arc::new(Inner { file: file.into(), queued: Mutex::default(), written: Condvar::new(), waiters: 0.into() })
+    }
+
     fn queued(&self) -> MutexGuard<'_, Vec<Range<u64>>> {
         self.queued.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -62,14 +72,18 @@ impl Inner {
         if let Some(at) = queued.iter().position(|other| other == range) {
             queued.remove(at);
         }
-        self.written.notify_all();
+        if 0 < self.waiters.load(Ordering::Relaxed) {
+            self.written.notify_all();
+        }
     }
 
     /// Waits until no queued write touches `range`.
     fn settle(&self, range: &Range<u64>) {
         let mut queued = self.queued();
         while queued.iter().any(|other| overlap(other, range)) {
+            self.waiters.fetch_add(1, Ordering::Relaxed);
             queued = self.written.wait(queued).unwrap_or_else(PoisonError::into_inner);
+            self.waiters.fetch_sub(1, Ordering::Relaxed);
         }
     }
 
@@ -107,8 +121,7 @@ fn buffer(range: &Range<u64>) -> io::Result<BytesMut> {
 
 impl RealFile {
     pub(super) fn new(shared: Arc<Shared>, file: fs::File, is_independent: bool) -> RealFile {
-        let inner = Arc::new(Inner { file: file.into(), queued: Mutex::default(), written: Condvar::new() });
-        RealFile { shared, inner, is_independent }
+        RealFile { shared, inner: Inner::new(file), is_independent }
     }
 
     fn change(
@@ -130,7 +143,10 @@ impl RealFile {
 
     fn write(&self, offset: u64, data: Bytes, sync: bool) -> Pending {
         let range = offset..offset + data.len() as u64;
-        self.change(range, sync, move |file| file.write_all_at(&data, offset))
+        self.change(range, sync, move |file| {
+            let mut chunks = data.chunks(WRITE_BYTES_MAX).zip((offset..).step_by(WRITE_BYTES_MAX));
+            chunks.try_for_each(|(chunk, offset)| file.write_all_at(chunk, offset))
+        })
     }
 
     /// Reads all ranges on the caller's thread if they are few, small and in the page cache.
@@ -288,13 +304,27 @@ mod tests {
     use crate::real::RealDisk;
 
     #[test]
+    fn a_read_that_waits_for_a_queued_write_is_woken() {
+        let inner = Inner::new(tempfile::tempfile().unwrap());
+        inner.queued().push(0..9);
+        let (reader, (settled, is_settled)) = (inner.clone(), std::sync::mpsc::channel());
+        std::thread::spawn(move || {
+            reader.settle(&(8..20));
+            settled.send(())
+        });
+        assert!(is_settled.recv_timeout(Duration::from_millis(50)).is_err());
+        inner.done(&(0..9));
+        is_settled.recv_timeout(Duration::from_secs(30)).unwrap();
+    }
+
+    #[test]
     fn a_slow_read_that_is_given_up_leaves_the_queue() {
         let (dir, file) = (tempfile::tempdir().unwrap(), tempfile::tempfile().unwrap());
         let disk = RealDisk::open(dir.path(), true).unwrap();
         let (reply, awaited) = oneshot::channel();
         let reads = Reads {
             shared: disk.shared.clone(),
-            inner: Arc::new(Inner { file: file.into(), queued: Mutex::default(), written: Condvar::new() }),
+            inner: Inner::new(file),
             ranges: vec![0..0; 1_000],
             next: AtomicUsize::new(0),
             slow: AtomicBool::new(true),
