@@ -59,6 +59,17 @@ impl ByRevision {
 
     /// Scans up to `keys` more keys. Does nothing while versions are ready to be taken.
     pub fn scan(&mut self, store: &Store, keys: usize) {
+        self.scan_where(store, keys, |_, _| true)
+    }
+
+    /// Like [`scan`](Self::scan), but skips the versions that `is_wanted` rejects. Its second argument computes whether a
+    /// version's revision is the key's mod revision at the cursor's last revision.
+    pub fn scan_where(
+        &mut self,
+        store: &Store,
+        keys: usize,
+        is_wanted: impl Fn(&VersionRow<&Key>, &dyn Fn() -> bool) -> bool,
+    ) {
         self.is_sorted &= !self.slice.is_empty();
         if self.is_sorted || self.is_done() {
             return;
@@ -66,13 +77,19 @@ impl ByRevision {
         // Reserve all memory at once, because a growing vector leaves its old buffers with the allocator.
         self.slice.reserve_exact(self.slice_max.min(store.version_count() as usize).saturating_sub(self.slice.len()));
         let (from, resume) = (self.from, self.resume.take());
-        let mut walk = store.keys.scan::<[u8], _>(resume.as_deref(), Bound::Unbounded, |keys| from.main <= keys.newest);
+        let walk = store.keys.scan::<[u8], _>(resume.as_deref(), Bound::Unbounded, |keys| from.main <= keys.newest);
+        let (mut walk, last) = (walk.prefetching(|_, history| history.latest().at.main), self.end.main - 1);
         for (key, history) in walk.by_ref().take(keys) {
             for stored in history.kept(from, store.compacted) {
                 if self.below <= stored.at {
                     break;
                 }
-                self.keep(VersionRow::new(key, stored));
+                let is_current =
+                    || history.at(last).is_some_and(|now| now.version.is_live() && now.at.main == stored.at.main);
+                let row = VersionRow::with(key, stored);
+                if is_wanted(&row, &is_current) {
+                    self.keep(row.owned());
+                }
             }
         }
         self.resume = walk.next().map(|(key, _)| Key::clone(key));

@@ -64,7 +64,7 @@ impl VersionRow<&Key> {
 }
 
 impl<K> VersionRow<K> {
-    fn with(key: K, Stored { at, version }: Stored) -> VersionRow<K> {
+    pub(crate) fn with(key: K, Stored { at, version }: Stored) -> VersionRow<K> {
         VersionRow {
             key,
             main: Revision(at.main),
@@ -110,7 +110,10 @@ impl Store {
     fn kept(&self) -> impl Iterator<Item = (&Key, Stored)> {
         let of_key =
             |(key, history)| History::kept(history, At::BEFORE_ALL, self.compacted).map(move |stored| (key, stored));
-        self.keys.iter().flat_map(of_key)
+        let touch = |key: &Key, history: &History| {
+            history.latest().at.main ^ key.last().map_or(0, |byte| i64::from(key[0] ^ byte))
+        };
+        self.keys.scan::<[u8], _>(None, core::ops::Bound::Unbounded, |_| true).prefetching(touch).flat_map(of_key)
     }
 
     /// Calls `each` once for every value that [`Store::sweep`] has not freed.

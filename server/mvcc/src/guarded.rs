@@ -46,8 +46,12 @@ impl Writer<'_> {
         txn: &Guarded<'_>,
         values: &V,
     ) -> Result<Result<Response, Error>, V::Error> {
-        let live =
-            self.store.keys.get(txn.key).map(|history| history.latest()).filter(|latest| latest.version.is_live());
+        let live = self
+            .store
+            .keys
+            .get_before_write(txn.key)
+            .map(|history| history.latest())
+            .filter(|latest| latest.version.is_live());
         let succeeded = live.map_or(0, |live| live.at.main) == txn.modified;
         let response = match if succeeded { txn.success } else { txn.failure } {
             None => return Ok(Ok(Response::Txn { succeeded, responses: Vec::new() })),

@@ -19,7 +19,7 @@ use crate::release::{Release, Version};
 use crate::state::State;
 
 /// The number of records to write before yielding to other tasks.
-const RECORDS_PER_TURN: usize = 4_096;
+const RECORDS_PER_TURN: usize = 1_024;
 
 /// A state loaded from a checkpoint, with the WAL position at which replay starts.
 pub struct Loaded {

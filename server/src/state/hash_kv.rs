@@ -54,8 +54,10 @@ pub(crate) async fn hash_kv(store: &Store, revision: i64, values: &impl Fetch) -
         if some.is_empty() {
             break;
         }
-        let counting: Vec<&VersionRow> =
-            some.iter().filter(|version| counts(store, version, revision, nothing_lives)).collect();
+        let counting: Vec<&VersionRow> = some
+            .iter()
+            .filter(|version| counts(store, version, || nothing_lives || lives(store, version, revision)))
+            .collect();
         let shown: Vec<ValueRequest<'_>> = counting.iter().map(|version| shown(version)).collect();
         for (version, value) in counting.into_iter().zip(values.fetch(&shown).await?) {
             hasher.version(version, value);
@@ -67,9 +69,8 @@ pub(crate) async fn hash_kv(store: &Store, revision: i64, values: &impl Fetch) -
     Ok(HashKv { hash: hasher.crc, compacted, revision })
 }
 
-fn counts(store: &Store, version: &VersionRow, revision: Revision, nothing_lives: bool) -> bool {
-    store.compacted() < version.main
-        || matches!(version.kind, VersionKind::Put(_)) && (nothing_lives || lives(store, version, revision))
+fn counts<K>(store: &Store, version: &VersionRow<K>, lives: impl Fn() -> bool) -> bool {
+    store.compacted() < version.main || matches!(version.kind, VersionKind::Put(_)) && lives()
 }
 
 fn shown(version: &VersionRow) -> ValueRequest<'_> {

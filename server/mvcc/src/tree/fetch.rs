@@ -49,6 +49,18 @@ impl<V: Summarize> Node<Key, V> {
 }
 
 impl<V: Summarize> Tree<Key, V> {
+    /// Like [`Tree::get`], for a key that is about to be written. It reads the same cache lines as [`Tree::fetch`] and the write.
+    pub fn get_before_write(&self, key: &[u8]) -> Option<&V> {
+        let mut node = &*self.root;
+        loop {
+            let at = binary_search(node.len(), |at| key < node.key(at));
+            match node {
+                Node::Inner(children) => node = &children[at].node,
+                Node::Leaf(entries) => return entries.get(at).filter(|entry| *entry.0 == *key).map(|entry| &entry.1),
+            }
+        }
+    }
+
     /// Returns the value of each of the first [`FETCHED_KEYS_MAX`] keys, or a neighbouring value if the key is absent.
     pub fn fetch(&self, keys: &[&[u8]]) -> [Option<&V>; FETCHED_KEYS_MAX] {
         let mut found = [None; FETCHED_KEYS_MAX];

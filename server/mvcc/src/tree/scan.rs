@@ -88,6 +88,17 @@ impl<'a, K: Borrow<Q>, V: Summarize, Q: Ord + ?Sized, F: Fn(&V::Summary) -> bool
         self.leaf.as_slice()
     }
 
+    /// Prefetches what `touch` reads of each entry, one leaf at a time. The tight loop lets the CPU overlap the cache misses.
+    pub fn prefetching(mut self, touch: impl Fn(&K, &V) -> i64) -> impl Iterator<Item = (&'a K, &'a V)> {
+        core::iter::from_fn(move || {
+            let (is_new_leaf, entry) = (self.rest_of_leaf().is_empty(), self.next()?);
+            if is_new_leaf {
+                core::hint::black_box(self.rest_of_leaf().iter().fold(0, |all, (key, value)| all ^ touch(key, value)));
+            }
+            Some(entry)
+        })
+    }
+
     /// Descends to the first leaf that can have keys at or after `from`, and stops at a rejected subtree. Keys are
     /// compared with the end bound only if `may_end` is set, because each comparison can be a cache miss.
     fn enter(&mut self, mut node: &'a Node<K, V>, from: Option<&Q>, mut may_end: bool) {

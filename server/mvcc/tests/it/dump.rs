@@ -78,6 +78,23 @@ proptest! {
     }
 
     #[test]
+    fn a_filtered_scan_knows_which_versions_are_current(commands in vec(random::command(), 1..60), back in 0..9i64) {
+        let mut pair = Pair::new();
+        commands.into_iter().for_each(|command| _ = pair.apply(command));
+        let store = &pair.store;
+        let last = (store.revision().0 - back).max(store.compacted().0).max(1);
+        let mut expected = Vec::from_iter(store.versions());
+        expected.retain(|row| store.get(&row.key, last).is_some_and(|now| now.modified == row.main));
+        expected.sort_by_key(|row| (row.main, row.sub));
+        let (mut order, mut found) = (ByRevision::new(evenkeel_mvcc::Revision(last), 3), Vec::new());
+        while !order.is_done() {
+            order.scan_where(store, 2, |_, is_current| is_current());
+            found.extend(order.take());
+        }
+        prop_assert_eq!(found, expected);
+    }
+
+    #[test]
     fn a_restored_store_is_the_same_and_lives_on(
         commands in vec(random::command(), 1..40),
         more in vec(random::command(), 1..20),

@@ -84,11 +84,10 @@ async fn of_compaction(context: &Context, before: &Store, revision: Revision, is
     let mut versions = ByRevision::new(revision, SLICE_VERSIONS_MIN.max(before.version_count() as usize / SLICES_MAX));
     while !versions.is_done() {
         let began = context.now();
-        versions.scan(before, VERSIONS_PER_TURN);
-        let some = std::iter::from_fn(|| versions.take()).take(VERSIONS_PER_TURN);
         // In etcd's compaction the set of live versions is never empty: it has at least the tombstones of that
         // revision.
-        some.filter(|version| counts(before, version, revision, false)).for_each(|version| hasher.unread(&version));
+        versions.scan_where(before, VERSIONS_PER_TURN, |version, lives| counts(before, version, lives));
+        std::iter::from_fn(|| versions.take()).take(VERSIONS_PER_TURN).for_each(|version| hasher.unread(&version));
         if !versions.is_done() {
             match cycle.pause_after(context.since(began)) {
                 Some(pause) if !is_urgent() => context.timer(pause).await,
