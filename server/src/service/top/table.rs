@@ -10,11 +10,11 @@ use evenkeel_proto::top::{self, Row};
 pub const ROWS_MAX: usize = 256;
 /// Longer names are truncated.
 pub const NAME_BYTES_MAX: usize = 256;
-/// When rows are ranked, an operation or a watcher counts as much as this many bytes.
+/// When rows are sorted, an operation or a watcher counts as much as this many bytes.
 const OPERATION_BYTES: u64 = 4 << 10;
 
-/// Rows by name. When there are too many, the smallest are added to `other`, so the total is always exact. A name that
-/// returns after its eviction starts from zero again.
+/// Rows by name. When there are too many, those that lead by no measure are added to `other`, so the total is always exact.
+/// A name that returns after its eviction starts from zero again.
 #[derive(Clone, Default)]
 pub struct Table {
     rows: BTreeMap<Bytes, Row>,
@@ -30,6 +30,17 @@ pub fn add(sum: &mut Row, more: &Row) {
     sum.watch_lag = sum.watch_lag.max(more.watch_lag);
 }
 
+/// The measures by which a report can be sorted: size, keys, history, operations, traffic, watchers and lag.
+pub const MEASURES: [fn(&Row) -> u64; 7] = [
+    |row| row.bytes.saturating_add(row.history_bytes),
+    |row| row.keys,
+    |row| row.history_bytes,
+    |row| row.reads.saturating_add(row.writes),
+    |row| row.received_bytes.saturating_add(row.sent_bytes),
+    |row| row.watchers,
+    |row| row.watch_lag,
+];
+
 fn weight(row: &Row) -> u64 {
     let operations = [row.reads, row.writes, row.watchers, row.watch_lag].map(|it| it.saturating_mul(OPERATION_BYTES));
     let bytes = [row.bytes, row.history_bytes, row.received_bytes, row.sent_bytes];
@@ -44,7 +55,7 @@ impl Table {
             return add(row, more);
         }
         if 2 * ROWS_MAX <= self.rows.len() {
-            self.evict();
+            self.keep(ROWS_MAX);
         }
         self.rows.insert(Bytes::copy_from_slice(name), Row { name: Bytes::new(), ..*more });
     }
@@ -55,27 +66,31 @@ impl Table {
         table.other.iter().for_each(|other| add(&mut self.other, other));
     }
 
-    fn evict(&mut self) {
-        let mut weights = Vec::from_iter(self.rows.values().map(weight));
-        let (heavier, &mut least, _) = weights.select_nth_unstable_by_key(ROWS_MAX - 1, |weight| Reverse(*weight));
-        let mut ties = 1 + heavier.iter().filter(|weight| **weight == least).count();
-        self.rows.retain(|_, row| {
-            let is_kept = least < weight(row) || least == weight(row) && 0 < ties;
-            ties -= usize::from(is_kept && least == weight(row));
-            if !is_kept {
-                add(&mut self.other, row);
-            }
-            is_kept
-        });
+    /// Keeps the `most` rows with the best rank by any of the [`MEASURES`].
+    fn keep(&mut self, most: usize) {
+        if self.rows.len() <= most {
+            return;
+        }
+        let mut ranks =
+            Vec::from_iter(self.rows.values().enumerate().map(|(at, row)| (usize::MAX, Reverse(weight(row)), at)));
+        for measure in MEASURES {
+            let values = self.rows.values().map(measure).zip(&ranks).filter(|(value, _)| 0 < *value);
+            let mut order = Vec::from_iter(values.map(|(value, &(_, weight, at))| (Reverse(value), weight, at)));
+            order.sort_unstable();
+            order.into_iter().enumerate().for_each(|(rank, (.., at))| ranks[at].0 = rank.min(ranks[at].0));
+        }
+        let first_evicted = *ranks.clone().select_nth_unstable(most).1;
+        let mut ranks = ranks.into_iter();
+        let evicted = self.rows.extract_if(.., |_, _| Some(first_evicted) <= ranks.next());
+        evicted.for_each(|(_, row)| add(&mut self.other, &row));
     }
 
-    /// Returns the `most` largest rows in descending order, and the sum of the rest.
-    pub fn finish(self, most: usize) -> top::Table {
-        let Table { rows, mut other } = self;
-        let mut rows = Vec::from_iter(rows.into_iter().map(|(name, row)| Row { name, ..row }));
+    /// Returns the `most` leading rows in descending order, and the sum of the rest.
+    pub fn finish(mut self, most: usize) -> top::Table {
+        self.keep(most);
+        let mut rows = Vec::from_iter(self.rows.into_iter().map(|(name, row)| Row { name, ..row }));
         rows.sort_by_key(|row| Reverse(weight(row)));
-        rows.drain(most.min(rows.len())..).for_each(|row| add(&mut other, &row));
-        top::Table { rows, other: Some(other) }
+        top::Table { rows, other: Some(self.other) }
     }
 }
 
@@ -124,6 +139,23 @@ mod tests {
             let grouping = Grouping { prefix: prefix.into(), depth };
             assert_eq!(grouping.group(key.as_bytes()), expected.map(str::as_bytes), "{prefix} {depth} {key}");
         }
+    }
+
+    #[test]
+    fn the_leader_of_each_measure_survives_many_larger_rows() {
+        let (mut table, none) = (Table::default(), Row::default);
+        let leaders = [
+            Row { keys: 2, ..none() },
+            Row { history_bytes: 1, ..none() },
+            Row { writes: 1, ..none() },
+            Row { sent_bytes: 1, ..none() },
+            Row { watchers: 1, ..none() },
+            Row { watch_lag: 1, ..none() },
+        ];
+        leaders.iter().zip(0..).for_each(|(row, name)| table.add(&[name], row));
+        (0..2_000_u64).for_each(|it| table.add(&it.to_be_bytes(), &Row { keys: 1, bytes: 50_000 + it, ..none() }));
+        let rows = table.finish(MEASURES.len()).rows;
+        assert_eq!(MEASURES.map(|measure| rows.iter().map(measure).max().unwrap()), [51_999, 2, 1, 1, 1, 1, 1]);
     }
 
     #[test]

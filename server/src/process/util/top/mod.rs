@@ -2,6 +2,7 @@
 //!
 //! Each member counts only its own clients, so every report combines samples from all members.
 
+mod layout;
 mod report;
 
 use std::collections::BTreeSet;
@@ -21,10 +22,9 @@ use super::connection::{Connection, Login};
 use super::status::Format;
 use super::table::printable;
 use crate::process::flags::go;
+use layout::Screen;
 use report::{Order, Report};
 
-/// The timeout for connecting, and the time that a member gets in addition to the interval.
-const TIMEOUT: Duration = Duration::from_secs(5);
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// Moves the cursor to the top left corner, and clears the screen.
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
@@ -44,6 +44,9 @@ pub struct Top {
     /// The time that each report covers, such as 500ms or 10s. A plain number means seconds.
     #[arg(long, default_value = "2s", value_parser = interval)]
     interval: Duration,
+    /// The timeout for connecting, and the time that a member gets in addition to the interval.
+    #[arg(long, default_value = "5s", value_parser = interval)]
+    command_timeout: Duration,
     /// The order of the rows [default: size for prefixes, and operations for clients and keys]
     #[arg(long, value_enum)]
     sort: Option<Order>,
@@ -68,7 +71,7 @@ impl Top {
     pub async fn run(&self, format: Format) -> Result<(), String> {
         let is_table = matches!(format, Format::Simple | Format::Table);
         let is_live = is_table && std::io::stdout().is_terminal() && !self.once;
-        let client = self.login.connect(&self.connection, TIMEOUT).await?;
+        let client = self.login.connect(&self.connection, self.command_timeout).await?;
         let request = SampleRequest {
             prefix: self.prefix.as_bytes().to_vec().into(),
             depth: self.depth.unwrap_or(if self.prefix.is_empty() { 2 } else { 1 }),
@@ -79,7 +82,7 @@ impl Top {
         }
         let mut members = Members { client, list: Vec::new(), given: self.connection.endpoints(), open: Vec::new() };
         for number in 0..self.count.unwrap_or(if is_live { u64::MAX } else { 1 }) {
-            let (samples, failures) = members.sample(&request, self.interval + TIMEOUT).await;
+            let (samples, failures) = members.sample(&request, self.interval + self.command_timeout).await;
             if samples.is_empty() && (number == 0 || !is_live) {
                 return Err(format!("cannot query any member: {}", failures.join("; ")));
             }
@@ -91,10 +94,11 @@ impl Top {
             }
             let report = Report::new(&samples, failures, self.interval, self.sort);
             let rows = self.rows.map(usize::from);
+            let screen = if is_live { Screen::of_stdout() } else { Screen::UNLIMITED };
             let text = match format {
                 Format::Json => report.json(rows).to_string(),
                 Format::Fields => super::directory::fields(&report.json(rows)),
-                Format::Simple | Format::Table => report.text(rows.unwrap_or(10)),
+                Format::Simple | Format::Table => report.text(rows.unwrap_or(10), screen),
             };
             let text = format!("{}{text}\n", if is_live { CLEAR_SCREEN } else { "" });
             match std::io::stdout().write_all(text.as_bytes()) {
@@ -151,7 +155,13 @@ impl Members {
         let has_responded =
             |url: &String| self.list.iter().any(|it| responded.contains(&it.id) && it.client_urls.contains(url));
         let failures = failures.into_iter().filter(|(url, _)| !has_responded(url));
-        let mut failures = Vec::from_iter(failures.map(|(url, problem)| format!("{url}: {problem}")));
+        let describe = |(url, problem): (&String, String)| {
+            let after_address = problem.split_once(&format!("{}: ", without_scheme(url))).map(|parts| parts.1);
+            format!("{url}: {}", after_address.unwrap_or(&problem))
+        };
+        let mut failures = Vec::from_iter(failures.map(describe));
+        let unstarted = self.list.iter().filter(|it| it.client_urls.is_empty() && !responded.contains(&it.id));
+        failures.extend(unstarted.map(|member| format!("member {:x}, which has not finished joining", member.id)));
         if responded.iter().any(|id| self.list.iter().all(|member| member.id != *id)) {
             let why = unlisted.unwrap_or_else(|| "the endpoint is probably a proxy".into());
             failures.push(format!("any other members, which cannot be discovered ({why}); list them in --endpoints"));
@@ -164,7 +174,7 @@ fn problem(error: &evenkeel_client::Error) -> String {
     match error.code() {
         Code::Unimplemented => "this is etcd or an older release of Evenkeel, which do not support `top`".into(),
         _ if Login::is_needed(&error.to_string()) => format!("{error}; set --user to a user with the root role"),
-        // The client library words this for a cluster, but here it concerns one member.
-        _ => error.to_string().replace("no member can be reached; ", ""),
+        // The client library words this for a cluster, but here it concerns one member, and nothing is written.
+        _ => error.to_string().replace("no member can be reached; ", "").replace("; the call may have happened", ""),
     }
 }

@@ -3,16 +3,20 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use evenkeel::service::top::table::{Table, add};
+use evenkeel::service::top::table::{MEASURES, Table, add};
 use evenkeel_proto::top::{self, Row, SampleResponse};
 use serde_json::{Map, Value, json};
 
+use super::layout::{self, Screen};
 use crate::process::util::status::size;
 use crate::process::util::table::printable;
 
-/// A longer name is shortened in the middle. JSON has the complete name.
-const NAME_WIDTH_MAX: usize = 44;
+/// The columns that a narrow terminal omits, in this order.
+const OPTIONAL_COLUMNS: [usize; 6] = [2, 6, 8, 3, 7, 9];
+/// The number of columns that come from the scan of the store.
+const STORED_COLUMNS: usize = 4;
 
+/// The variants are in the order of [`MEASURES`].
 #[derive(Clone, Copy, clap::ValueEnum)]
 pub enum Order {
     /// The size of the keys, their values and their history
@@ -34,14 +38,19 @@ pub enum Order {
 
 impl Order {
     fn value(self, row: &Row) -> u64 {
+        MEASURES[self as usize](row)
+    }
+
+    /// Returns the columns that show this measure.
+    fn columns(self) -> &'static [usize] {
         match self {
-            Order::Size => row.bytes.saturating_add(row.history_bytes),
-            Order::Keys => row.keys,
-            Order::History => row.history_bytes,
-            Order::Operations => row.reads.saturating_add(row.writes),
-            Order::Traffic => row.received_bytes.saturating_add(row.sent_bytes),
-            Order::Watchers => row.watchers,
-            Order::Lag => row.watch_lag,
+            Order::Size => &[1, 3],
+            Order::Keys => &[0],
+            Order::History => &[3],
+            Order::Operations => &[4, 5],
+            Order::Traffic => &[6, 7],
+            Order::Watchers => &[8],
+            Order::Lag => &[9],
         }
     }
 }
@@ -82,6 +91,7 @@ pub struct Report {
     interval: Duration,
     stored_age: Duration,
     is_estimate: bool,
+    order: Order,
     /// In the order of [`TABLES`].
     tables: [top::Table; 3],
 }
@@ -124,6 +134,7 @@ impl Report {
             interval,
             stored_age: Duration::from_millis(newest.map_or(0, |sample| sample.stored_age_ms)),
             is_estimate: samples.iter().any(|sample| sample.is_estimate),
+            order: orders[0],
             tables,
         }
     }
@@ -185,7 +196,17 @@ impl Report {
         }
     }
 
-    pub fn text(&self, rows: usize) -> String {
+    /// Renders up to `rows` prefixes, and omits the rows and columns that do not fit on the screen.
+    pub fn text(&self, rows: usize, screen: Screen) -> String {
+        let candidates = (2..=rows.min(screen.height)).rev().map(|rows| self.lines(rows, screen));
+        let mut fitting = candidates.filter(|lines| screen.holds(lines));
+        fitting.next().unwrap_or_else(|| self.lines(1, screen)).join("\n")
+    }
+
+    fn lines(&self, rows: usize, screen: Screen) -> Vec<String> {
+        if self.members == 0 {
+            return [&["No member responds. Retrying.".to_owned()], &self.failures[..]].concat();
+        }
         let plural = if self.members == 1 { "" } else { "s" };
         let mut lines = vec![format!(
             "{} member{plural} at revision {}; rates over {:?}{}{}",
@@ -199,42 +220,64 @@ impl Report {
             }
         )];
         lines.extend(self.failures.iter().map(|failure| format!("Not included: {failure}")));
+        let is_stored = |row: &Row| 0 < row.keys || 0 < row.history_versions;
+        let is_incomplete = self.tables[0].other.as_ref().is_some_and(is_stored);
         let mut grid: Vec<Vec<String>> = Vec::new();
         for (index, (heading, _, columns)) in TABLES.into_iter().enumerate() {
             let (shown, other) = self.shown(index, rows);
             // Columns that a table lacks stay empty, so that equal columns are below each other.
-            let line = |name: String, cell: &dyn Fn(&Column) -> String| {
-                let cells = COLUMNS.iter().enumerate().map(|(at, it)| columns.contains(&at).then(|| cell(it)));
+            let line = |name: String, cell: &dyn Fn(usize, &Column) -> String| {
+                let cells = COLUMNS.iter().enumerate().map(|(at, it)| columns.contains(&at).then(|| cell(at, it)));
                 Vec::from_iter([name].into_iter().chain(cells.map(Option::unwrap_or_default)))
             };
-            grid.extend([Vec::new(), line(heading.into(), &|column| column.0.into())]);
+            grid.extend([Vec::new(), line(heading.into(), &|_, column| column.0.into())]);
             let other = (other != Row::default()).then(|| ("(other)".to_owned(), other));
             let total = (index == 0).then(|| ("(total)".to_owned(), self.total()));
-            for (name, row) in shown.iter().map(|row| (shortened(&row.name), row.clone())).chain(other).chain(total) {
-                grid.push(line(name, &|column| self.cell(column, &row)));
+            for (name, row) in shown.iter().map(|row| (printable(&row.name), row.clone())).chain(other).chain(total) {
+                // The size of a small prefix may be part of `other`, although its traffic has a row.
+                let is_unknown = |at| at < STORED_COLUMNS && is_incomplete && !is_stored(&row);
+                let name = if name.is_empty() { "(no prefix)".into() } else { name };
+                grid.push(line(name, &|at, column| if is_unknown(at) { "?".into() } else { self.cell(column, &row) }));
             }
         }
-        let width = |at: usize| grid.iter().filter_map(|cells| cells.get(at)).map(|cell| cell.chars().count()).max();
-        let widths = Vec::from_iter((0..=COLUMNS.len()).map(|at| width(at).unwrap_or(0)));
-        lines.extend(grid.iter().map(|cells| {
-            let padded = cells.iter().zip(&widths).enumerate().map(|(at, (cell, width))| match at {
-                0 => format!("{cell:<width$}"),
-                _ => format!("  {cell:>width$}"),
-            });
-            String::from_iter(padded).trim_end().to_owned()
-        }));
-        lines.join("\n")
+        let optional = OPTIONAL_COLUMNS.into_iter().filter(|at| !self.order.columns().contains(at));
+        lines.extend(layout::align(&grid, optional.map(|at| at + 1), screen));
+        lines
     }
 }
 
-fn shortened(name: &[u8]) -> String {
-    let characters = Vec::from_iter(printable(name).chars());
-    match characters.len() {
-        0 => "(no prefix)".into(),
-        1..=NAME_WIDTH_MAX => characters.into_iter().collect(),
-        len => {
-            let (start, end) = (NAME_WIDTH_MAX / 2, len - (NAME_WIDTH_MAX / 2 - 1));
-            characters[..start].iter().chain(&['…']).chain(&characters[end..]).collect()
+#[cfg(test)]
+mod tests {
+    use unicode_width::UnicodeWidthStr;
+
+    use super::*;
+
+    fn report(order: Order) -> Report {
+        let stored = |name: String| Row { name: name.into(), keys: 123_456, bytes: 999 << 20, ..Row::default() };
+        let busy = |name: String| Row { name: name.into(), reads: 50_000, watch_lag: 7, ..Row::default() };
+        let table = |row: &dyn Fn(String) -> Row, start: &str| {
+            let rows = Vec::from_iter((0..30).map(|number| row(format!("/{start}/{}/", "名".repeat(number)))));
+            Some(top::Table { rows, other: Some(row(String::new())) })
+        };
+        let [prefixes, clients, keys] = ["busy", "client", "key"].map(|start| table(&busy, start));
+        let sample = SampleResponse { stored: table(&stored, "stored"), prefixes, clients, keys, ..Default::default() };
+        Report::new(&[sample], vec!["x".repeat(30)], Duration::from_secs(1), Some(order))
+    }
+
+    #[test]
+    fn a_small_terminal_shows_all_tables_and_the_sorted_column() {
+        for (order, heading) in [(Order::Size, "HISTORY"), (Order::Traffic, "IN/s"), (Order::Watchers, "WATCHERS")] {
+            let text = report(order).text(30, Screen { width: 80, height: 24 });
+            assert!((20..24).contains(&text.lines().count()) && text.lines().all(|line| line.width() <= 80), "{text}");
+            assert!([heading, "CLIENT", "HOTTEST KEY"].iter().all(|word| text.contains(word)), "{text}");
         }
+    }
+
+    #[test]
+    fn wide_characters_are_aligned_and_unknown_sizes_are_marked() {
+        let text = report(Order::Lag).text(30, Screen::UNLIMITED);
+        let rows = Vec::from_iter(text.lines().filter(|line| line.starts_with("/busy/")));
+        assert_eq!(rows.len(), 30);
+        assert!(rows.iter().all(|row| row.width() == rows[0].width() && row.matches('?').count() == 4), "{text}");
     }
 }
