@@ -120,6 +120,7 @@ impl Receiver {
                 self.over.pop_front();
             }
         }
+        tracing::info!(incoming_snapshot_index = index, remote_snapshot_sender_id = %from, "receiving database snapshot");
         self.newest = index;
         self.tasks += 1;
         let limits = self.context.config.limits;

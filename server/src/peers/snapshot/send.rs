@@ -175,6 +175,8 @@ impl Sender {
     async fn run(mut self, state: State, hold: Hold) {
         let (to, index, state) = (self.to, self.meta.index, self.transfers.shared.drop_off_thread(state));
         failpoint!(self.context, "snapshot.before_send");
+        let store_bytes = state.store.live_bytes();
+        tracing::info!(snapshot_index = index.0, remote_peer_id = %to, store_bytes, "sending database snapshot");
         let hold = Some(hold);
         mutant!(self.context.config.mutants, SnapshotNoHold => let hold = hold.filter(|_| false));
         let counted = self.context.metrics.snapshots_sent.begin(to.0, self.context.now());
