@@ -275,6 +275,7 @@ mutant_table! {
         "the cache of large values grows to twice its limit";
     NoSpool, "no-spool", "the entries for the receiver of a Raft snapshot are kept only in memory";
     SpooledDataNotRestored, "spooled-data-not-restored", "spooled entries are sent without their data";
+    SpoolUnlimited, "spool-unlimited", "the spool grows beyond its limit";
 }
 
 /// The set of mutants enabled in one member. Without the `mutants` feature, this type has no size.

@@ -70,6 +70,7 @@ const DETECTIONS: &[(Mutant, u64, &str)] = &[
     (Mutant::HotValuesOverLimit, 49, "recovery"),
     (Mutant::NoSpool, 4, "recovery"),
     (Mutant::SpooledDataNotRestored, 4, "recovery"),
+    (Mutant::SpoolUnlimited, 94, "recovery"),
     (Mutant::ResponseNotPinned, 94, "recovery"),
     (Mutant::CheckpointNotDeferred, 4, "recovery"),
     (Mutant::ParkedRequestStays, 94, "recovery"),

@@ -215,6 +215,7 @@ pub const CATALOG: &[MutantInfo] = &[
     own(Mutant::HotValuesOverLimit),
     own(Mutant::NoSpool),
     own(Mutant::SpooledDataNotRestored),
+    own(Mutant::SpoolUnlimited),
     own(Mutant::ResponseNotPinned),
     own(Mutant::CheckpointNotDeferred),
     own(Mutant::ParkedRequestStays),

@@ -118,6 +118,7 @@ impl Nemesis {
             Incident::DivergedCheckpoint => corruption::diverged_checkpoint(side).boxed(),
             Incident::DivergedLog => replication::diverged_log(side).boxed(),
             Incident::ReelectedSender => replication::reelected_sender(side).boxed(),
+            Incident::FullSpool => replication::full_spool(side).boxed(),
             Incident::WritesDuringSnapshot => replication::writes_during_snapshot(side).boxed(),
             Incident::RestartedSnapshot => replication::restarted_snapshot(side).boxed(),
             Incident::ToleratedGarbage => disk::tolerated_garbage(side).boxed(),

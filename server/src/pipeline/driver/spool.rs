@@ -123,6 +123,7 @@ impl Spool {
     pub fn fill(&mut self, raft: &Raft, log: &Log) {
         let config = &self.context.config;
         let is_full = self.limit_bytes() <= self.bytes;
+        mutant!(config.mutants, SpoolUnlimited, when is_full => let is_full = false);
         let may_write = self.writing.is_none() && !self.is_paused && !is_full && self.has_disk_space();
         // Each batch costs an fsync, so wait until there is a full one.
         let batch_bytes = BATCH_BYTES.min(config.raft_log_bytes);

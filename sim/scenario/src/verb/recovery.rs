@@ -188,6 +188,8 @@ words! {
         WritesDuringSnapshot = "writes-during-snapshot",
         /// A client repeats a range of large values that do not all fit into the cache.
         RepeatedRanges = "repeated-ranges",
+        /// Clients write more during a Raft snapshot than the leader may keep in memory and on its disk together.
+        FullSpool = "full-spool",
     }
 }
 

@@ -177,3 +177,27 @@ pub async fn writes_during_snapshot(side: &SideCluster<'_>) -> Result<(), String
     require_equal("the follower's hash", hash(lagging).await?, hash(leader).await?)?;
     cluster.require_released(leader, &["snapshot_receivers", "spooled_bytes", "spooled_batches", "delayed_appends"])
 }
+
+/// Clients write more during a Raft snapshot than the spool and the leader's memory hold together. The leader gives up the
+/// entries, and sends a second snapshot.
+pub async fn full_spool(side: &SideCluster<'_>) -> Result<(), String> {
+    const LIMIT: u64 = 4 << 20;
+    let flags =
+        |config: &mut Config| (config.raft_log_bytes, config.limits.retained_bytes) = (16 << 10, LIMIT as usize);
+    let (cluster, [leader, lagging, _]) = begin_snapshot(side, 6, flags).await?;
+    cluster.sleep(Duration::from_secs(1)).await;
+    let (client, size, mut peak, mut revision) =
+        (cluster.client(leader), 200_000 + side.below("write-size", 50_000), 0, 0);
+    // The last value is empty, so that the second snapshot is small.
+    for size in (0..2 * LIMIT / size + 5).map(|_| size).chain([0]) {
+        let put = client.put(key(SNAPSHOT_KEYS), vec![b'.'; size as usize], None).await.must_succeed("a put")?;
+        revision = put.header().map_or(0, |header| header.revision());
+        client.compact(revision, None).await.must_succeed("a compaction")?;
+        cluster.sleep(Duration::from_millis(50)).await;
+        peak = peak.max(cluster.resource(leader, "spooled_bytes") as u64);
+    }
+    require_within("the largest size of the spool", peak, LIMIT..=LIMIT + 3 * size)?;
+    cluster.sleep(Duration::from_millis(300)).await;
+    cluster.require_released(leader, &["spooled_bytes", "spooled_batches"])?;
+    cluster.await_metrics(lagging, &[("etcd_debugging_mvcc_compact_revision", revision as u64)]).await
+}
