@@ -35,6 +35,15 @@ pub fn free_bytes(path: &Path) -> Result<u64, Error> {
     Ok(bytes.map_err(|_| format!("df cannot report the free space of {}", path.display()))?)
 }
 
+/// Removes a program from the page cache, as a reboot does. How much of an executable is resident otherwise depends on how it
+/// was written or copied, by several MiB.
+pub fn evict(program: &Path) -> Result<(), Error> {
+    let file = std::fs::File::open(program).map_err(|error| format!("cannot open {}: {error}", program.display()))?;
+    file.sync_all()?;
+    let status = Command::new("dd").args(["iflag=nocache", "count=0", "status=none"]).stdin(file).status()?;
+    if status.success() { Ok(()) } else { Err("dd has failed".into()) }
+}
+
 /// Returns the value of the first line of the form `name: value`.
 pub fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     text.lines().filter_map(|line| line.split_once(':')).find(|(key, _)| key.trim() == name).map(|line| line.1.trim())

@@ -159,6 +159,9 @@ async fn run_rounds<T: Copy>(
                 let position =
                     format!("round {} of {}, part {} of {}", round + 1, options.rounds, step + 1, steps.len());
                 eprintln!("[{}:{:02}] {position}: {name}", seconds / 60, seconds % 60);
+                if let Err(error) = crate::environment::evict(servers[server].program) {
+                    eprintln!("The program stays in the page cache, so its memory may appear larger: {error}");
+                }
                 let cluster = Cluster::bootstrap(servers[server].program, members, options).await?;
                 measure(Run { cluster, options, server, results: &mut results }, argument).await?;
             }

@@ -20,7 +20,7 @@ use traffic::{Store, Trial};
 /// The duration of a trial without `--seconds`, in which every node renews its Lease once.
 const DURATION: Duration = Duration::from_secs(10);
 /// One server's search starts no further trial after the duration of this many trials.
-const SEARCH_DURATIONS: u32 = 15;
+const SEARCH_DURATIONS: u32 = 40;
 const SETTLE_TIME_MAX: Duration = Duration::from_secs(4);
 const RATIO_GOAL: f64 = 5.0;
 
@@ -51,8 +51,8 @@ fn outcomes(trials: &Trials) -> Vec<(u64, bool)> {
 }
 
 async fn measure(server: Server<'_>, options: &Options) -> Result<Trials, Error> {
-    let (cluster, duration) = (Cluster::bootstrap(server.program, 1, options).await?, options.duration_or(DURATION));
-    let (start, mut store, mut trials) = (Instant::now(), Store::default(), Trials::new());
+    let (start, duration, mut trials) = (Instant::now(), options.duration_or(DURATION), Trials::new());
+    options.remove_cluster_directory()?;
     let disk_bytes = free_bytes(&options.data)?.saturating_sub(FREE_BYTES_MIN);
     let size = |nodes| Size { nodes, pods_per_node: options.pods_per_node as u64 };
     // The history and the free space in a server's files need up to twice as much as the objects.
@@ -69,9 +69,7 @@ async fn measure(server: Server<'_>, options: &Options) -> Result<Trials, Error>
         if !fits(&nodes) {
             return Err(format!("{} has too little free space for {nodes} nodes", options.data.display()).into());
         }
-        store.grow(&cluster, size(nodes)).await?;
-        cluster.wait_until_idle(SETTLE_TIME_MAX).await?;
-        let trial = traffic::run(&cluster, &mut store, size(nodes), duration, !options.without_compaction).await;
+        let trial = on_new_store(server, size(nodes), options).await;
         let trial = trial.map_err(|error| format!("{} with {nodes} nodes: {error}", server.name))?;
         eprintln!("[{} s] {}", start.elapsed().as_secs(), row(nodes, server.name, &trial).trim_end());
         // A single stall of the machine must not end the ascent, so its first failure is repeated.
@@ -82,6 +80,18 @@ async fn measure(server: Server<'_>, options: &Options) -> Result<Trials, Error>
             trials.insert(nodes, trial);
         }
     }
+}
+
+/// Fills a new store and runs the traffic twice. The first run leaves the history that the measured one compacts.
+async fn on_new_store(server: Server<'_>, size: Size, options: &Options) -> Result<Trial, Error> {
+    let (cluster, duration) = (Cluster::bootstrap(server.program, 1, options).await?, options.duration_or(DURATION));
+    let mut store = Store::fill(&cluster, size).await?;
+    let mut run = async || {
+        cluster.wait_until_idle(SETTLE_TIME_MAX).await?;
+        traffic::run(&cluster, &mut store, size, duration, !options.without_compaction).await
+    };
+    run().await?;
+    run().await
 }
 
 fn capacity_table(results: &[(&str, Trials)]) -> String {

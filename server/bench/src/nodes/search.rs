@@ -16,8 +16,7 @@ pub fn bounds(trials: &[(u64, bool)]) -> (Option<u64>, Option<u64>) {
     (failed, sizes(true).filter(|nodes| failed.is_none_or(|failed| *nodes < failed)).max())
 }
 
-/// Returns the next size, given the sizes so far and whether they were held. The bisection comes before the remaining
-/// reported sizes, because the store never shrinks. Without `may_search`, only reported sizes remain.
+/// Returns the next size, given the sizes so far and whether they were held. Without `may_search`, only reported sizes remain.
 pub fn next(trials: &[(u64, bool)], may_search: bool) -> Option<u64> {
     let is_new = |nodes: &u64| trials.iter().all(|trial| trial.0 != *nodes);
     let searched = match bounds(trials) {

@@ -39,7 +39,7 @@ impl Object {
     }
 }
 
-/// The contents of the store, which are kept from one trial to the next.
+/// The contents of the store, which are kept from one run of the traffic to the next.
 #[derive(Default)]
 pub struct Store {
     objects: [Vec<Object>; 3],
@@ -47,20 +47,20 @@ pub struct Store {
 }
 
 impl Store {
-    /// Adds the objects that a cluster of this size has in addition, in scattered order.
-    pub async fn grow(&mut self, cluster: &Cluster, size: Size) -> Result<(), Error> {
-        for (index, objects) in self.objects.iter_mut().enumerate() {
-            let first = objects.len() as u64;
-            let added = size.objects(index).saturating_sub(first);
-            objects.resize((first + added) as usize, Object::default());
-            let (number, objects) = (|position| first + scatter(position, added), Mutex::new(objects));
+    /// Writes the objects of a cluster of this size, in scattered order.
+    pub async fn fill(cluster: &Cluster, size: Size) -> Result<Store, Error> {
+        let mut store = Store::default();
+        for (index, objects) in store.objects.iter_mut().enumerate() {
+            let count = size.objects(index);
+            objects.resize(count as usize, Object::default());
+            let (number, objects) = (|position| scatter(position, count), Mutex::new(objects));
             let put = |position| WATCHED[index].put(number(position), position);
             let written = |position, revision| {
                 objects.lock().expect("not poisoned")[number(position) as usize].revision = revision
             };
-            put_in_batches_with(cluster, added, put, written).await?;
+            put_in_batches_with(cluster, count, put, written).await?;
         }
-        Ok(())
+        Ok(store)
     }
 }
 
