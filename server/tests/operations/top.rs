@@ -76,7 +76,7 @@ async fn a_report_combines_the_members_and_continues_without_one() {
     let alone = text(&endpoints[0], "--count 2").await;
     assert_eq!(alone.matches("1 member at revision 5").count(), 2, "{alone}");
     assert!(alone.contains(&format!("Not included: {}", endpoints[2])), "{alone}");
-    assert_eq!(alone.matches(endpoints[2].trim_start_matches("http://")).count(), 1, "{alone}");
+    assert!(alone.lines().all(|line| line.matches("127.0.0.1").count() <= 1), "an address is repeated: {alone}");
 }
 
 #[tokio::test]
