@@ -223,6 +223,10 @@ async fn append_large(field: u8, rows: &[Row<&Key>], out: &mut Vec<u8>, shared: 
         gaps.extend(missed.into_iter().map(|(position, gap)| (&batch[position], gap)));
     }
     for row in rest {
+        if LARGE_BYTES_PER_TURN <= out.len() - turn_start {
+            tokio::task::yield_now().await;
+            turn_start = out.len();
+        }
         begin_row(field, row, out);
         let gap = out.len()..out.len() + row.value.len as usize;
         out.resize(gap.end, 0);
