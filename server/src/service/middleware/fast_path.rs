@@ -263,7 +263,7 @@ fn unary<Q: Short>(services: Arc<Services>, call_info: CallInfo, bytes: Bytes) -
     let is_long = request.is_long(&services);
     let work = Box::pin(stream::once(async move {
         let mut call = Call::begin(&services.gate, request.method(), &call_info);
-        call.stats.asked::<Q>(bytes);
+        call.stats.asked(&request, bytes);
         let answer = call.unary(&services.gate, &call_info, request, |request, caller| {
             request.answer(&services, caller, &call_info)
         });

@@ -29,6 +29,7 @@ const OPS_MAX: usize = 128;
 pub(in crate::service) struct Stats {
     pub(in crate::service) remote: Option<SocketAddr>,
     request: Option<(Bytes, Describe)>,
+    is_read: bool,
     count: i64,
     rows: usize,
     size: usize,
@@ -42,17 +43,20 @@ pub(in crate::service) struct Description {
     count: usize,
     size: usize,
     content: String,
-    is_read: bool,
 }
 
 impl Description {
     fn of(request: &impl Message, count: usize, content: String) -> Description {
-        Description { count, size: request.encoded_len(), content, is_read: false }
+        Description { count, size: request.encoded_len(), content }
     }
 }
 
 /// A request that can be described in the logs.
 pub(in crate::service) trait Described {
+    fn is_read(&self) -> bool {
+        false
+    }
+
     fn describe(&self, _succeeded: bool) -> Option<Description> {
         None
     }
@@ -76,7 +80,8 @@ pub(in crate::service) trait Counted {
 }
 
 impl Stats {
-    pub(in crate::service) fn asked<Q: Described + Message + Default>(&mut self, bytes: Bytes) {
+    pub(in crate::service) fn asked<Q: Described + Message + Default>(&mut self, request: &Q, bytes: Bytes) {
+        self.is_read = request.is_read();
         self.request = Some((bytes, |bytes, succeeded| Q::decode(bytes).ok()?.describe(succeeded)));
     }
 
@@ -88,11 +93,12 @@ impl Stats {
     pub(in crate::service) fn tell(&mut self, context: &Context, service: &str, name: &str, took: Duration) {
         let expected = context.config.warning_apply_duration;
         let is_slow = context.config.warning_unary_request_duration < took;
-        if !is_slow && took <= expected && !tracing::enabled!(tracing::Level::DEBUG) {
+        let is_slow_read = self.is_read && expected < took;
+        if !is_slow && !is_slow_read && !tracing::enabled!(tracing::Level::DEBUG) {
             return;
         }
         let asked = self.request.take().and_then(|(bytes, describe)| describe(bytes, self.succeeded));
-        if let Some(Description { content, .. }) = asked.as_ref().filter(|asked| asked.is_read && expected < took) {
+        if let Some(Description { content, .. }) = asked.as_ref().filter(|_| is_slow_read) {
             context.metrics.slow_apply.inc();
             let response = format!("range_response_count:{} size:{}", self.rows, self.size);
             tracing::warn!(?took, expected_duration = ?expected, prefix = "read-only range ", request = content, response, "apply request took too long");
@@ -122,8 +128,12 @@ impl Described for pb::LeaseGrantRequest {}
 impl Described for pb::LeaseRevokeRequest {}
 
 impl Described for pb::RangeRequest {
+    fn is_read(&self) -> bool {
+        true
+    }
+
     fn describe(&self, _: bool) -> Option<Description> {
-        Some(Description { is_read: true, ..Description::of(self, 0, range(self)) })
+        Some(Description::of(self, 0, range(self)))
     }
 }
 
@@ -140,16 +150,13 @@ impl Described for pb::DeleteRangeRequest {
 }
 
 impl Described for pb::TxnRequest {
+    fn is_read(&self) -> bool {
+        self.success.iter().chain(&self.failure).all(|op| matches!(op.request, Some(Op::RequestRange(_))))
+    }
+
     fn describe(&self, succeeded: bool) -> Option<Description> {
         let done = if succeeded { &self.success } else { &self.failure };
-        let is_read =
-            self.success.iter().chain(&self.failure).all(|op| matches!(op.request, Some(Op::RequestRange(_))));
-        Some(Description {
-            count: done.len(),
-            size: done.iter().map(Message::encoded_len).sum(),
-            content: txn(self),
-            is_read,
-        })
+        Some(Description { count: done.len(), size: done.iter().map(Message::encoded_len).sum(), content: txn(self) })
     }
 }
 
