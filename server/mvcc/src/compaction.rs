@@ -8,12 +8,12 @@
 
 use crate::command::{Outcome, Response};
 use crate::error::Error;
+use crate::history::History;
 use crate::interval::Key;
 use crate::revision::Revision;
 use crate::store::Store;
 use crate::value::ValueRef;
 use alloc::vec::Vec;
-use core::ops::Bound;
 
 impl Store {
     pub(crate) fn apply_compact(&mut self, revision: Revision) -> Outcome {
@@ -37,21 +37,29 @@ impl Store {
     pub fn sweep(&mut self, mut versions: usize) -> Vec<ValueRef> {
         let (floor, mut freed) = (self.compacted, Vec::new());
         self.expiry.sweep(floor, versions);
-        let scan = self.keys.scan::<[u8], _>(None, Bound::Unbounded, |keys| keys.dead_at <= floor);
-        let with_dead = scan.filter(|(_, history)| history.dead_at() <= floor);
-        let keys: Vec<Key> = with_dead.take(versions).map(|(key, _)| Key::clone(key)).collect();
-        for key in &keys {
-            if versions == 0 {
-                break;
+        let mut emptied = Vec::new();
+        let sweep_leaf = |entries: &mut [(Key, History)]| {
+            // This tight loop lets the CPU overlap the cache misses.
+            core::hint::black_box(
+                entries.iter().flat_map(|(_, history)| history.open_ends()).fold(0, |all, byte| all ^ byte),
+            );
+            for (key, history) in entries.iter_mut().filter(|(_, history)| history.dead_at() <= floor) {
+                if versions == 0 {
+                    break;
+                }
+                let (dead, left) = history.compact(floor, versions);
+                assert!(!dead.is_empty(), "a key is visited when it has dead versions");
+                versions -= dead.len();
+                freed.extend(
+                    dead.iter().filter(|(_, frees_value)| *frees_value).map(|(stored, _)| stored.version.value()),
+                );
+                emptied.extend((!left).then(|| Key::clone(key)));
             }
-            let (dead, left) =
-                self.keys.update(&**key, |history| history.compact(floor, versions)).expect("the scan found this key");
-            assert!(!dead.is_empty(), "a key is visited when it has dead versions");
-            versions -= dead.len();
-            freed.extend(dead.iter().filter(|(_, frees_value)| *frees_value).map(|(stored, _)| stored.version.value()));
-            if !left {
-                self.keys.remove(&**key);
-            }
+            0 < versions
+        };
+        self.keys.update_leaves(|keys| keys.dead_at <= floor, sweep_leaf);
+        for key in emptied {
+            self.keys.remove(&*key);
         }
         freed
     }

@@ -270,11 +270,12 @@ impl History {
     /// whether any version remains. Each dropped version has a flag that says whether its value can be freed, because a
     /// later version may share the value.
     pub fn compact(&mut self, floor: i64, most: usize) -> (Vec<(Stored, bool)>, bool) {
-        let mut dead = Vec::new();
+        let (mut dead, mut oldest_kept) = (Vec::new(), None);
         let mut versions = self.all().peekable();
         while let Some(version) = versions.next() {
             let next = versions.peek();
             if floor < version.dead_at(next) || dead.len() == most {
+                oldest_kept = Some(version);
                 break; // Later versions die later.
             }
             let value = version.version.value();
@@ -282,14 +283,12 @@ impl History {
             dead.push((version, !value.is_empty() && !shared));
         }
         drop(versions);
-        let left = dead.last().is_none_or(|(last, _)| last.at != self.latest().at);
-        if left && let History::Many(versions) = self {
-            Arc::make_mut(versions).drop_oldest(dead.len());
-            self.settle();
-        } else if let (History::Deleted(deleted), [_put]) = (&*self, &dead[..]) {
-            *self = History::one(deleted.1, Version::TOMBSTONE);
+        match (oldest_kept, &mut *self) {
+            (Some(kept), history) if kept.at == history.latest().at => *history = History::one(kept.at, kept.version),
+            (Some(_), History::Many(versions)) => Arc::make_mut(versions).drop_oldest(dead.len()),
+            _ => {}
         }
-        (dead, left)
+        (dead, oldest_kept.is_some())
     }
 
     /// Moves a value from `from` to `to` in all versions that share it. Returns false, and changes nothing, unless the

@@ -33,6 +33,18 @@ impl<K: Ord + Clone, V: Summarize + Clone> Tree<K, V> {
         result
     }
 
+    /// Calls `change` with the entries of each leaf whose summary `admit` accepts, in key order, until it returns false.
+    /// It must not change the keys. Unlike an update of each key, this compares no keys and recomputes each summary once.
+    pub fn update_leaves(
+        &mut self,
+        admit: impl Fn(&V::Summary) -> bool,
+        mut change: impl FnMut(&mut [(K, V)]) -> bool,
+    ) {
+        if admit(&self.summary()) {
+            update_leaves(&mut self.root, &admit, &mut change);
+        }
+    }
+
     /// Removes `key` and returns its value.
     pub fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
     where
@@ -49,6 +61,21 @@ impl<K: Ord + Clone, V: Summarize + Clone> Tree<K, V> {
             }
         }
         Some(removed)
+    }
+}
+
+fn update_leaves<K: Clone, V: Summarize + Clone>(
+    node: &mut Arc<Node<K, V>>,
+    admit: &impl Fn(&V::Summary) -> bool,
+    change: &mut impl FnMut(&mut [(K, V)]) -> bool,
+) -> bool {
+    match Arc::make_mut(node) {
+        Node::Leaf(entries) => change(entries),
+        Node::Inner(children) => children.iter_mut().filter(|child| admit(&child.summary)).all(|child| {
+            let continues = update_leaves(&mut child.node, admit, change);
+            child.summary = child.node.summary();
+            continues
+        }),
     }
 }
 
@@ -108,7 +135,10 @@ fn upsert<K: Ord + Clone + Borrow<Q>, V: Summarize + Clone, Q: Ord + ?Sized, R>(
 }
 
 /// Like [`find`], but uses binary search, which reads the cache lines that [`Tree::fetch`] has prefetched.
-fn find_by_binary_search<K: Borrow<Q>, V, Q: Ord + ?Sized>(entries: &[(K, V)], key: &Q) -> Result<usize, usize> {
+pub(super) fn find_by_binary_search<K: Borrow<Q>, V, Q: Ord + ?Sized>(
+    entries: &[(K, V)],
+    key: &Q,
+) -> Result<usize, usize> {
     let at = binary_search(entries.len(), |at| key < entries[at].0.borrow());
     match entries.get(at).map(|(found, _)| key.cmp(found.borrow())) {
         Some(Ordering::Equal) => Ok(at),

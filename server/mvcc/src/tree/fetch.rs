@@ -53,10 +53,11 @@ impl<V: Summarize> Tree<Key, V> {
     pub fn get_before_write(&self, key: &[u8]) -> Option<&V> {
         let mut node = &*self.root;
         loop {
-            let at = binary_search(node.len(), |at| key < node.key(at));
             match node {
-                Node::Inner(children) => node = &children[at].node,
-                Node::Leaf(entries) => return entries.get(at).filter(|entry| *entry.0 == *key).map(|entry| &entry.1),
+                Node::Inner(children) => node = &children[binary_search(children.len(), |at| key < node.key(at))].node,
+                Node::Leaf(entries) => {
+                    return change::find_by_binary_search(entries, key).ok().map(|at| &entries[at].1);
+                }
             }
         }
     }
@@ -70,9 +71,9 @@ impl<V: Summarize> Tree<Key, V> {
         while !searches.is_empty() && 0 < self.len && found[0].is_none() {
             searches.iter_mut().for_each(|(node, halves)| *halves = Halves { start: 0, len: node.len() });
             while searches.iter().any(|(_, halves)| halves.middle().is_some()) {
-                // This tight loop lets the CPU load all of the keys in parallel.
-                let middles = searches.iter().filter_map(|(node, halves)| node.key(halves.middle()?).first());
-                black_box(middles.fold(0, |all, byte| all ^ byte));
+                // This tight loop lets the CPU load all of the keys in parallel. Most keys span two cache lines.
+                let middles = searches.iter().filter_map(|(node, halves)| Some(node.key(halves.middle()?)));
+                black_box(middles.fold(0, |all, key| all ^ key.last().map_or(0, |last| key[0] ^ last)));
                 for ((node, halves), key) in searches.iter_mut().zip(keys) {
                     if let Some(middle) = halves.middle() {
                         halves.keep(middle, *key < node.key(middle));
