@@ -10,6 +10,7 @@
 //! `cache`.
 
 mod cache;
+mod combine;
 
 use bytes::Bytes;
 use evenkeel_mvcc::{Interval, LeaseId, RangeQuery, Revision, Store, ValueRef, VersionKind, VersionRow};
@@ -114,10 +115,8 @@ impl Hasher {
         self.crc = crc32c::crc32c_append(self.crc, &self.buffer);
     }
 
-    /// Hashes a version without reading its value. A CRC is linear, so this hashes zeros of the same length and then
-    /// combines the result with the value's stored CRC.
+    /// Hashes a version without reading its value. It uses the value's stored CRC instead.
     fn unread(&mut self, version: &VersionRow) {
-        static ZEROS: [u8; 4096] = [0; 4096];
         let value = shown(version).at;
         if value.is_empty() {
             return self.version(version, Bytes::new());
@@ -127,10 +126,7 @@ impl Hasher {
         encoding::encode_key(VALUE_FIELD, WireType::LengthDelimited, &mut self.buffer);
         encoding::encode_varint(value.len.into(), &mut self.buffer);
         let head = crc32c::crc32c_append(self.crc, &self.buffer);
-        // Not `crc32c_combine`, which squares matrices for each call.
-        let len = value.len as usize;
-        let zeros = (0..len).step_by(ZEROS.len()).map(|done| &ZEROS[..ZEROS.len().min(len - done)]);
-        self.crc = !zeros.fold(!head, crc32c::crc32c_append) ^ value.crc;
+        self.crc = combine::concatenated(head, value.crc, value.len);
         if version.lease != LeaseId::NONE {
             self.buffer.clear();
             encoding::int64::encode(LEASE_FIELD, &version.lease.0, &mut self.buffer);
