@@ -13,6 +13,7 @@ pub mod auth;
 pub mod buffers;
 mod cluster;
 pub mod entry;
+pub(crate) mod events;
 pub mod feature_gates;
 pub mod format;
 pub mod from_wire;

@@ -91,19 +91,19 @@ fn fields_len(row: &Row<&Key>) -> usize {
 }
 
 /// The encoded length of an integer field. A field with its default value is omitted.
-fn number_len(number: i64) -> usize {
+pub(super) fn number_len(number: i64) -> usize {
     if number == 0 { 0 } else { 1 + encoded_len_varint(number.cast_unsigned()) }
 }
 
-fn bytes_len(len: usize) -> usize {
+pub(super) fn bytes_len(len: usize) -> usize {
     number_len(len as i64) + len
 }
 
-fn number(field: u8, number: i64, out: &mut Vec<u8>) {
+pub(super) fn number(field: u8, number: i64, out: &mut Vec<u8>) {
     scalar(field << 3 | WireType::Varint as u8, number.cast_unsigned(), out);
 }
 
-fn begin_bytes(field: u8, len: usize, out: &mut Vec<u8>) {
+pub(super) fn begin_bytes(field: u8, len: usize, out: &mut Vec<u8>) {
     scalar(field << 3 | WireType::LengthDelimited as u8, len as u64, out);
 }
 
@@ -141,7 +141,7 @@ fn begin_row(field: u8, row: &Row<&Key>, out: &mut Vec<u8>) {
     begin_bytes(VALUE, row.value.len as usize, out);
 }
 
-fn append(field: u8, row: &Row<&Key>, value: &[u8], out: &mut Vec<u8>) {
+pub(super) fn append(field: u8, row: &Row<&Key>, value: &[u8], out: &mut Vec<u8>) {
     assert_eq!(value.len(), row.value.len as usize, "the value must have the row's length");
     begin_row(field, row, out);
     out.extend_from_slice(value);
@@ -250,7 +250,7 @@ async fn append_large(field: u8, rows: &[Row<&Key>], out: &mut Vec<u8>, shared: 
 }
 
 /// Looks for a value that could not be read at the location that its row names.
-async fn moved_value(row: &Row<&Key>, error: &ValueError, shared: &Shared) -> Result<Bytes, RequestError> {
+pub(super) async fn moved_value(row: &Row<&Key>, error: &ValueError, shared: &Shared) -> Result<Bytes, RequestError> {
     find_again(shared, &ValueRequest { key: row.key, modified: row.modified, at: &row.value }, error).await
 }
 

@@ -1,10 +1,10 @@
-//! Converts rows, events and results from the store into protobuf messages, reading their values from the WAL.
+//! Converts rows and results from the store into protobuf messages, reading their values from the WAL.
 //!
 //! A response's values are fetched first, with the disk reads batched, and the message is then built from them.
 //! Building therefore never waits, and reading blocks no thread.
 
 use bytes::Bytes;
-use evenkeel_mvcc::{Event, EventKind, Key, Response, Revision, Row, ValueRef, VersionKind, VersionRow};
+use evenkeel_mvcc::{Key, Response, Revision, Row, ValueRef, VersionKind, VersionRow};
 use evenkeel_proto::{etcdserverpb as pb, mvccpb};
 use evenkeel_storage::{Purpose, ValueError};
 use pb::response_op::Response as PbOp;
@@ -160,37 +160,6 @@ fn key_value(row: &Row, values: &mut Values) -> mvccpb::KeyValue {
         version: row.version,
         value: values.next(row),
         lease: row.lease.0,
-    }
-}
-
-/// Converts watch events.
-pub async fn events(events: &[&Event], with_prev: bool, shared: &Shared) -> Result<Vec<mvccpb::Event>, RequestError> {
-    let mut shown: Vec<ValueRequest<'_>> = Vec::with_capacity(events.len());
-    for event in events {
-        shown.push((&event.row).into());
-        shown.extend(event.prev.as_ref().filter(|_| with_prev).map(ValueRequest::from));
-    }
-    let mut values = Values::of(&shown, shared).await?;
-    let compose = |event: &&Event| self::event(event, with_prev, &mut values);
-    Ok(block_in_place(shared, shown.len(), || events.iter().map(compose).collect()))
-}
-
-/// Converts one watch event, or returns `None` if its values are not in memory.
-pub fn event_at_hand(event: &Event, with_prev: bool, shared: &Shared) -> Option<mvccpb::Event> {
-    let rows = [Some(&event.row), event.prev.as_ref().filter(|_| with_prev)];
-    let values = shared.values().recall_all(rows.into_iter().flatten().map(|row| &row.value))?;
-    Some(self::event(event, with_prev, &mut Values(values.into_iter())))
-}
-
-fn event(event: &Event, with_prev: bool, values: &mut Values) -> mvccpb::Event {
-    let kind = match event.kind {
-        EventKind::Put => mvccpb::event::EventType::Put,
-        EventKind::Delete => mvccpb::event::EventType::Delete,
-    };
-    mvccpb::Event {
-        r#type: kind as i32,
-        kv: Some(key_value(&event.row, values)),
-        prev_kv: event.prev.as_ref().filter(|_| with_prev).map(|row| key_value(row, values)),
     }
 }
 

@@ -71,8 +71,11 @@ mod tests {
     fn check(values: &[usize], limit_bytes: usize, expected: &[&[usize]]) {
         let whole = response(values);
         let head = pb::WatchResponse { events: Vec::new(), ..whole.clone() }.encode_to_vec();
-        let encoded =
-            Response { head, events: crate::watch::response::encode(&whole.events), memory: Default::default() };
+        let encoded = Response {
+            head,
+            events: pb::WatchResponse { events: whole.events.clone(), ..Default::default() }.encode_to_vec().into(),
+            memory: Default::default(),
+        };
         let pieces = Vec::from_iter(fragments(encoded, limit_bytes).iter().map(Response::decoded));
         let sizes = |piece: &pb::WatchResponse| -> Vec<usize> {
             piece.events.iter().map(|e| e.kv.as_ref().unwrap().value.len()).collect()

@@ -23,7 +23,7 @@ use evenkeel_raft::{Mutants, mutant};
 use futures_util::task::AtomicWaker;
 use tokio::sync::Semaphore;
 
-use super::response::Encodings;
+use super::encodings::Encodings;
 use crate::config::WatchLimits;
 use crate::config::capacity::Capacity;
 use crate::env::{Clock, block_in_place};

@@ -6,6 +6,7 @@
 //! This module imports `consensus`, `state` and `env`.
 
 pub mod catch_up;
+mod encodings;
 mod fast_path;
 pub mod fragment;
 pub mod hub;

@@ -403,15 +403,16 @@ impl WatchStream {
                     }
                     _ => Box::pin(self.account.clone().reserve(pool, bytes)).await,
                 };
-                let events = match self.hub.encodings.of(&batch, prev_kv, &self.shared).await {
-                    // A compaction removed these events after they were pulled.
-                    Err(RequestError::Compacted) => {
-                        self.hub.cancel(self.hub_stream, watcher);
-                        self.compacted(watcher, self.shared.view().compacted());
-                        return Ok(());
-                    }
-                    encoded => encoded?,
-                };
+                let events =
+                    match self.hub.encodings.of(&batch, prev_kv, &self.shared, self.context.config.mutants).await {
+                        // A compaction removed these events after they were pulled.
+                        Err(RequestError::Compacted) => {
+                            self.hub.cancel(self.hub_stream, watcher);
+                            self.compacted(watcher, self.shared.view().compacted());
+                            return Ok(());
+                        }
+                        encoded => encoded?,
+                    };
                 // A client that resumes after the header's revision must not miss events that did not fit this batch.
                 let header = Some(self.consensus.header(batch.head.0.min(batch.next.0 - 1)));
                 let response = Response { events, ..pb::WatchResponse { header, ..Default::default() }.into() };

@@ -23,7 +23,8 @@ use crate::consensus::Consensus;
 use crate::member::Context;
 use crate::state::shared::Shared;
 use crate::transport::call::{MessageSink, MessageSource};
-use crate::watch::response::{Encodings, HEAD_BYTES_MAX, name_watcher};
+use crate::watch::encodings::Encodings;
+use crate::watch::response::{HEAD_BYTES_MAX, name_watcher};
 
 /// The maximum number of watchers that are served per acquisition of the hub's lock.
 const WATCHERS_MAX: usize = 256;
@@ -239,7 +240,7 @@ impl Round<'_> {
         let made = match self.made.iter().rev().take(ALIKE_MAX).position(is_alike) {
             Some(back) => self.made.len() - 1 - back,
             None => {
-                let events = self.encodings.at_hand(waiting()?, prev_kv, self.limit.bytes, self.shared)?;
+                let events = self.encodings.without_reading(waiting()?, prev_kv, self.limit.bytes, self.shared)?;
                 self.made.push(Made { names: self.names.clone(), prev_kv, events });
                 self.made.len() - 1
             }

@@ -1,0 +1,143 @@
+//! Encodes watch events as the `events` field of a response. Like [`super::rows`], it builds no protobuf structs.
+
+use bytes::Bytes;
+use evenkeel_mvcc::{Event, EventKind, Row};
+use evenkeel_proto::mvccpb::event::EventType;
+use evenkeel_storage::Purpose;
+
+use super::rows::{self, begin_bytes, bytes_len, moved_value, number, number_len};
+use super::shared::Shared;
+use super::values::wanted;
+use crate::error::RequestError;
+
+/// The field of a `WatchResponse` that holds its events.
+const EVENTS: u8 = 11;
+/// The fields of an `Event`.
+const TYPE: u8 = 1;
+const KV: u8 = 2;
+const PREV_KV: u8 = 3;
+
+/// The number of events to encode before yielding to other tasks.
+const EVENTS_PER_TURN: usize = 1_024;
+
+/// Returns the rows that a watcher receives of an event, each with its field.
+fn rows_of(event: &Event, with_prev: bool) -> impl Iterator<Item = (u8, &Row)> {
+    std::iter::once((KV, &event.row)).chain(event.prev.as_ref().filter(|_| with_prev).map(|prev| (PREV_KV, prev)))
+}
+
+fn type_of(event: &Event) -> i64 {
+    match event.kind {
+        EventKind::Put => EventType::Put as i64,
+        EventKind::Delete => EventType::Delete as i64,
+    }
+}
+
+fn fields_len(event: &Event, with_prev: bool) -> usize {
+    let rows = rows_of(event, with_prev).map(|(_, row)| rows::encoded_len(&row.borrowed()));
+    number_len(type_of(event)) + rows.sum::<usize>()
+}
+
+/// Returns the encoded length of an event in a response.
+pub(crate) fn encoded_len(event: &Event, with_prev: bool) -> usize {
+    bytes_len(fields_len(event, with_prev))
+}
+
+fn buffer_for(events: &[&Event], with_prev: bool) -> Vec<u8> {
+    Vec::with_capacity(events.iter().map(|event| encoded_len(event, with_prev)).sum())
+}
+
+/// Appends what precedes the rows of an event.
+fn begin(event: &Event, with_prev: bool, out: &mut Vec<u8>) {
+    begin_bytes(EVENTS, fields_len(event, with_prev), out);
+    number(TYPE, type_of(event), out);
+}
+
+/// Encodes events. Returns `None` if `value_of` lacks one of their values.
+pub(crate) fn encode_from_memory<'a>(
+    events: &[&Event],
+    with_prev: bool,
+    value_of: impl Fn(&Row) -> Option<&'a [u8]>,
+) -> Option<Bytes> {
+    let mut out = buffer_for(events, with_prev);
+    for event in events {
+        begin(event, with_prev, &mut out);
+        for (field, row) in rows_of(event, with_prev) {
+            rows::append(field, &row.borrowed(), value_of(row)?, &mut out);
+        }
+    }
+    Some(out.into())
+}
+
+/// Encodes any number of events, and reads those of their values that are not in memory.
+pub(crate) async fn encode(
+    events: &[&Event],
+    with_prev: bool,
+    purpose: Purpose,
+    shared: &Shared,
+) -> Result<Bytes, RequestError> {
+    let mut out = buffer_for(events, with_prev);
+    for events in events.chunks(EVENTS_PER_TURN) {
+        if !out.is_empty() {
+            tokio::task::yield_now().await;
+        }
+        let values =
+            Vec::from_iter(events.iter().flat_map(|event| rows_of(event, with_prev)).map(|row| wanted(&row.1.value)));
+        let (values, mut positions) = (shared.values().gather(&values, purpose).await, 0..);
+        for event in events {
+            begin(event, with_prev, &mut out);
+            for ((field, row), position) in rows_of(event, with_prev).zip(&mut positions) {
+                let row = row.borrowed();
+                match values.get(position) {
+                    Ok(value) => rows::append(field, &row, value, &mut out),
+                    Err(error) => rows::append(field, &row, &moved_value(&row, error, shared).await?, &mut out),
+                }
+            }
+        }
+    }
+    Ok(out.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use evenkeel_mvcc::{Key, LeaseId, Revision, ValueRef};
+    use evenkeel_proto::{etcdserverpb as pb, mvccpb};
+    use prost::Message;
+
+    use super::*;
+
+    static VALUE: [u8; 20_000] = [b'v'; 20_000];
+
+    fn row(version: i64, len: usize) -> (Row, mvccpb::KeyValue) {
+        let (create, modified, lease) = (Revision(2 * version), Revision(300 + version), LeaseId(-version));
+        let kv = mvccpb::KeyValue {
+            key: "k".into(),
+            create_revision: create.0,
+            mod_revision: modified.0,
+            version,
+            value: VALUE[..len].into(),
+            lease: lease.0,
+        };
+        let value = ValueRef { len: len as u32, ..ValueRef::EMPTY };
+        (Row { key: Key::from(*b"k"), create, modified, version, lease, value }, kv)
+    }
+
+    #[test]
+    fn the_bytes_are_those_of_the_generated_message() {
+        for (kind, r#type, (row, kv), prev) in [
+            (EventKind::Put, EventType::Put, row(1, 0), None),
+            (EventKind::Put, EventType::Put, row(2, 20_000), Some(row(1, 127))),
+            (EventKind::Delete, EventType::Delete, row(0, 0), Some(row(2, 128))),
+        ] {
+            let (prev, prev_kv) = prev.unzip();
+            let event = Event { kind, row, prev };
+            for with_prev in [false, true] {
+                let prev_kv = prev_kv.clone().filter(|_| with_prev);
+                let events = vec![mvccpb::Event { r#type: r#type.into(), kv: Some(kv.clone()), prev_kv }; 2];
+                let encoded =
+                    encode_from_memory(&[&event; 2], with_prev, |row| VALUE.get(..row.value.len as usize)).unwrap();
+                assert_eq!(encoded, pb::WatchResponse { events, ..Default::default() }.encode_to_vec());
+                assert_eq!(encoded.len(), 2 * encoded_len(&event, with_prev));
+            }
+        }
+    }
+}
