@@ -26,6 +26,12 @@ const WAKE_HOLD: Duration = Duration::from_millis(1);
 /// Free pages that have not been reused for this many milliseconds are returned. With mimalloc's default of one second,
 /// the buffers of a write burst add a third to a small member's memory. With 0, the kernel would zero pages constantly.
 const PURGE_DELAY_MILLIS: std::ffi::c_long = 100;
+/// The delay for a member with at least [`LARGE_BYTES`] of resident memory. The buffers are a small part of that, and faulting
+/// their pages in again would take 6% of the CPU time under Kubernetes' traffic.
+const LONG_PURGE_DELAY_MILLIS: std::ffi::c_long = 2_000;
+const LARGE_BYTES: u64 = 128 << 20;
+/// The long delay applies only while the memory limit is at least this many times the resident memory.
+const HEADROOM_FACTOR: u64 = 8;
 /// The smallest free range that is returned. By default, mimalloc keeps ranges below 2 MiB so as not to split huge
 /// pages, but a member disables those.
 const PURGE_KIB_MIN: std::ffi::c_long = 4;
@@ -51,6 +57,30 @@ pub fn give_back_soon() {
         // SAFETY: these options are numbers that are read when pages are freed, and they may change at any time.
         unsafe { libmimalloc_sys::mi_option_set_default(option, value) }
     }
+}
+
+/// Adapts the delay of [`give_back_soon`] to the member's size at each interval.
+pub async fn adapt_purge_delay() {
+    let limit_bytes = super::cgroup::memory_limit().unwrap_or(u64::MAX);
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let delay = purge_delay_millis(resident_bytes().unwrap_or(0), limit_bytes);
+        // SAFETY: as in `give_back_soon`.
+        unsafe { libmimalloc_sys::mi_option_set_default(libmimalloc_sys::mi_option_purge_delay, delay) }
+    }
+}
+
+fn purge_delay_millis(resident_bytes: u64, limit_bytes: u64) -> std::ffi::c_long {
+    match (LARGE_BYTES..=limit_bytes / HEADROOM_FACTOR).contains(&resident_bytes) {
+        true => LONG_PURGE_DELAY_MILLIS,
+        false => PURGE_DELAY_MILLIS,
+    }
+}
+
+fn resident_bytes() -> Option<u64> {
+    let status = String::from_utf8(super::read_file("/proc/self/status").ok()?).ok()?;
+    let kibibytes: u64 = status.split_once("VmRSS:")?.1.split_whitespace().next()?.parse().ok()?;
+    Some(kibibytes << 10)
 }
 
 /// Collects this thread's free memory, at most once per round. Called when the thread is about to park.
@@ -107,5 +137,17 @@ unsafe extern "C" fn madvise(address: *mut c_void, len: usize, advice: c_int) ->
             libc::syscall(libc::SYS_mlock2, address, len, libc::MLOCK_ONFAULT);
         }
         result
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_large_member_far_from_its_limit_keeps_free_pages_longer() {
+        let delay = |(resident, limit): (u64, u64)| purge_delay_millis(resident << 20, limit << 20);
+        assert_eq!([(127, 8_192), (128, 512), (256, 2_048), (257, 2_048)].map(delay), [100, 100, 2_000, 100]);
+        assert!((1 << 20..1 << 30).contains(&resident_bytes().unwrap()));
     }
 }

@@ -159,6 +159,7 @@ fn run(settings: &Settings) -> Result<End, String> {
         "sized for the available resources"
     );
     let runtime = runtime()?;
+    runtime.spawn(allocator::adapt_purge_delay());
     let end = runtime.block_on(serve(settings)).or_else(unless_removed);
     // Do not wait for threads, because one may be stuck in a system call on a failing disk.
     runtime.shutdown_background();
