@@ -276,6 +276,7 @@ mutant_table! {
     NoSpool, "no-spool", "the entries for the receiver of a Raft snapshot are kept only in memory";
     SpooledDataNotRestored, "spooled-data-not-restored", "spooled entries are sent without their data";
     SpoolUnlimited, "spool-unlimited", "the spool grows beyond its limit";
+    SweepStaysPaused, "sweep-stays-paused", "the removal of compacted versions does not resume after a pause";
     CachedEventsSentWhole, "cached-events-sent-whole", "a watcher that needs some events of a cached buffer receives all of them";
 }
 

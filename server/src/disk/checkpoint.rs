@@ -4,6 +4,8 @@
 //! [`super::checkpointer`] decides when a checkpoint is due.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use evenkeel_raft::{Index, Mutants, Term, mutant};
 use evenkeel_storage::checkpoint::{CheckpointError, Sealed, newest as newest_file, prune, remove_temporary_files};
@@ -17,9 +19,12 @@ use crate::member::space::{self, lacks_room};
 use crate::member::{Ids, failpoint};
 use crate::release::{Release, Version};
 use crate::state::State;
+use crate::util::duty_cycle::DutyCycle;
 
 /// The number of records to write before yielding to other tasks.
 const RECORDS_PER_TURN: usize = 1_024;
+/// The limit for the total of one checkpoint's pauses, which add to the entries that a restart has to replay.
+const DELAY_MAX: Duration = Duration::from_secs(5);
 
 /// A state loaded from a checkpoint, with the WAL position at which replay starts.
 pub struct Loaded {
@@ -72,14 +77,14 @@ pub async fn write_initial(
     state: &State,
     start: LogStart,
 ) -> Result<(), CheckpointError> {
-    let sealed = seal_at(disk, ids, state, start, state.cluster().level()).await?;
+    let sealed = seal_at(disk, ids, state, start, state.cluster().level(), None).await?;
     sealed.publish().await.map(|_| ()).map_err(space::in_doubt)
 }
 
 /// Writes a checkpoint of `state` and removes older ones. Returns `None` if one that is at least as new exists.
 pub async fn write(stored: &Checkpoints, state: &State) -> Result<Option<LogStart>, CheckpointError> {
     // Hold the lock throughout, so that pruning cannot remove a newer checkpoint or one that is being written.
-    let mut newest = stored.newest.lock().await;
+    let mut newest = stored.lock_newest().await;
     // A joining member's initial checkpoint is empty. It lacks even the cluster's bootstrap state, which arrives as a
     // Raft snapshot at index 0 and must be able to replace it.
     let holds_nothing = *newest == Index(0) && stored.shared.state().cluster().configuration.members().is_empty();
@@ -114,7 +119,7 @@ pub(crate) async fn migrate(stored: &Checkpoints, newest: &mut Index, state: &St
 /// Writes a checkpoint of the current state, even if one exists at the same index, and releases the WAL segments that
 /// only the old checkpoint needed.
 pub(crate) async fn renew(stored: &Checkpoints, log: &WeakLog) -> Result<(), CheckpointError> {
-    let mut newest = stored.newest.lock().await;
+    let mut newest = stored.lock_newest().await;
     let (state, unused) = stored.shared.checkpoint_state();
     if Index(state.store.applied().0) < *newest {
         return Ok(()); // A Raft snapshot with its own checkpoint is about to replace the state.
@@ -140,7 +145,8 @@ async fn seal(
     let start = stored.shared.values().log().log_start(Index(index), Term(term));
     let disk = &stored.context.env.disk;
     let began = stored.context.now();
-    let sealed = seal_at(disk, stored.context.ids, state, start, level).await;
+    let sealed = seal_at(disk, stored.context.ids, state, start, level, Some(stored)).await;
+    stored.may_pause.store(false, Ordering::Relaxed);
     let (metrics, took) = (&stored.context.metrics, stored.context.since(began).as_secs_f64());
     [&metrics.checkpoint_duration, &metrics.snapshot_save_duration]
         .iter()
@@ -165,26 +171,34 @@ async fn published(
     prune(&*stored.context.env.disk, &[start.index]).await
 }
 
+/// Writes and syncs a checkpoint file. `running` is absent before the member has started.
 pub(super) async fn seal_at(
     disk: &Arc<dyn Disk>,
     ids: Ids,
     state: &State,
     start: LogStart,
     level: Release,
+    running: Option<&Checkpoints>,
 ) -> Result<Sealed, CheckpointError> {
     let identity = Identity { cluster_id: ids.cluster, member_id: ids.member };
     let mut writer =
         CheckpointWriter::create(Arc::clone(disk), CheckpointHeader { format: state.format(), identity, start })
             .await?;
-    let mut encoded = Vec::new();
+    let now = || running.map_or(Duration::ZERO, |stored| stored.context.now());
+    let (mut encoded, mut cycle, mut began) = (Vec::new(), DutyCycle::new(DELAY_MAX), now());
     for (count, record) in records::of(state, level).enumerate() {
         encoded.clear();
         let kind = record.encode(&mut encoded);
         if writer.push(kind, &encoded) {
             writer.flush().await?;
+            began = now();
         }
         if count % RECORDS_PER_TURN == RECORDS_PER_TURN - 1 {
-            tokio::task::yield_now().await;
+            match running {
+                Some(stored) => stored.context.pace(&mut cycle, began, !stored.may_pause.load(Ordering::Relaxed)).await,
+                None => tokio::task::yield_now().await,
+            }
+            began = now();
         }
     }
     writer.seal().await

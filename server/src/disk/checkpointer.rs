@@ -6,7 +6,7 @@
 //!
 //! A checkpoint contains the whole key index, and the WAL after it holds the changes since. The interval between
 //! checkpoints therefore grows with the index: checkpoints write `VERSIONS_PER_ENTRY` versions per applied entry, and a
-//! restart replays one entry for that many versions that it loads. If the load would make checkpoints less than `REST`
+//! restart replays one entry for that many versions that it loads. If the load would make checkpoints less than `rest`
 //! apart, the next one is deferred, which lowers the cost per entry. The cost is higher when a checkpoint is taken
 //! early, either after `checkpoint_log_bytes` or to free segments, so `size_factor` makes both rarer in a large store.
 //! Incremental checkpoints would need a new format and merging, and finding ten thousand scattered changes among a
@@ -39,7 +39,10 @@ use crate::util::blocking_drop::BlockingDrop;
 const EARLIER_MAX: u64 = 8;
 /// A lower value makes writes cheaper and restarts slower.
 const VERSIONS_PER_ENTRY: u64 = 16;
+/// The limits of [`rest`], and what each stored version adds to it. Writing a version takes about a fortieth of that.
 const REST: Duration = Duration::from_secs(3);
+const REST_MAX: Duration = Duration::from_secs(9);
+const REST_MICROS_PER_VERSION: u64 = 20;
 /// A `snapshot_count` below this value is followed exactly, and is not scaled with the size of the store.
 const STRETCHED_COUNT_MIN: u64 = 10_000;
 /// When the disk is full, a checkpoint is retried after this many checks for free space.
@@ -47,6 +50,11 @@ const CHECKS_PER_RETRY: u32 = 2;
 /// The numbers of versions and of bytes that a store needs for each step of its [`size_factor`].
 const FACTOR_VERSIONS: u64 = 250_000;
 const FACTOR_BYTES: u64 = 2 << 30;
+
+/// The minimum time between the starts of two checkpoints that are due because of their number of entries.
+fn rest(versions: u64) -> Duration {
+    Duration::from_micros(versions.saturating_mul(REST_MICROS_PER_VERSION)).clamp(REST, REST_MAX)
+}
 
 /// The factor by which the limits on the work between two checkpoints are raised. With fixed limits, the cost of writing
 /// or collecting a store would grow with the square of its size.
@@ -70,7 +78,9 @@ pub struct Checkpointer {
     last: Index,
     /// Payload bytes applied since the last checkpoint.
     bytes: u64,
-    /// [`REST`] after the start of the last checkpoint.
+    /// Payload bytes between the last two checkpoints. A restart also loads those until the last one is complete.
+    earlier_bytes: u64,
+    /// [`rest`] after the start of the last checkpoint.
     rested_at: Duration,
     is_put_off: bool,
     running: Option<JoinHandle<()>>,
@@ -83,6 +93,7 @@ impl Checkpointer {
             log: log.downgrade(),
             last,
             bytes: 0,
+            earlier_bytes: 0,
             rested_at: Duration::ZERO,
             is_put_off: false,
             running: None,
@@ -112,7 +123,12 @@ impl Checkpointer {
         mutant!(config.mutants, CheckpointNotDeferred, when self.is_put_off => self.is_put_off = false);
         let many = count != Count::Few && !self.is_put_off;
         let factor = size_factor(versions, stored.shared.published().used_bytes());
-        let large = log_bytes_max(config.checkpoint_log_bytes, factor, config.capacity.bytes_in_flight) <= self.bytes;
+        let bytes_max = |factor| log_bytes_max(config.checkpoint_log_bytes, factor, config.capacity.bytes_in_flight);
+        let large = bytes_max(factor) <= self.bytes;
+        // The pauses of a checkpoint must not let the entries that a restart loads outgrow the memory budget.
+        if bytes_max(2 * factor) <= self.earlier_bytes + self.bytes {
+            stored.may_pause.store(false, Ordering::Relaxed);
+        }
         let soon = self.last.0.saturating_add(config.snapshot_count / EARLIER_MAX).max(self.last.0 + 1) <= index.0;
         let wanted = soon && stored.wanted.load(Ordering::Relaxed);
         // When space is low, few entries are written, and any of them may be a compaction that frees space.
@@ -125,14 +141,16 @@ impl Checkpointer {
             return;
         }
         if self.running.as_ref().is_some_and(|running| !running.is_finished()) {
+            stored.may_pause.store(false, Ordering::Relaxed);
             // Defer it again, because there may be no further entry to trigger it.
             if was_put_off && !self.is_put_off {
                 (self.rested_at, self.is_put_off) = (stored.context.now() + REST, true);
             }
             return;
         }
-        (self.last, self.bytes) = (index, 0);
-        (self.rested_at, self.is_put_off) = (stored.context.now() + REST, false);
+        (self.last, self.earlier_bytes) = (index, std::mem::take(&mut self.bytes));
+        (self.rested_at, self.is_put_off) = (stored.context.now() + rest(versions), false);
+        stored.may_pause.store(count == Count::Enough && !(large || wanted || is_low), Ordering::Relaxed);
         stored.wanted.store(false, Ordering::Relaxed);
         let (state, unused) = stored.shared.checkpoint_state();
         self.running = Some(tokio::spawn(take(Arc::clone(stored), self.log.clone(), state, unused)));
@@ -164,7 +182,7 @@ impl Drop for Checkpointer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Count {
     Few,
-    /// A checkpoint is due once [`REST`] has passed.
+    /// A checkpoint is due once [`rest`] has passed.
     Enough,
     Many,
 }
@@ -247,6 +265,11 @@ async fn save(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_larger_index_is_written_less_often_within_limits() {
+        assert_eq!([0, 150_000, 300_000, 450_000, u64::MAX].map(|versions| rest(versions).as_secs()), [3, 3, 6, 9, 9]);
+    }
 
     #[test]
     fn the_size_factor_needs_both_many_versions_and_many_bytes() {

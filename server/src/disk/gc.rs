@@ -22,6 +22,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
 use evenkeel_mvcc::{Store, ValueRef};
@@ -37,6 +38,7 @@ use crate::member::failpoint;
 use crate::member::space::FreeSpace;
 use crate::state::shared::Move;
 use crate::state::values::values_of;
+use crate::util::duty_cycle::DutyCycle;
 use crate::util::rate_limiter::RateLimiter;
 
 /// The number of rounds to skip after a scan that found nothing worth moving.
@@ -52,13 +54,16 @@ const BYTES_PER_SECOND: u64 = 16 * 1024 * 1024;
 const SHARE_WHEN_FULL: u64 = 4;
 /// The number of versions to visit before yielding to other tasks.
 const VERSIONS_PER_TURN: usize = 4_096;
+/// The limit for the total of one scan's pauses. With a backlog or a full disk, a scan does not pause.
+const DELAY_MAX: Duration = Duration::from_secs(2);
 
 /// Runs garbage collection until the member stops.
 pub async fn run(stored: Arc<Checkpoints>, log: WeakLog) {
     let (mut skip, pace, mut unreadable) = (0, RateLimiter::default(), BTreeSet::new());
     let mut has_backlog = false;
     loop {
-        let speedup = if std::mem::take(&mut has_backlog) { BACKLOG_SPEEDUP } else { 1 };
+        let is_behind = std::mem::take(&mut has_backlog);
+        let speedup = if is_behind { BACKLOG_SPEEDUP } else { 1 };
         let Ok(()) = stored.context.sleep(stored.context.config.limits.collect_look / speedup).await else { return };
         if 0 < skip {
             skip = u32::saturating_sub(skip, 1);
@@ -66,7 +71,7 @@ pub async fn run(stored: Arc<Checkpoints>, log: WeakLog) {
         }
         mutant!(stored.context.config.mutants, NoCollection => continue);
         let Some(log) = log.upgrade() else { return };
-        let round = Round { stored: &stored, log, pace: &pace, unreadable: &unreadable };
+        let round = Round { stored: &stored, log, pace: &pace, unreadable: &unreadable, is_behind };
         tokio::select! {
             biased;
             () = stored.context.lifecycle.stopped() => return,
@@ -109,6 +114,8 @@ struct Round<'a> {
     pace: &'a RateLimiter,
     /// Segments with values that could not be read.
     unreadable: &'a BTreeSet<u32>,
+    /// Whether the previous round has left work undone.
+    is_behind: bool,
 }
 
 /// Why values were not moved.
@@ -121,9 +128,13 @@ enum Stuck {
 
 impl Round<'_> {
     async fn run(self) -> Result<Found, Stuck> {
-        // Skip this round if a checkpoint is being written, because it will free segments anyway.
-        let Ok(newest) = self.stored.newest.try_lock().map(|newest| *newest) else {
-            return Ok(Found::Nothing);
+        // Skip this round if a checkpoint is being written, because it will free segments anyway. Those that pause can take
+        // most of the time, however, so the round waits for them.
+        let newest = match self.stored.newest.try_lock().map(|newest| *newest) {
+            Ok(newest) => newest,
+            Err(_) if !self.stored.may_pause.load(Ordering::Relaxed) => return Ok(Found::Nothing),
+            Err(_) if self.is_behind => *self.stored.lock_newest().await,
+            Err(_) => *self.stored.newest.lock().await,
         };
         let values = self.stored.shared.values().log();
         let needed_from = values.log_start(newest, Term(0)).segment;
@@ -147,6 +158,7 @@ impl Round<'_> {
         }
         failpoint!(self.stored.context, "gc.before_move");
         let (mut batch, mut batch_bytes, mut moved, mut bytes) = (Vec::new(), 0, 0, 0);
+        let (mut cycle, mut began) = (DutyCycle::new(DELAY_MAX), self.stored.context.now());
         for (count, (row, from)) in values_of(&store).enumerate() {
             if victims.contains(&from.segment) {
                 batch_bytes += from.len as usize;
@@ -154,10 +166,10 @@ impl Round<'_> {
                 batch.push(Move { row, from });
                 if BATCH_BYTES <= batch_bytes || config.limits.collect_values <= batch.len() {
                     moved += self.relocate(std::mem::take(&mut batch), batch_bytes).await?;
-                    batch_bytes = 0;
+                    (batch_bytes, began) = (0, self.stored.context.now());
                 }
             }
-            turn(count).await;
+            self.turn(count, &mut cycle, &mut began).await;
         }
         moved += self.relocate(batch, batch_bytes).await?;
         mutant!(config.mutants, CollectWithoutCheckpoint => {
@@ -168,17 +180,26 @@ impl Round<'_> {
         Ok(Found::Moved { values: moved, bytes, is_at_limit })
     }
 
+    /// Lets other tasks run if version number `count` ends a step of a scan, which started at `began`.
+    async fn turn(&self, count: usize, cycle: &mut DutyCycle, began: &mut Duration) {
+        if count % VERSIONS_PER_TURN == VERSIONS_PER_TURN - 1 {
+            self.stored.context.pace(cycle, *began, self.is_behind || is_full(self.stored)).await;
+            *began = self.stored.context.now();
+        }
+    }
+
     /// Selects up to `most` candidates that reclaim the most space, among those that are worth moving. `left` is the free
     /// space in the current segment.
     async fn worthwhile(&self, store: &Store, candidates: BTreeMap<u32, u64>, left: u64, most: usize) -> BTreeSet<u32> {
         let mut live: BTreeMap<u32, LiveValues> =
             candidates.keys().map(|segment| (*segment, LiveValues::default())).collect();
+        let (mut cycle, mut began) = (DutyCycle::new(DELAY_MAX), self.stored.context.now());
         for (count, (_, at)) in values_of(store).enumerate() {
             if let Some(live) = live.get_mut(&at.segment) {
                 live.count += 1;
                 live.bytes += u64::from(at.len);
             }
-            turn(count).await;
+            self.turn(count, &mut cycle, &mut began).await;
         }
         let batch_values = self.stored.context.config.limits.collect_values as u64;
         let needs = live
@@ -245,12 +266,6 @@ impl LiveValues {
         let batches = self.count.div_ceil(batch_values) + self.bytes / BATCH_BYTES as u64;
         Some(space_for_values(self.count, self.bytes, batches))
             .filter(|space| 2 * space <= segment_capacity(file_bytes))
-    }
-}
-
-async fn turn(count: usize) {
-    if count % VERSIONS_PER_TURN == VERSIONS_PER_TURN - 1 {
-        tokio::task::yield_now().await;
     }
 }
 

@@ -83,7 +83,7 @@ async fn look(stored: &Checkpoints) -> Result<(), CheckpointError> {
 
 /// Makes one attempt to migrate.
 async fn migrate(stored: &Checkpoints) -> Result<(), Refused> {
-    let mut newest = stored.newest.lock().await;
+    let mut newest = stored.lock_newest().await;
     let state = stored.shared.drop_off_thread(stored.shared.state());
     let (from, target) = (stored.storage().level(), state.cluster().level());
     // The newest checkpoint is ahead of the state if it belongs to a Raft snapshot that is not installed yet.

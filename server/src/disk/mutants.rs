@@ -33,7 +33,7 @@ pub(crate) async fn defragment(stored: &Checkpoints) {
 }
 
 async fn rewrite_newest(stored: &Checkpoints) -> Result<(), String> {
-    let _newest = stored.newest.lock().await;
+    let _newest = stored.lock_newest().await;
     let (disk, ids) = (&stored.context.env.disk, stored.context.ids);
     let identity = Identity { cluster_id: ids.cluster, member_id: ids.member };
     let found = evenkeel_storage::checkpoint::newest(&**disk, identity).await.map_err(|e| e.to_string())?;
@@ -43,7 +43,7 @@ async fn rewrite_newest(stored: &Checkpoints) -> Result<(), String> {
     if stored.context.config.mutants.bites(Mutant::DefragSkipsCi, || state.store.applied() != (index, term)) {
         state.store.misname(index, term);
         let level = stored.storage().level().max(state.cluster().level());
-        let sealed = seal_at(disk, ids, &state, start, level).await.map_err(|e| e.to_string())?;
+        let sealed = seal_at(disk, ids, &state, start, level, None).await.map_err(|e| e.to_string())?;
         sealed.publish().await.map_err(|e| e.to_string())?;
     }
     Ok(())

@@ -17,6 +17,8 @@ pub struct Checkpoints {
     pub(super) newest: tokio::sync::Mutex<Index>,
     /// Set when a checkpoint would free WAL segments.
     pub(super) wanted: AtomicBool,
+    /// Set while nothing waits for the checkpoint that is being written, so that it may leave the CPU to requests.
+    pub(super) may_pause: AtomicBool,
     /// The oldest segment with spooled entries, or `u32::MAX`.
     pub(super) first_spooled: AtomicU32,
     level: StorageLevel,
@@ -31,9 +33,18 @@ impl Checkpoints {
             shared: shared.clone(),
             newest: tokio::sync::Mutex::new(newest),
             wanted: AtomicBool::new(false),
+            may_pause: AtomicBool::new(false),
             first_spooled: AtomicU32::new(u32::MAX),
             level: StorageLevel::new(level, newest),
         })
+    }
+
+    /// Locks the index of the newest checkpoint. A checkpoint that is being written continues at full speed.
+    pub(crate) async fn lock_newest(&self) -> tokio::sync::MutexGuard<'_, Index> {
+        if self.is_writing() {
+            self.may_pause.store(false, Ordering::Relaxed);
+        }
+        self.newest.lock().await
     }
 
     /// The storage version of the data on disk.

@@ -15,6 +15,7 @@ use crate::member::links::Links;
 use crate::member::resources::Resources;
 use crate::member::space::Space;
 use crate::metrics::Metrics;
+use crate::util::duty_cycle::{BackgroundShare, DutyCycle};
 
 /// etcd's base for the time a request may take.
 const REQUEST_TIMEOUT_BASE: Duration = Duration::from_secs(5);
@@ -39,6 +40,8 @@ pub struct Context {
     pub(crate) budget: Arc<Budget>,
     /// The inventory of what the member holds.
     pub(crate) resources: Resources,
+    /// The share of the CPU for background work.
+    pub(crate) background: BackgroundShare,
     links: Option<Mutex<Links>>,
 }
 
@@ -52,6 +55,7 @@ impl Context {
         Arc::new(Context {
             budget,
             resources,
+            background: BackgroundShare::default(),
             links: config.peer_indirect_paths.then(|| Mutex::new(Links::new(NodeId(ids.member), &config))),
             ids,
             config,
@@ -94,6 +98,19 @@ impl Context {
             biased;
             () = self.lifecycle.stopped() => Err(Stopped),
             () = self.timer(time) => Ok(()),
+        }
+    }
+
+    /// Returns the pause that is due after a step of a background computation, which started at `began`.
+    pub(crate) fn pause_after(&self, cycle: &mut DutyCycle, began: Duration) -> Option<Duration> {
+        cycle.pause_after(&self.background, began, self.now())
+    }
+
+    /// Lets other tasks run after such a step. It takes the pause that is due, unless the computation is urgent.
+    pub(crate) async fn pace(&self, cycle: &mut DutyCycle, began: Duration, is_urgent: bool) {
+        match (!is_urgent).then(|| self.pause_after(cycle, began)).flatten() {
+            Some(pause) => self.timer(pause).await,
+            None => tokio::task::yield_now().await,
         }
     }
 

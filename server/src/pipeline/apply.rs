@@ -84,6 +84,7 @@ pub struct Applier {
     written: AtomicUsize,
     /// When the compaction that is being swept was applied.
     compacting_since: std::sync::Mutex<Option<std::time::Duration>>,
+    pacing: sweep::Pacing,
 }
 
 /// A decoded entry that is about to be applied. It is about a kilobyte in size, so it is filled in place.
@@ -123,6 +124,7 @@ impl Applier {
             checkpointer: Checkpointer::new(log, parts.shared.applied_index()),
             written: AtomicUsize::new(0),
             compacting_since: Default::default(),
+            pacing: Default::default(),
         }
     }
 
@@ -146,6 +148,7 @@ impl Applier {
     async fn apply_all(&mut self, entries: Vec<Entry>) -> Result<(), String> {
         failpoint!(self.context, "apply.before_batch");
         mutant!(self.context.config.mutants, BenignYield => tokio::task::yield_now().await);
+        self.context.background.note_request();
         let last = entries.last().map(|e| e.index);
         let bytes = size_bytes(&entries) as u64;
         let shared = self.shared.clone();

@@ -167,6 +167,11 @@ impl Shared {
         }
     }
 
+    /// Whether a task is waiting in [`Shared::swept`].
+    pub(crate) fn is_sweep_awaited(&self) -> bool {
+        0 < self.swept.receiver_count()
+    }
+
     /// A pinned copy of the key space, cheap to make.
     pub fn view(&self) -> Store {
         self.read().store.clone()

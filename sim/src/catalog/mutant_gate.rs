@@ -71,6 +71,7 @@ const DETECTIONS: &[(Mutant, u64, &str)] = &[
     (Mutant::NoSpool, 4, "recovery"),
     (Mutant::SpooledDataNotRestored, 4, "recovery"),
     (Mutant::SpoolUnlimited, 94, "recovery"),
+    (Mutant::SweepStaysPaused, 0, "resources"),
     (Mutant::CachedEventsSentWhole, 0, "watch"),
     (Mutant::ResponseNotPinned, 94, "recovery"),
     (Mutant::CheckpointNotDeferred, 4, "recovery"),

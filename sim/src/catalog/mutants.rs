@@ -216,6 +216,7 @@ pub const CATALOG: &[MutantInfo] = &[
     own(Mutant::NoSpool),
     own(Mutant::SpooledDataNotRestored),
     own(Mutant::SpoolUnlimited),
+    own(Mutant::SweepStaysPaused),
     own(Mutant::CachedEventsSentWhole),
     own(Mutant::ResponseNotPinned),
     own(Mutant::CheckpointNotDeferred),

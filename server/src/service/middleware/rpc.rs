@@ -177,6 +177,7 @@ pub(in crate::service) struct Call {
 
 impl Call {
     pub(in crate::service) fn begin(gate: &Gate, method: Method, call_info: &CallInfo) -> Call {
+        gate.context.background.note_request();
         let counted = gate.context.metrics.rpc(method.service, method.name, method.kind);
         if method.kind != "bidi_stream" {
             counted.received().inc();

@@ -14,7 +14,7 @@ use std::time::Duration;
 use evenkeel_mvcc::{ByRevision, Revision, Store};
 use tokio::sync::watch;
 
-use super::{HashKv, Hasher, VERSIONS_PER_TURN, counts};
+use super::{HashKv, Hasher, counts};
 use crate::env::block_in_place;
 use crate::member::Context;
 use crate::util::duty_cycle::DutyCycle;
@@ -28,6 +28,8 @@ const UNFINISHED_MAX: usize = 2;
 const SLICES_MAX: usize = 16;
 /// An index with at most this many versions is scanned only once.
 const SLICE_VERSIONS_MIN: usize = 1 << 16;
+/// The number of keys to scan, and of versions to hash, before yielding to other tasks.
+const VERSIONS_PER_TURN: usize = 1_024;
 /// The limit for the total of one hash's pauses, because its copy of the key index takes memory.
 const DELAY_MAX: Duration = Duration::from_secs(30);
 
@@ -89,10 +91,7 @@ async fn of_compaction(context: &Context, before: &Store, revision: Revision, is
         versions.scan_where(before, VERSIONS_PER_TURN, |version, lives| counts(before, version, lives));
         std::iter::from_fn(|| versions.take()).take(VERSIONS_PER_TURN).for_each(|version| hasher.unread(&version));
         if !versions.is_done() {
-            match cycle.pause_after(context.since(began)) {
-                Some(pause) if !is_urgent() => context.timer(pause).await,
-                _ => tokio::task::yield_now().await,
-            }
+            context.pace(&mut cycle, began, is_urgent()).await;
         }
     }
     HashKv { hash: hasher.crc, compacted: before.compacted(), revision }
