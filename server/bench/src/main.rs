@@ -40,6 +40,10 @@ use clap::{CommandFactory, Parser};
 
 use options::{Arguments, Options};
 
+/// The load shares its cores with the servers, and the system allocator would take a sixth of its CPU time.
+#[global_allocator]
+static ALLOCATOR: evenkeel_allocator::Allocator = evenkeel_allocator::Allocator;
+
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
 async fn run(options: &Options) -> Result<(), Error> {
@@ -71,7 +75,9 @@ fn main() -> ExitCode {
     if let Some(Err(problem)) = options.as_ref().map(Options::validate) {
         Arguments::command().error(clap::error::ErrorKind::ArgumentConflict, problem).exit();
     }
-    let runtime = tokio::runtime::Runtime::new().expect("a runtime can be built");
+    let runtime =
+        tokio::runtime::Builder::new_multi_thread().on_thread_start(evenkeel_allocator::recycle).enable_all().build();
+    let runtime = runtime.expect("a runtime can be built");
     let result = match (command, options) {
         (Some(options::Command::Load(options)), _) => runtime.block_on(load::run(options)),
         (None, Some(options)) => runtime.block_on(run(&options)),

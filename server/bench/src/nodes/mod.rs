@@ -27,12 +27,20 @@ const RATIO_GOAL: f64 = 5.0;
 /// One server's trials by the number of nodes.
 type Trials = BTreeMap<u64, Trial>;
 
-/// Measures each server once, and returns the text of the generated section.
+/// Searches for the limit of each server, and returns the text of the generated section. The servers take turns, because the
+/// speed of a shared machine can change by half within minutes.
 pub async fn run(options: &Options, environment: &str) -> Result<String, Error> {
-    let mut results = Vec::new();
-    for server in options.servers() {
-        results.push((server.name, measure(server, options).await?));
+    options.remove_cluster_directory()?;
+    let disk_bytes = free_bytes(&options.data)?.saturating_sub(FREE_BYTES_MIN);
+    let search =
+        |server| Search { server, trials: Trials::new(), spent: Duration::ZERO, may_repeat: options.nodes.is_none() };
+    let (mut searches, mut continues) = (Vec::from_iter(options.servers().into_iter().map(search)), true);
+    while std::mem::take(&mut continues) {
+        for search in &mut searches {
+            continues |= search.step(options, disk_bytes).await?;
+        }
     }
+    let results = Vec::from_iter(searches.into_iter().map(|search| (search.server.name, search.trials)));
     let trials = results.iter().flat_map(|(_, trials)| trials.values());
     Ok(format!(
         "{}\n{}\n{environment}\nEach trial lasted {} s and had {} compaction. Stored pods per node: {}. \
@@ -50,35 +58,43 @@ fn outcomes(trials: &Trials) -> Vec<(u64, bool)> {
     trials.iter().map(|(nodes, trial)| (*nodes, trial.is_held())).collect()
 }
 
-async fn measure(server: Server<'_>, options: &Options) -> Result<Trials, Error> {
-    let (start, duration, mut trials) = (Instant::now(), options.duration_or(DURATION), Trials::new());
-    options.remove_cluster_directory()?;
-    let disk_bytes = free_bytes(&options.data)?.saturating_sub(FREE_BYTES_MIN);
-    let size = |nodes| Size { nodes, pods_per_node: options.pods_per_node as u64 };
-    // The history and the free space in a server's files need up to twice as much as the objects.
-    let fits = |nodes: &u64| 3 * size(*nodes).value_bytes() <= disk_bytes;
-    let mut may_repeat = options.nodes.is_none();
-    loop {
-        let has_time = start.elapsed() < duration.max(DURATION) * SEARCH_DURATIONS;
-        let next = |may_search| search::next(&outcomes(&trials), may_search);
+/// The search for one server's limit.
+struct Search<'a> {
+    server: Server<'a>,
+    trials: Trials,
+    spent: Duration,
+    may_repeat: bool,
+}
+
+impl Search<'_> {
+    /// Runs the next trial. Returns false if the search has ended.
+    async fn step(&mut self, options: &Options, disk_bytes: u64) -> Result<bool, Error> {
+        let (start, server, trials) = (Instant::now(), self.server, &mut self.trials);
+        let size = |nodes| Size { nodes, pods_per_node: options.pods_per_node as u64 };
+        // The history and the free space in a server's files need up to twice as much as the objects.
+        let fits = |nodes: &u64| 3 * size(*nodes).value_bytes() <= disk_bytes;
+        let has_time = self.spent < options.duration_or(DURATION).max(DURATION) * SEARCH_DURATIONS;
+        let next = |may_search| search::next(&outcomes(trials), may_search);
         let nodes = match &options.nodes {
             Some(sizes) => sizes.iter().copied().filter(|nodes| !trials.contains_key(nodes)).min(),
             None => next(has_time).filter(fits).or_else(|| next(false)),
         };
-        let Some(nodes) = nodes else { return Ok(trials) };
+        let Some(nodes) = nodes else { return Ok(false) };
         if !fits(&nodes) {
             return Err(format!("{} has too little free space for {nodes} nodes", options.data.display()).into());
         }
         let trial = on_new_store(server, size(nodes), options).await;
         let trial = trial.map_err(|error| format!("{} with {nodes} nodes: {error}", server.name))?;
-        eprintln!("[{} s] {}", start.elapsed().as_secs(), row(nodes, server.name, &trial).trim_end());
+        self.spent += start.elapsed();
+        eprintln!("[{} s] {}", self.spent.as_secs(), row(nodes, server.name, &trial).trim_end());
         // A single stall of the machine must not end the ascent, so its first failure is repeated.
-        let is_ascending = search::bounds(&outcomes(&trials)).0.is_none();
-        if may_repeat && is_ascending && !trial.is_held() && !trial.is_overloaded {
-            may_repeat = false;
+        let is_ascending = search::bounds(&outcomes(trials)).0.is_none();
+        if self.may_repeat && is_ascending && !trial.is_held() && !trial.is_overloaded {
+            self.may_repeat = false;
         } else {
             trials.insert(nodes, trial);
         }
+        Ok(true)
     }
 }
 
