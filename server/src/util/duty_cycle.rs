@@ -84,7 +84,7 @@ mod tests {
     #[test]
     fn pauses_follow_the_work_until_the_total_delay_is_reached() {
         let (mut cycle, share, mut now) =
-            (DutyCycle::new(Duration::from_millis(57)), BackgroundShare::default(), Duration::ZERO);
+            (DutyCycle::new(Duration::from_millis(57)), BackgroundShare::default(), Duration::from_secs(1));
         let pauses = [0, 375, 500, 900, 1_100, 5_000_000, 1_000, 1_000].map(|micros| {
             share.note_request();
             let step = Duration::from_micros(micros);
