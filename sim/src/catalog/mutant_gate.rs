@@ -5,13 +5,13 @@ use evenkeel_raft::Mutant;
 
 /// A mutant, a seed at or shortly after which it is detected, and the check that must detect it.
 const DETECTIONS: &[(Mutant, u64, &str)] = &[
-    (Mutant::CiAhead, 105, "state-hash"),
+    (Mutant::CiAhead, 115, "state-hash"),
     (Mutant::VoteNotDurable, 0, "ledger"),
     (Mutant::AckBeforeFsync, 0, "ledger"),
     (Mutant::CommitOldTerm, 3, "raft"),
     (Mutant::ReadIndexReuse, 0, "linearizable"),
     (Mutant::ReadIndexNoTermCommit, 44, "linearizable"),
-    (Mutant::ConfChangeUnapplied, 1591, "raft"),
+    (Mutant::ConfChangeUnapplied, 1734, "raft"),
     (Mutant::WatchTimeTravel, 129, "watch"),
     (Mutant::WatchStarvedLoss, 11, "watch"),
     (Mutant::ProgressUnsynced, 1321, "watch"),
@@ -34,7 +34,7 @@ const DETECTIONS: &[(Mutant, u64, &str)] = &[
     (Mutant::ClientKeepsBlackHole, 0, "no call fails once that could be known"),
     (Mutant::ClientWatchHangs, 0, "no watch waits for the cut to heal"),
     (Mutant::ClientRepeatsWrite, 0, "linearizable"),
-    (Mutant::CheckpointHalfJoint, 3624, "state-hash"),
+    (Mutant::CheckpointHalfJoint, 3729, "state-hash"),
     (Mutant::WindowKeepsBytes, 1, "resources"),
     (Mutant::TokenOutlivesPassword, 119, "access"),
     (Mutant::AlarmAllowsGrants, 134, "rejections"),
@@ -71,7 +71,7 @@ const DETECTIONS: &[(Mutant, u64, &str)] = &[
     (Mutant::NoSpool, 4, "recovery"),
     (Mutant::SpooledDataNotRestored, 4, "recovery"),
     (Mutant::SpoolUnlimited, 94, "recovery"),
-    (Mutant::SweepStaysPaused, 0, "resources"),
+    (Mutant::SweepStaysPaused, 9, "resources"),
     (Mutant::CachedEventsSentWhole, 0, "watch"),
     (Mutant::ResponseNotPinned, 94, "recovery"),
     (Mutant::CheckpointNotDeferred, 4, "recovery"),
