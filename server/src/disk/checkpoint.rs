@@ -89,6 +89,7 @@ pub async fn write(stored: &Checkpoints, state: &State) -> Result<Option<LogStar
     // Raft snapshot at index 0 and must be able to replace it.
     let holds_nothing = *newest == Index(0) && stored.shared.state().cluster().configuration.members().is_empty();
     if Index(state.store.applied().0) <= *newest && !holds_nothing {
+        stored.may_pause.store(false, Ordering::Relaxed);
         return Ok(None);
     }
     // The checkpoint must include everything that the cluster version enables. Data of a higher storage version is kept

@@ -125,7 +125,7 @@ impl Checkpointer {
         let factor = size_factor(versions, stored.shared.published().used_bytes());
         let bytes_max = |factor| log_bytes_max(config.checkpoint_log_bytes, factor, config.capacity.bytes_in_flight);
         let large = bytes_max(factor) <= self.bytes;
-        // The pauses of a checkpoint must not let the entries that a restart loads outgrow the memory budget.
+        // The pauses of a checkpoint must not let the entries that a restart loads exceed half of the memory budget.
         if bytes_max(2 * factor) <= self.earlier_bytes + self.bytes {
             stored.may_pause.store(false, Ordering::Relaxed);
         }

@@ -17,7 +17,7 @@ pub struct Checkpoints {
     pub(super) newest: tokio::sync::Mutex<Index>,
     /// Set when a checkpoint would free WAL segments.
     pub(super) wanted: AtomicBool,
-    /// Set while nothing waits for the checkpoint that is being written, so that it may leave the CPU to requests.
+    /// Set while the checkpoint that is being written is not urgent, so that it may leave the CPU to requests.
     pub(super) may_pause: AtomicBool,
     /// The oldest segment with spooled entries, or `u32::MAX`.
     pub(super) first_spooled: AtomicU32,
