@@ -1,7 +1,7 @@
 //! Computes the CRC32C of two concatenated byte strings from their own CRCs.
 //!
 //! Appending n bytes multiplies the first CRC by x^(8n) modulo the CRC's polynomial. `crc32c::crc32c_combine` derives that
-//! power anew in each call, which takes longer than hashing a value. Here it comes from a table.
+//! power again in each call, which takes longer than hashing a value. Here it comes from a table.
 
 /// The polynomials have their lowest coefficient in the highest bit.
 const POLYNOMIAL: u32 = 0x82f6_3b78;
