@@ -17,8 +17,9 @@ const TYPE: u8 = 1;
 const KV: u8 = 2;
 const PREV_KV: u8 = 3;
 
-/// The number of events to encode before yielding to other tasks.
+/// The number of events, and the bytes of their keys and values, to encode before yielding to other tasks.
 const EVENTS_PER_TURN: usize = 1_024;
+const BYTES_PER_TURN: usize = 2 << 20;
 
 /// Returns the rows that a watcher receives of an event, each with its field.
 fn rows_of(event: &Event, with_prev: bool) -> impl Iterator<Item = (u8, &Row)> {
@@ -68,6 +69,19 @@ pub(crate) fn encode_from_memory<'a>(
     Some(out.into())
 }
 
+/// Splits events into the groups that are encoded without yielding. A group ends with the event that reaches a limit.
+fn turns<'a>(mut events: &'a [&'a Event], with_prev: bool) -> impl Iterator<Item = &'a [&'a Event]> {
+    std::iter::from_fn(move || {
+        let (mut count, mut bytes) = (0, 0);
+        while count < events.len().min(EVENTS_PER_TURN) && bytes < BYTES_PER_TURN {
+            let rows = rows_of(events[count], with_prev);
+            bytes += rows.map(|(_, row)| row.key.len() + row.value.len as usize).sum::<usize>();
+            count += 1;
+        }
+        events.split_off(..count).filter(|turn| !turn.is_empty())
+    })
+}
+
 /// Encodes any number of events, and reads those of their values that are not in memory.
 pub(crate) async fn encode(
     events: &[&Event],
@@ -76,7 +90,7 @@ pub(crate) async fn encode(
     shared: &Shared,
 ) -> Result<Bytes, RequestError> {
     let mut out = buffer_for(events, with_prev);
-    for events in events.chunks(EVENTS_PER_TURN) {
+    for events in turns(events, with_prev) {
         if !out.is_empty() {
             tokio::task::yield_now().await;
         }
@@ -119,6 +133,20 @@ mod tests {
         };
         let value = ValueRef { len: len as u32, ..ValueRef::EMPTY };
         (Row { key: Key::from(*b"k"), create, modified, version, lease, value }, kv)
+    }
+
+    #[test]
+    fn a_turn_is_limited_by_its_events_and_by_the_bytes_that_are_sent() {
+        let lengths = |count, prev_bytes: usize, with_prev| {
+            let prev = Row { value: ValueRef { len: prev_bytes as u32, ..ValueRef::EMPTY }, ..row(1, 0).0 };
+            let event = Event { kind: EventKind::Delete, row: row(0, 0).0, prev: Some(prev) };
+            Vec::from_iter(turns(&vec![&event; count], with_prev).map(<[_]>::len))
+        };
+        assert_eq!(lengths(EVENTS_PER_TURN + 1, 1, true), [EVENTS_PER_TURN, 1]);
+        assert_eq!(lengths(5, BYTES_PER_TURN / 2, true), [2, 2, 1]);
+        assert_eq!(lengths(5, BYTES_PER_TURN / 2, false), [5]);
+        assert_eq!(lengths(2, 2 * BYTES_PER_TURN, true), [1, 1]);
+        assert!(lengths(0, 1, true).is_empty());
     }
 
     #[test]

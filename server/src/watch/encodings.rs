@@ -131,10 +131,14 @@ impl Encodings {
         let places =
             Vec::from_iter(batch.revisions.iter().flat_map(|one| one.places().map(|index| (&one.source, index))));
         let mut rest = &places[..];
-        let cached = self.lock().take_prefix(&mut rest, with_prev);
-        mutant!(mutants, CachedEventsSentWhole, differs cached.iter().any(|(buffer, range)| range.len() < buffer.len()) =>
-            let cached = Vec::from_iter(cached.iter().map(|(buffer, _)| (buffer.clone(), 0..buffer.len()))));
-        let Some((oldest, _)) = rest.first() else { return Ok(join(&cached, Bytes::new())) };
+        // Release the cache's buffers before waiting for the disk. If they are evicted meanwhile, no limit covers them.
+        let prefix = {
+            let cached = self.lock().take_prefix(&mut rest, with_prev);
+            mutant!(mutants, CachedEventsSentWhole, differs cached.iter().any(|(buffer, range)| range.len() < buffer.len()) =>
+                let cached = Vec::from_iter(cached.iter().map(|(buffer, _)| (buffer.clone(), 0..buffer.len()))));
+            join(&cached, Bytes::new())
+        };
+        let Some((oldest, _)) = rest.first() else { return Ok(prefix) };
         // The events of a lagging watcher must not evict recent ones. Their values are cached instead.
         let is_recent = batch.head.0 - oldest.revision.0 < EVENTS_MAX as i64;
         let purpose = if is_recent { Purpose::PassOn } else { Purpose::Serve };
@@ -143,7 +147,7 @@ impl Encodings {
         if is_recent {
             self.lock().insert(rest, with_prev, &new);
         }
-        Ok(join(&cached, new))
+        Ok(if prefix.is_empty() { new } else { [prefix, new].concat().into() })
     }
 
     /// Encodes events. Returns `None` if a value is not in memory or the events do not fit into `bytes`.
