@@ -66,6 +66,9 @@ impl Applier {
         if !self.shared.is_swept() {
             let (began, pacing) = (context.now(), &mut self.pacing);
             let is_paused = began < pacing.pause_ends_at;
+            if is_paused && written == 0 {
+                return;
+            }
             let versions = if is_paused { 0 } else { context.config.limits.swept_versions }.saturating_add(2 * written);
             let freed = block_in_place(&*context.env.clock, MANY_VERSIONS < versions, || self.writer.sweep(versions));
             let millis = context.since(began).as_secs_f64() * 1e3;
