@@ -6,7 +6,7 @@
 //!
 //! A checkpoint contains the whole key index, and the WAL after it holds the changes since. The interval between
 //! checkpoints therefore grows with the index: checkpoints write `VERSIONS_PER_ENTRY` versions per applied entry, and a
-//! restart replays one entry for that many versions that it loads. If the load would make checkpoints less than `rest`
+//! restart replays one entry for that many versions that it loads. If the load would make checkpoints less than `min_interval`
 //! apart, the next one is deferred, which lowers the cost per entry. The cost is higher when a checkpoint is taken
 //! early, either after `checkpoint_log_bytes` or to free segments, so `size_factor` makes both rarer in a large store.
 //! Incremental checkpoints would need a new format and merging, and finding ten thousand scattered changes among a
@@ -39,10 +39,10 @@ use crate::util::blocking_drop::BlockingDrop;
 const EARLIER_MAX: u64 = 8;
 /// A lower value makes writes cheaper and restarts slower.
 const VERSIONS_PER_ENTRY: u64 = 16;
-/// The limits of [`rest`], and what each stored version adds to it. Writing a version takes about a fortieth of that.
-const REST: Duration = Duration::from_secs(3);
-const REST_MAX: Duration = Duration::from_secs(9);
-const REST_MICROS_PER_VERSION: u64 = 20;
+/// The limits of [`min_interval`], and what each stored version adds to it. Writing a version takes about a fortieth of that.
+const INTERVAL_MIN: Duration = Duration::from_secs(3);
+const INTERVAL_MAX: Duration = Duration::from_secs(9);
+const INTERVAL_MICROS_PER_VERSION: u64 = 20;
 /// A `snapshot_count` below this value is followed exactly, and is not scaled with the size of the store.
 const STRETCHED_COUNT_MIN: u64 = 10_000;
 /// When the disk is full, a checkpoint is retried after this many checks for free space.
@@ -52,8 +52,8 @@ const FACTOR_VERSIONS: u64 = 250_000;
 const FACTOR_BYTES: u64 = 2 << 30;
 
 /// The minimum time between the starts of two checkpoints that are due because of their number of entries.
-fn rest(versions: u64) -> Duration {
-    Duration::from_micros(versions.saturating_mul(REST_MICROS_PER_VERSION)).clamp(REST, REST_MAX)
+fn min_interval(versions: u64) -> Duration {
+    Duration::from_micros(versions.saturating_mul(INTERVAL_MICROS_PER_VERSION)).clamp(INTERVAL_MIN, INTERVAL_MAX)
 }
 
 /// The factor by which the limits on the work between two checkpoints are raised. With fixed limits, the cost of writing
@@ -80,9 +80,9 @@ pub struct Checkpointer {
     bytes: u64,
     /// Payload bytes between the last two checkpoints. A restart also loads those until the last one is complete.
     earlier_bytes: u64,
-    /// [`rest`] after the start of the last checkpoint.
-    rested_at: Duration,
-    is_put_off: bool,
+    /// [`min_interval`] after the start of the last checkpoint.
+    not_before: Duration,
+    is_deferred: bool,
     running: Option<JoinHandle<()>>,
 }
 
@@ -94,8 +94,8 @@ impl Checkpointer {
             last,
             bytes: 0,
             earlier_bytes: 0,
-            rested_at: Duration::ZERO,
-            is_put_off: false,
+            not_before: Duration::ZERO,
+            is_deferred: false,
             running: None,
         }
     }
@@ -118,10 +118,10 @@ impl Checkpointer {
         let config = &stored.context.config;
         let (behind, versions) = (index.0.saturating_sub(self.last.0), stored.shared.published().versions());
         let count = Count::of(behind, config.snapshot_count, versions);
-        let was_put_off = self.is_put_off;
-        self.is_put_off = count == Count::Enough && stored.context.now() < self.rested_at;
-        mutant!(config.mutants, CheckpointNotDeferred, when self.is_put_off => self.is_put_off = false);
-        let many = count != Count::Few && !self.is_put_off;
+        let was_deferred = self.is_deferred;
+        self.is_deferred = count == Count::Enough && stored.context.now() < self.not_before;
+        mutant!(config.mutants, CheckpointNotDeferred, when self.is_deferred => self.is_deferred = false);
+        let many = count != Count::Few && !self.is_deferred;
         let factor = size_factor(versions, stored.shared.published().used_bytes());
         let bytes_max = |factor| log_bytes_max(config.checkpoint_log_bytes, factor, config.capacity.bytes_in_flight);
         let large = bytes_max(factor) <= self.bytes;
@@ -143,13 +143,13 @@ impl Checkpointer {
         if self.running.as_ref().is_some_and(|running| !running.is_finished()) {
             stored.may_pause.store(false, Ordering::Relaxed);
             // Defer it again, because there may be no further entry to trigger it.
-            if was_put_off && !self.is_put_off {
-                (self.rested_at, self.is_put_off) = (stored.context.now() + REST, true);
+            if was_deferred && !self.is_deferred {
+                (self.not_before, self.is_deferred) = (stored.context.now() + INTERVAL_MIN, true);
             }
             return;
         }
         (self.last, self.earlier_bytes) = (index, std::mem::take(&mut self.bytes));
-        (self.rested_at, self.is_put_off) = (stored.context.now() + rest(versions), false);
+        (self.not_before, self.is_deferred) = (stored.context.now() + min_interval(versions), false);
         stored.may_pause.store(count == Count::Enough && !(large || wanted || is_low), Ordering::Relaxed);
         stored.wanted.store(false, Ordering::Relaxed);
         let (state, unused) = stored.shared.checkpoint_state();
@@ -158,7 +158,7 @@ impl Checkpointer {
 
     /// When [`Checkpointer::applied`] must be called again for a deferred checkpoint, even if nothing has been applied.
     pub fn put_off_until(&self) -> Option<Duration> {
-        self.is_put_off.then_some(self.rested_at)
+        self.is_deferred.then_some(self.not_before)
     }
 
     /// Aborts the running checkpoint, if any, and waits for its task. No checkpoint is published after this returns.
@@ -182,7 +182,7 @@ impl Drop for Checkpointer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Count {
     Few,
-    /// A checkpoint is due once [`rest`] has passed.
+    /// A checkpoint is due once [`min_interval`] has passed.
     Enough,
     Many,
 }
@@ -268,7 +268,10 @@ mod tests {
 
     #[test]
     fn a_larger_index_is_written_less_often_within_limits() {
-        assert_eq!([0, 150_000, 300_000, 450_000, u64::MAX].map(|versions| rest(versions).as_secs()), [3, 3, 6, 9, 9]);
+        assert_eq!(
+            [0, 150_000, 300_000, 450_000, u64::MAX].map(|versions| min_interval(versions).as_secs()),
+            [3, 3, 6, 9, 9]
+        );
     }
 
     #[test]
