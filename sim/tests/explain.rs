@@ -133,6 +133,20 @@ fn the_member_that_lags_is_named() {
 }
 
 #[test]
+fn a_lagging_member_is_said_to_wait_for_a_snapshot_only_while_it_does() {
+    const PENDING: &str = "it has not installed the Raft snapshot that n1 began to send at 4.";
+    let steps = r#"{ at = "1500ms", do = "transfer", to = "n1" }, { at = "2s", do = "cut", link = "n3 -/- others", for = "2s" }, { at = "6s", do = "cut", link = "n3 -/- others" },"#;
+    let scenario = |rate: u64| {
+        let cluster =
+            format!("snapshot_count = 20, snapshot_catchup = 5, snapshot_chunk = 2048, snapshot_rate = {rate}");
+        let client = r#"mix = { put = 1 }, rate = 40, value_size = 1000, on = "n1""#;
+        with_harmless_delay(&cluster, client, steps, "converged in 6500ms..7s").replace("at_end", "always")
+    };
+    assert_explains(&scenario(10_000), &["n3 lags", PENDING], &[]);
+    assert_explains(&scenario(10_000_000), &["n3 lags"], &["has not installed"]);
+}
+
+#[test]
 fn an_event_is_located_and_a_missing_one_is_reported() {
     let scenario = expecting("never = \"step_down(any) in 3s..8s\"").replace("n3 -/- others", "n1 -/- others");
     assert_explains(&scenario, &["occurs on n1 at ", CABLE], &[]);

@@ -196,6 +196,14 @@ impl<'a> Members<'a> {
         (!clauses.is_empty()).then(|| format!("The vote requests {}.", clauses.join(", and those ")))
     }
 
+    /// Returns a clause about the latest Raft snapshot for a member, if the member is still behind that snapshot.
+    fn pending_snapshot(&self, number: u64) -> Option<String> {
+        let begun = self.trace.iter().rfind(|line| line.kind() == "snapshot_begun" && line.number("to") == number)?;
+        let (from, at) = (begun.number("node"), seconds(begun.at_ns));
+        (self.get(number).applied < begun.number("index"))
+            .then(|| format!(", and it has not installed the Raft snapshot that n{from} began to send at {at}"))
+    }
+
     /// Returns those of `numbers` that keep the cluster from converging, each with a clause that says how it differs.
     pub fn stragglers(&self, numbers: &BTreeSet<u64>) -> BTreeMap<u64, String> {
         let committed = |members: &Members<'_>| numbers.iter().map(|it| members.get(*it).committed).max().unwrap_or(0);
@@ -210,7 +218,10 @@ impl<'a> Members<'a> {
                 let (applied, since) = (member.applied, seconds(member.applied_ns));
                 let hashes = [&member.state_hash, &ahead.state_hash];
                 let text = if applied < due {
-                    format!("lags: its applied index is {applied} (since {since}), but index {newest} is committed")
+                    let snapshot = self.pending_snapshot(*number).unwrap_or_default();
+                    format!(
+                        "lags: its applied index is {applied} (since {since}), but index {newest} is committed{snapshot}"
+                    )
                 } else if !member.is_running() {
                     "is not running".to_owned()
                 } else if member.term != ahead.term {
