@@ -7,6 +7,21 @@ use evenkeel_scenario::cluster::{Cluster as Settings, MutantList};
 
 use super::mutants;
 
+/// The mutants of the client library, which has its own type for them.
+const IN_LIBRARY: [(InClient, Mutant); 6] = [
+    (InClient::StaysOnPartitionedMember, Mutant::ClientStaysOnPartitioned),
+    (InClient::NeverLeavesBlackHole, Mutant::ClientKeepsBlackHole),
+    (InClient::WatchHangsWithoutLeader, Mutant::ClientWatchHangs),
+    (InClient::RepeatsDoubtfulWrite, Mutant::ClientRepeatsWrite),
+    (InClient::LockSkipsRecheck, Mutant::LockSkipsRecheck),
+    (InClient::SessionIgnoresPause, Mutant::SessionIgnoresPause),
+];
+
+/// Whether a mutant belongs to the client library, so that restricting it to one member would disable it.
+pub fn is_in_library(mutant: Mutant) -> bool {
+    IN_LIBRARY.iter().any(|(_, listed)| *listed == mutant)
+}
+
 /// Returns the mutants that are enabled in the member with this number.
 pub fn of(settings: &Settings, number: u64) -> Mutants {
     let carries = |on: &Selector| match on {
@@ -28,13 +43,10 @@ pub fn in_clients(settings: &Settings, options: ConnectOptions) -> ConnectOption
 /// Enables those of the mutants that belong to the client library.
 pub fn in_library(planted: Mutants, options: ConnectOptions) -> ConnectOptions {
     options.with_mutants(std::sync::Arc::new(move |bug| {
-        planted.on(match bug {
-            InClient::StaysOnPartitionedMember => Mutant::ClientStaysOnPartitioned,
-            InClient::NeverLeavesBlackHole => Mutant::ClientKeepsBlackHole,
-            InClient::WatchHangsWithoutLeader => Mutant::ClientWatchHangs,
-            InClient::RepeatsDoubtfulWrite => Mutant::ClientRepeatsWrite,
-            InClient::LockSkipsRecheck => Mutant::LockSkipsRecheck,
-            InClient::SessionIgnoresPause => Mutant::SessionIgnoresPause,
-        })
+        planted.on(IN_LIBRARY
+            .iter()
+            .find(|(listed, _)| *listed == bug)
+            .expect("IN_LIBRARY lists every mutant of the client")
+            .1)
     }))
 }

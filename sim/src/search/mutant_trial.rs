@@ -13,6 +13,7 @@ use evenkeel_scenario::{Resolved, Scenario, Selector, WHITE_BOX};
 
 use super::mutant_rate::DetectionRate;
 use super::unfinished::Unfinished;
+use crate::catalog::mutant_config::is_in_library;
 use crate::catalog::mutants::{self, MutantInfo};
 use crate::error::Error;
 use crate::generate::scenario::{ENDS, parse};
@@ -196,7 +197,8 @@ pub fn broken_by(verdict: &Verdict) -> Option<String> {
 /// Enables the mutant in a run, in all members or in one.
 pub fn plant_in(resolved: &mut Resolved, plant: Option<&MutantInfo>, judged: CheckerMode) {
     let (seed, nodes) = (resolved.seed, resolved.cluster.nodes);
-    let mixed = seed % MIXED_EVERY == MIXED_EVERY - 1 && 1 < nodes;
+    let is_in_server = plant.is_some_and(|plant| !is_in_library(plant.mutant));
+    let mixed = is_in_server && seed % MIXED_EVERY == MIXED_EVERY - 1 && 1 < nodes;
     let on = if mixed { Selector::Node(1 + seed / MIXED_EVERY % nodes) } else { Selector::All };
     resolved.cluster.mutants.0.extend(plant.map(|plant| Planting::new(plant.name, on)));
     if judged == CheckerMode::Black {
@@ -379,6 +381,19 @@ mod tests {
     fn ended(millis: u64, found: bool) -> (Duration, Option<Detection>) {
         let find = || Detection { seed: 0, job: Job::of(0), by: "raft".into(), message: String::new() };
         (Duration::from_millis(millis), found.then(find))
+    }
+
+    #[test]
+    fn only_a_mutant_of_the_server_is_restricted_to_one_member() {
+        let scenario = Scenario::parse("scn = 2\nname = 'three'\nrun = { for = '1s' }", "three").unwrap();
+        let targets = |name, seed| {
+            let mut resolved = scenario.resolve(&scenario.cells()[0], &mut evenkeel_scenario::Decisions::new(seed));
+            plant_in(&mut resolved, mutants::find(name), CheckerMode::White);
+            resolved.cluster.mutants.0.remove(0).on
+        };
+        assert_eq!(targets("ack-before-fsync", 0), Selector::All);
+        assert_eq!(targets("ack-before-fsync", MIXED_EVERY - 1), Selector::Node(1));
+        assert_eq!(targets("client-watch-hangs", MIXED_EVERY - 1), Selector::All);
     }
 
     #[test]
