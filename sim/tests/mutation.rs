@@ -22,7 +22,7 @@ struct MutationCase {
     /// The checker or expectation that must fail, or `panic`.
     check: &'static str,
     /// The seeds to try first. A code change may require others. The test then searches further seeds and prints the
-    /// ones that detected the change.
+    /// ones that detected the change. Only an expectation over many runs needs more than one seed.
     seeds: Range<u64>,
     /// The matrix cells to run, in the syntax of `--cell`. `None` runs all of them.
     cell: Option<&'static str>,
@@ -44,8 +44,6 @@ impl MutationCase {
 
 /// The maximum number of seeds to search.
 const SEEDS_MAX: u64 = 150;
-/// The number of seeds in each batch.
-const SEEDS_STEP: u64 = 10;
 
 enum Change {
     Mutant(&'static str),
@@ -58,6 +56,16 @@ const CASES: &[MutationCase] = &[
     case("damage-is-repaired", Replace(&[("corrupt_check = \"1s\"", "")]), "availability"),
     case("users-among-faults", Mutant("auth-not-at-apply"), "access"),
     case("users-among-faults", Mutant("watch-outlives-permission"), "access"),
+    case("users-among-faults", Mutant("auth-cache-stale"), "access"),
+    case(
+        "client-leaves-partitioned-member",
+        Mutant("client-stays-on-partitioned"),
+        "no call fails once that could be known",
+    )
+    .seeds(1..2),
+    case("client-leaves-black-hole", Mutant("client-keeps-black-hole"), "no call fails once that could be known"),
+    case("watch-leaves-leaderless-member", Mutant("client-watch-hangs"), "no watch waits for the cut to heal"),
+    case("connections-break-under-load", Mutant("client-repeats-write"), "linearizable"),
     case("recovery-from-a-copied-disk", Mutant("force-new-drops-log"), "recovery"),
     case("corrupt-member-rejoins", Mutant("rejoin-keeps-marker"), "resources"),
     case("misbehaving-clients", Mutant("stalled-upload-stays"), "protocol"),
@@ -155,7 +163,7 @@ const CASES: &[MutationCase] = &[
     case("snapshot-under-compaction", Mutant("snapshot-no-retention"), "availability"),
     case("half-snapshots-are-stored-once", Mutant("snapshot-values-stored-twice"), "disk use is bounded"),
     case("half-dead-segments", Mutant("no-garbage-collection"), "disk use is bounded"),
-    case("half-dead-segments", Mutant("collect-without-checkpoint"), "trust").seeds(0..10),
+    case("half-dead-segments", Mutant("collect-without-checkpoint"), "trust").seeds(2..3),
     case(
         "healthy-cluster-is-quiet",
         Replace(&[("at = \"14s\"", "at = \"9s\""), ("at = \"15s\"", "at = \"10s\"")]),
@@ -173,22 +181,22 @@ const CASES: &[MutationCase] = &[
     ),
     case("lease-storm", Mutant("lease-no-grace"), "lease"),
     case("old-leader-wakes", Mutant("old-leader-revokes"), "lease"),
-    case("revocation-waits-for-transfer", Mutant("parked-forgets-term"), "lease").seeds(0..10),
+    case("revocation-waits-for-transfer", Mutant("parked-forgets-term"), "lease").seeds(3..4),
     case("keep-alive-against-expiry", Mutant("renew-after-revoke"), "lease"),
     case("watchers-behind-a-snapshot", Mutant("watch-time-travel"), "watch"),
     case("watchers-behind-a-snapshot", Mutant("future-watch"), "watch"),
-    case("stale-leader-reads", Mutant("read-without-confirm"), "linearizable").seeds(10..20),
+    case("stale-leader-reads", Mutant("read-without-confirm"), "linearizable").seeds(22..23),
     case("clean-restart-hands-over", Mutant("no-leadership-transfer"), "writing goes on at once"),
     case("rolling-restart", Mutant("no-leadership-transfer"), "reads are answered throughout"),
     case("killed-leader-loses-no-request", Mutant("retry-in-doubt"), "linearizable"),
-    case("everything-at-once", Mutant("readindex-no-term-commit"), "linearizable").seeds(10..20),
+    case("everything-at-once", Mutant("readindex-no-term-commit"), "linearizable").seeds(6..7),
     case("everything-at-once", Mutant("trunc-on-stale-append"), "ledger"),
-    case("everything-at-once", Mutant("async-append-aba"), "panic").seeds(120..130),
+    case("everything-at-once", Mutant("async-append-aba"), "panic").seeds(128..129),
     case("everything-at-once", Mutant("prevote-term-echo"), "availability"),
     case("power-loss-after-failed-sync", Mutant("snap-wal-order"), "ledger"),
-    case("handovers-among-faults", Mutant("fsync-retry"), "ledger").seeds(2..3),
+    case("handovers-among-faults", Mutant("fsync-retry"), "ledger").seeds(7..8),
     case("leaders-come-and-go", Mutant("commit-old-term"), "raft"),
-    case("everything-at-once", Mutant("commit-old-term"), "raft").seeds(3..4),
+    case("everything-at-once", Mutant("commit-old-term"), "raft").seeds(2..3),
     case("old-rounds-confirm-nothing", Mutant("readindex-reuse"), "linearizable"),
     case("changes-at-elections", Mutant("confchange-unapplied"), "raft"),
     case("learner-does-not-vote", Mutant("learner-counts"), "writes go on").cell("gone=learner-and-voter"),
@@ -221,7 +229,7 @@ const CASES: &[MutationCase] = &[
         Replace(&[("[cluster]\n", "[cluster]\ncheck_quorum = false\n")]),
         "nobody else is elected",
     )
-    .seeds(30..40)
+    .seeds(34..35)
     .cell("seems=gone"),
     case("steady-load", Mutant("ack-before-fsync"), "ledger"),
     case("failing-disk", Mutant("ack-before-fsync"), "ledger"),
@@ -284,7 +292,7 @@ const CASES: &[MutationCase] = &[
     case("outages/forty-three-seconds", Mutant("read-without-confirm"), "linearizable").seeds(3..4),
     case("outages/wrong-disk-removed", Mutant("wiped-disk-accepted"), "ledger"),
     case("outages/power-blip", Mutant("ack-before-fsync"), "ledger"),
-    case("outages/index-ahead-of-the-data", Mutant("ci-ahead"), "state-hash").seeds(1..2),
+    case("outages/index-ahead-of-the-data", Mutant("ci-ahead"), "state-hash").seeds(10..11),
     case("outages/leap-second", Mutant("lease-by-wall-clock"), "lease"),
     case("outages/everything-rebooted", Mutant("rev-decrease"), "state-hash").seeds(1..2),
     case("outages/network-gone-everywhere", Mutant("lease-no-grace"), "lease"),
@@ -369,7 +377,8 @@ fn detecting_seeds(case: &MutationCase, source: &str) -> Range<u64> {
         assert_eq!(changed.matches(from).count(), 1, "{}: {from:?} must occur once", case.scenario);
         changed = changed.replace(from, &to);
     }
-    let batches = (0..SEEDS_MAX).step_by(SEEDS_STEP as usize).map(|from| from..from + SEEDS_STEP);
+    let step = case.seeds.end - case.seeds.start;
+    let batches = (0..SEEDS_MAX).step_by(step as usize).map(|from| from..from + step);
     let mut failed = BTreeSet::new();
     for seeds in std::iter::once(case.seeds.clone()).chain(batches) {
         failed.extend(failed_checks(case, &changed, &seeds));

@@ -278,6 +278,7 @@ mutant_table! {
     SpoolUnlimited, "spool-unlimited", "the spool grows beyond its limit";
     SweepStaysPaused, "sweep-stays-paused", "the removal of compacted versions does not resume after a pause";
     CachedEventsSentWhole, "cached-events-sent-whole", "a watcher that needs some events of a cached buffer receives all of them";
+    SnapshotDropsTerm, "snapshot-drops-term", "a term or a vote that is written together with a Raft snapshot is lost";
 }
 
 /// The set of mutants enabled in one member. Without the `mutants` feature, this type has no size.

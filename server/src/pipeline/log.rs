@@ -248,6 +248,8 @@ impl LogTask {
     /// when its checkpoint is renamed. The marker in the WAL only repeats that fact.
     async fn install(&mut self, write: Write, received: Box<ReceivedSnapshot>) -> Result<(), Halt> {
         let marker = (received.meta.index, received.meta.term);
+        mutant!(self.context.config.mutants, SnapshotDropsTerm,
+            differs write.hard_state.is_some() => let write = Write { hard_state: None, ..write });
         // Persist the term first, because a checkpoint must never have a newer term than the WAL.
         if write.hard_state.is_some() {
             let batch = Batch { hard_state: write.hard_state, ..Batch::default() };

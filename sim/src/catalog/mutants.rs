@@ -218,6 +218,7 @@ pub const CATALOG: &[MutantInfo] = &[
     own(Mutant::SpoolUnlimited),
     own(Mutant::SweepStaysPaused),
     own(Mutant::CachedEventsSentWhole),
+    own(Mutant::SnapshotDropsTerm),
     own(Mutant::ResponseNotPinned),
     own(Mutant::CheckpointNotDeferred),
     own(Mutant::ParkedRequestStays),

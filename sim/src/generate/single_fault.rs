@@ -4,6 +4,7 @@
 //! outage, such as fast failover or a leadership transfer, then goes unnoticed. With one fault, the size of the outage is known.
 //!
 //! [`elections`] has the faults that concern campaigns, [`partial`] the partial partitions, and [`healthy`] the runs without a fault.
+//! [`races`] uses the same builder to put several events into an order that random faults rarely produce.
 //!
 //! Times are in election timeouts. The network and the disks are fast compared with that, so an outage of one election timeout is
 //! clearly different from a few round trips.
@@ -12,12 +13,13 @@ mod elections;
 mod healthy;
 mod operations;
 mod partial;
+mod races;
 mod rare;
 
 use super::choice::{Choices, ms};
 use super::draft::{Draft, Table};
 use super::load;
-use super::profile::{OPERATIONS, Profile, RARE, SINGLE_FAULT, TOPOLOGIES};
+use super::profile::{OPERATIONS, Profile, RACES, RARE, SINGLE_FAULT, TOPOLOGIES};
 use super::scenario::reconcile;
 
 /// The prefix of the IDs of the strict expectations.
@@ -88,29 +90,37 @@ struct Series {
     situations: &'static [(&'static str, Fault)],
 }
 
-const SERIES: [Series; 4] = [
+const SERIES: [Series; 5] = [
     Series { profile: SINGLE_FAULT, seeds: (5, 2), situations: &FAULTS },
     Series { profile: RARE, seeds: (15, 8), situations: &rare::SITUATIONS },
     Series { profile: OPERATIONS, seeds: (15, 4), situations: &operations::SITUATIONS },
     Series { profile: TOPOLOGIES, seeds: (30, 10), situations: &partial::SITUATIONS },
+    Series { profile: RACES, seeds: (15, 5), situations: &races::SITUATIONS },
 ];
 
 /// Generates the run of a seed that belongs to a series. `draft` has only its name, its seed and its mutants. The seeds of a
 /// series take its situations in order, so that a short search misses none.
 pub(super) fn generate(profile: &Profile, draft: Draft, choices: &mut Choices) -> Option<Draft> {
-    let (situations, turn) = SERIES.iter().find_map(|series| {
+    let (series, turn) = SERIES.iter().find_map(|series| {
         let (period, remainder) = series.seeds;
         let turn = match profile.name == series.profile {
             true => Some(draft.seed),
             false => (0.0 < profile.special && draft.seed % period == remainder).then_some(draft.seed / period),
         };
-        Some((series.situations, turn?))
+        Some((series, turn?))
     })?;
-    let count = situations.len() as u64;
-    Some(generate_with(draft, situations[(turn % count) as usize], turn / count, choices))
+    let count = series.situations.len() as u64;
+    let (about, situation) = series.situations[(turn % count) as usize];
+    let mut run = healthy_run(draft, about, turn / count, choices);
+    match series.profile {
+        RACES => races::stage(situation, &mut run, choices),
+        _ => situation(&mut run, choices),
+    }
+    Some(run.finish())
 }
 
-fn generate_with(mut draft: Draft, (about, add_fault): (&str, Fault), repetition: u64, choices: &mut Choices) -> Draft {
+/// Draws the cluster and the clients of a run that has no fault yet.
+fn healthy_run(mut draft: Draft, about: &str, repetition: u64, choices: &mut Choices) -> Run {
     let tick_ms = choices.log_whole("single/tick", 50, 150);
     let election_ms = 10.0 * tick_ms as f64;
     let mut latency = |label| {
@@ -126,9 +136,7 @@ fn generate_with(mut draft: Draft, (about, add_fault): (&str, Fault), repetition
     draft.clients.push(clients.with("rate", (REQUESTS * 1_000.0 / election_ms).round()).with("count", 4));
 
     draft.about = format!("Generated: {about}.");
-    let mut run = Run { draft, election_ms, period: (START, START + 8.0), last_step_ms: 120_000.0, repetition };
-    add_fault(&mut run, choices);
-    run.finish()
+    Run { draft, election_ms, period: (START, START + 8.0), last_step_ms: 120_000.0, repetition }
 }
 
 /// Removes the strict expectations, which do not hold if a mutation adds other faults.

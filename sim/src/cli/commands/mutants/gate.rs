@@ -3,7 +3,7 @@
 //! A change to the generator changes the scenario of each seed, so a recorded seed may stop detecting its bug. The gate
 //! therefore tries a bounded number of seeds, starting at the recorded one. If only a later seed detects the bug, the
 //! table shows that seed; record it in `catalog/mutant_gate.rs`. The expected check must fail, and the same run must
-//! pass without the mutant. Bugs that generated runs rarely trigger use a scenario written for them.
+//! pass without the mutant.
 
 use std::io::Write;
 
@@ -12,48 +12,9 @@ use crate::catalog::mutants::{CATALOG, MutantInfo, Origin};
 use crate::cli::output::table::{Table, duration};
 use crate::error::Error;
 use crate::record::World;
-use crate::runner::plan::check;
 use crate::search::mutant_trial::{CheckerMode, Effort, Source, run_seeds, run_trials};
 use std::time::Duration;
 
-/// Bugs that generated runs detect too rarely, each with the scenario written for it.
-const RARE: &[(&str, &str, &str)] = &[
-    (
-        "auth-cache-stale",
-        "scenarios/users-among-faults.toml",
-        include_str!("../../../../../scenarios/users-among-faults.toml"),
-    ),
-    (
-        "readindex-reuse",
-        "scenarios/old-rounds-confirm-nothing.toml",
-        include_str!("../../../../../scenarios/old-rounds-confirm-nothing.toml"),
-    ),
-    (
-        "old-leader-revokes",
-        "scenarios/old-leader-wakes.toml",
-        include_str!("../../../../../scenarios/old-leader-wakes.toml"),
-    ),
-    (
-        "client-stays-on-partitioned",
-        "scenarios/client-leaves-partitioned-member.toml",
-        include_str!("../../../../../scenarios/client-leaves-partitioned-member.toml"),
-    ),
-    (
-        "client-keeps-black-hole",
-        "scenarios/client-leaves-black-hole.toml",
-        include_str!("../../../../../scenarios/client-leaves-black-hole.toml"),
-    ),
-    (
-        "client-watch-hangs",
-        "scenarios/watch-leaves-leaderless-member.toml",
-        include_str!("../../../../../scenarios/watch-leaves-leaderless-member.toml"),
-    ),
-    (
-        "client-repeats-write",
-        "scenarios/connections-break-under-load.toml",
-        include_str!("../../../../../scenarios/connections-break-under-load.toml"),
-    ),
-];
 /// The maximum number of runs for one bug. The limit counts runs and not CPU time, so that the result does not depend
 /// on the machine's speed.
 const RUNS: u64 = 400;
@@ -77,10 +38,6 @@ pub fn gate(parallel: usize, source: Source<'_>, world: &World, out: &mut dyn Wr
             Origin::Known { .. } | Origin::Own => {
                 let Some((first, expected)) = expected_detection(plant.mutant) else { continue };
                 let effort = Effort { trials: 1, budget: Duration::MAX, runs: RUNS, first, parallel };
-                let rare = RARE.iter().find(|(name, ..)| *name == plant.name);
-                let own = rare.map(|(_, file, text)| check(text, file, world).expect("a scenario of ours"));
-                let of_its_own = |_| own.clone().expect("looked at below");
-                let source = if own.is_some() { Source::Seeds(&of_its_own) } else { source };
                 let score = run_trials(plant, CheckerMode::White, effort, source, world)?;
                 let (spent, find) = &score.trials[0];
                 let by = find.as_ref().map_or(String::new(), |find| match find.seed == first {
