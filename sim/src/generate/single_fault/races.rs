@@ -1,7 +1,7 @@
-//! Races that need several events in a certain order, which random faults produce only once in hundreds of runs.
+//! Races that need several events in a certain order, which random faults rarely produce.
 //!
 //! Each race begins with n1 as the leader. The election timeout is one second, so times are also in seconds. The built-in checks
-//! judge the outcome. Some runs add a restart and stalled tasks, to reach the neighboring orders of the same events.
+//! judge the outcome. Some runs add a restart and stalled tasks, to vary the order of the events.
 
 mod membership;
 
@@ -133,7 +133,8 @@ fn snapshot_arrives_under_clients(run: &mut Run, _: &mut Choices) {
     run.add(run.step(START + 0.5, "permit").text("user", "app").with("permissions", "[\"read 0..4\"]"));
 }
 
-/// The member's Raft task stalls, so it hands both to the disk in one write. The power fails between the two parts of that write.
+/// The member's Raft task stalls, so it passes a snapshot and a new term to the disk together. The power fails when only the
+/// term is durable.
 fn snapshot_meets_new_term(run: &mut Run, _: &mut Choices) {
     run.load("n1", 20, "{ put = 1 }");
     run.make_n2_need_snapshot(2.0);
