@@ -7,19 +7,29 @@ use evenkeel_scenario::cluster::{Cluster as Settings, MutantList};
 
 use super::mutants;
 
-/// The mutants of the client library, which has its own type for them.
-const IN_LIBRARY: [(InClient, Mutant); 6] = [
-    (InClient::StaysOnPartitionedMember, Mutant::ClientStaysOnPartitioned),
-    (InClient::NeverLeavesBlackHole, Mutant::ClientKeepsBlackHole),
-    (InClient::WatchHangsWithoutLeader, Mutant::ClientWatchHangs),
-    (InClient::RepeatsDoubtfulWrite, Mutant::ClientRepeatsWrite),
-    (InClient::LockSkipsRecheck, Mutant::LockSkipsRecheck),
-    (InClient::SessionIgnoresPause, Mutant::SessionIgnoresPause),
-];
+/// Maps the client library's own type of mutants to the catalog's. A list that lacks a variant does not compile.
+macro_rules! library_mutants {
+    ($($in_client:ident => $listed:ident,)*) => {
+        fn listed_as(mutant: InClient) -> Mutant {
+            match mutant {
+                $(InClient::$in_client => Mutant::$listed,)*
+            }
+        }
 
-/// Whether a mutant belongs to the client library, so that restricting it to one member would disable it.
-pub fn is_in_library(mutant: Mutant) -> bool {
-    IN_LIBRARY.iter().any(|(_, listed)| *listed == mutant)
+        /// Whether a mutant belongs to the client library, so that restricting it to one member would disable it.
+        pub fn is_in_library(mutant: Mutant) -> bool {
+            matches!(mutant, $(Mutant::$listed)|*)
+        }
+    };
+}
+
+library_mutants! {
+    StaysOnPartitionedMember => ClientStaysOnPartitioned,
+    NeverLeavesBlackHole => ClientKeepsBlackHole,
+    WatchHangsWithoutLeader => ClientWatchHangs,
+    RepeatsDoubtfulWrite => ClientRepeatsWrite,
+    LockSkipsRecheck => LockSkipsRecheck,
+    SessionIgnoresPause => SessionIgnoresPause,
 }
 
 /// Returns the mutants that are enabled in the member with this number.
@@ -42,11 +52,5 @@ pub fn in_clients(settings: &Settings, options: ConnectOptions) -> ConnectOption
 
 /// Enables those of the mutants that belong to the client library.
 pub fn in_library(planted: Mutants, options: ConnectOptions) -> ConnectOptions {
-    options.with_mutants(std::sync::Arc::new(move |bug| {
-        planted.on(IN_LIBRARY
-            .iter()
-            .find(|(listed, _)| *listed == bug)
-            .expect("IN_LIBRARY lists every mutant of the client")
-            .1)
-    }))
+    options.with_mutants(std::sync::Arc::new(move |mutant| planted.on(listed_as(mutant))))
 }

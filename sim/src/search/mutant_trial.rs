@@ -27,6 +27,9 @@ use crate::runner::pool::{Extras, MADE_WALL_LIMIT, complete, run_with};
 pub const TRIAL_SEEDS: u64 = 1_000_000;
 /// One in this many seeds enables the mutant in a single member, because mixed clusters fail differently.
 const MIXED_EVERY: u64 = 4;
+/// That pattern starts over after this many seeds. The number is prime, so a situation that the generator repeats at a fixed
+/// interval gets both kinds of clusters.
+const MIXED_CYCLE: u64 = 397;
 /// If this many initial trials detect nothing, the remaining trials are skipped.
 const HOPELESS_TRIALS: usize = 2;
 
@@ -196,10 +199,10 @@ pub fn broken_by(verdict: &Verdict) -> Option<String> {
 
 /// Enables the mutant in a run, in all members or in one.
 pub fn plant_in(resolved: &mut Resolved, plant: Option<&MutantInfo>, judged: CheckerMode) {
-    let (seed, nodes) = (resolved.seed, resolved.cluster.nodes);
+    let (turn, nodes) = (resolved.seed % MIXED_CYCLE, resolved.cluster.nodes);
     let is_in_server = plant.is_some_and(|plant| !is_in_library(plant.mutant));
-    let mixed = is_in_server && seed % MIXED_EVERY == MIXED_EVERY - 1 && 1 < nodes;
-    let on = if mixed { Selector::Node(1 + seed / MIXED_EVERY % nodes) } else { Selector::All };
+    let mixed = is_in_server && turn % MIXED_EVERY == MIXED_EVERY - 1 && 1 < nodes;
+    let on = if mixed { Selector::Node(1 + turn / MIXED_EVERY % nodes) } else { Selector::All };
     resolved.cluster.mutants.0.extend(plant.map(|plant| Planting::new(plant.name, on)));
     if judged == CheckerMode::Black {
         resolved.opt_out.push(WHITE_BOX.to_owned());
@@ -383,14 +386,24 @@ mod tests {
         (Duration::from_millis(millis), found.then(find))
     }
 
+    fn targets(name: &str, seed: u64) -> Selector {
+        let scenario = Scenario::parse("scn = 2\nname = 'three'\nrun = { for = '1s' }", "three").unwrap();
+        let mut resolved = scenario.resolve(&scenario.cells()[0], &mut evenkeel_scenario::Decisions::new(seed));
+        plant_in(&mut resolved, mutants::find(name), CheckerMode::White);
+        resolved.cluster.mutants.0.remove(0).on
+    }
+
+    #[test]
+    fn a_recurring_situation_gets_both_kinds_of_clusters() {
+        for (first, interval) in [(79, 300), (4, 150), (10, 30), (3, 900)] {
+            let seeds = (first..).step_by(interval).take(40);
+            let mixed = seeds.filter(|seed| targets("ack-before-fsync", *seed) != Selector::All).count();
+            assert!((1..20).contains(&mixed), "{mixed} of 40 runs at an interval of {interval}");
+        }
+    }
+
     #[test]
     fn only_a_mutant_of_the_server_is_restricted_to_one_member() {
-        let scenario = Scenario::parse("scn = 2\nname = 'three'\nrun = { for = '1s' }", "three").unwrap();
-        let targets = |name, seed| {
-            let mut resolved = scenario.resolve(&scenario.cells()[0], &mut evenkeel_scenario::Decisions::new(seed));
-            plant_in(&mut resolved, mutants::find(name), CheckerMode::White);
-            resolved.cluster.mutants.0.remove(0).on
-        };
         assert_eq!(targets("ack-before-fsync", 0), Selector::All);
         assert_eq!(targets("ack-before-fsync", MIXED_EVERY - 1), Selector::Node(1));
         assert_eq!(targets("client-watch-hangs", MIXED_EVERY - 1), Selector::All);
