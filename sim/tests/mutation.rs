@@ -24,17 +24,23 @@ struct MutationCase {
     /// The seeds to try first. A code change may require others. The test then searches further seeds and prints the
     /// ones that detected the change. Only an expectation over many runs needs more than one seed.
     seeds: Range<u64>,
+    /// Further seeds that must pass without the change.
+    controls: Option<Range<u64>>,
     /// The matrix cells to run, in the syntax of `--cell`. `None` runs all of them.
     cell: Option<&'static str>,
 }
 
 const fn case(scenario: &'static str, change: Change, check: &'static str) -> MutationCase {
-    MutationCase { scenario, change, check, seeds: 0..1, cell: None }
+    MutationCase { scenario, change, check, seeds: 0..1, controls: None, cell: None }
 }
 
 impl MutationCase {
     const fn seeds(self, seeds: Range<u64>) -> MutationCase {
         MutationCase { seeds, ..self }
+    }
+
+    const fn controls(self, seeds: Range<u64>) -> MutationCase {
+        MutationCase { controls: Some(seeds), ..self }
     }
 
     const fn cell(self, cell: &'static str) -> MutationCase {
@@ -163,7 +169,7 @@ const CASES: &[MutationCase] = &[
     case("snapshot-under-compaction", Mutant("snapshot-no-retention"), "availability"),
     case("half-snapshots-are-stored-once", Mutant("snapshot-values-stored-twice"), "disk use is bounded"),
     case("half-dead-segments", Mutant("no-garbage-collection"), "disk use is bounded"),
-    case("half-dead-segments", Mutant("collect-without-checkpoint"), "trust").seeds(2..3),
+    case("half-dead-segments", Mutant("collect-without-checkpoint"), "trust").seeds(2..3).controls(0..10),
     case(
         "healthy-cluster-is-quiet",
         Replace(&[("at = \"14s\"", "at = \"9s\""), ("at = \"15s\"", "at = \"10s\"")]),
@@ -181,17 +187,17 @@ const CASES: &[MutationCase] = &[
     ),
     case("lease-storm", Mutant("lease-no-grace"), "lease"),
     case("old-leader-wakes", Mutant("old-leader-revokes"), "lease"),
-    case("revocation-waits-for-transfer", Mutant("parked-forgets-term"), "lease").seeds(3..4),
+    case("revocation-waits-for-transfer", Mutant("parked-forgets-term"), "lease").seeds(3..4).controls(0..10),
     case("keep-alive-against-expiry", Mutant("renew-after-revoke"), "lease"),
     case("watchers-behind-a-snapshot", Mutant("watch-time-travel"), "watch"),
     case("watchers-behind-a-snapshot", Mutant("future-watch"), "watch"),
-    case("stale-leader-reads", Mutant("read-without-confirm"), "linearizable").seeds(22..23),
+    case("stale-leader-reads", Mutant("read-without-confirm"), "linearizable").seeds(22..23).controls(20..30),
     case("clean-restart-hands-over", Mutant("no-leadership-transfer"), "writing goes on at once"),
     case("rolling-restart", Mutant("no-leadership-transfer"), "reads are answered throughout"),
     case("killed-leader-loses-no-request", Mutant("retry-in-doubt"), "linearizable"),
-    case("everything-at-once", Mutant("readindex-no-term-commit"), "linearizable").seeds(6..7),
+    case("everything-at-once", Mutant("readindex-no-term-commit"), "linearizable").seeds(6..7).controls(10..20),
     case("everything-at-once", Mutant("trunc-on-stale-append"), "ledger"),
-    case("everything-at-once", Mutant("async-append-aba"), "panic").seeds(128..129),
+    case("everything-at-once", Mutant("async-append-aba"), "panic").seeds(128..129).controls(120..130),
     case("everything-at-once", Mutant("prevote-term-echo"), "availability"),
     case("power-loss-after-failed-sync", Mutant("snap-wal-order"), "ledger"),
     case("handovers-among-faults", Mutant("fsync-retry"), "ledger").seeds(7..8),
@@ -230,6 +236,7 @@ const CASES: &[MutationCase] = &[
         "nobody else is elected",
     )
     .seeds(34..35)
+    .controls(30..40)
     .cell("seems=gone"),
     case("steady-load", Mutant("ack-before-fsync"), "ledger"),
     case("failing-disk", Mutant("ack-before-fsync"), "ledger"),
@@ -354,9 +361,15 @@ fn every_scenario_fails_when_its_mechanism_is_off() {
             let seeds = detecting_seeds(case, &source);
             println!("{} detected the change in seeds {seeds:?}, expected in {:?}", case.scenario, case.seeds);
             // Cases with the same runs share one control.
-            if controls.lock().unwrap().insert((case.scenario, case.cell, seeds.start, seeds.end)) {
-                let failed = failed_checks(case, &source, &seeds);
-                assert!(failed.is_empty(), "{} fails without the change in seeds {seeds:?}: {failed:?}", case.scenario);
+            for seeds in std::iter::once(seeds).chain(case.controls.clone()) {
+                if controls.lock().unwrap().insert((case.scenario, case.cell, seeds.start, seeds.end)) {
+                    let failed = failed_checks(case, &source, &seeds);
+                    assert!(
+                        failed.is_empty(),
+                        "{} fails without the change in seeds {seeds:?}: {failed:?}",
+                        case.scenario
+                    );
+                }
             }
         }
     };

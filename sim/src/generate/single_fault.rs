@@ -88,14 +88,20 @@ struct Series {
     /// The period and the remainder of their seeds in the default profile.
     seeds: (u64, u64),
     situations: &'static [(&'static str, Fault)],
+    /// Adds one of the situations to a run.
+    stage: fn(Fault, &mut Run, &mut Choices),
+}
+
+const fn series(profile: &'static str, seeds: (u64, u64), situations: &'static [(&'static str, Fault)]) -> Series {
+    Series { profile, seeds, situations, stage: |situation, run, choices| situation(run, choices) }
 }
 
 const SERIES: [Series; 5] = [
-    Series { profile: SINGLE_FAULT, seeds: (5, 2), situations: &FAULTS },
-    Series { profile: RARE, seeds: (15, 8), situations: &rare::SITUATIONS },
-    Series { profile: OPERATIONS, seeds: (15, 4), situations: &operations::SITUATIONS },
-    Series { profile: TOPOLOGIES, seeds: (30, 10), situations: &partial::SITUATIONS },
-    Series { profile: RACES, seeds: (15, 5), situations: &races::SITUATIONS },
+    series(SINGLE_FAULT, (5, 2), &FAULTS),
+    series(RARE, (15, 8), &rare::SITUATIONS),
+    series(OPERATIONS, (15, 4), &operations::SITUATIONS),
+    series(TOPOLOGIES, (30, 10), &partial::SITUATIONS),
+    Series { stage: races::stage, ..series(RACES, (15, 5), &races::SITUATIONS) },
 ];
 
 /// Generates the run of a seed that belongs to a series. `draft` has only its name, its seed and its mutants. The seeds of a
@@ -112,10 +118,7 @@ pub(super) fn generate(profile: &Profile, draft: Draft, choices: &mut Choices) -
     let count = series.situations.len() as u64;
     let (about, situation) = series.situations[(turn % count) as usize];
     let mut run = healthy_run(draft, about, turn / count, choices);
-    match series.profile {
-        RACES => races::stage(situation, &mut run, choices),
-        _ => situation(&mut run, choices),
-    }
+    (series.stage)(situation, &mut run, choices);
     Some(run.finish())
 }
 

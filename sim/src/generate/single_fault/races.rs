@@ -5,7 +5,7 @@
 
 mod membership;
 
-use super::{Fault, LAST_STEP, Run, START, remove_expectations, strict};
+use super::{Fault, LAST_STEP, Run, START, strict};
 use crate::generate::choice::Choices;
 use crate::generate::draft::{Draft, Table};
 use crate::generate::misbehavior::BUDGET_BYTES;
@@ -43,7 +43,8 @@ pub(super) fn stage(race: Fault, run: &mut Run, choices: &mut Choices) {
     run.add(run.step(START - 1.0, "transfer").text("to", "n1"));
     race(run, choices);
     if choices.chance("race/disturbed", DISTURBED) {
-        remove_expectations(&mut run.draft);
+        // Only invariants hold under further faults.
+        run.draft.expects.retain(|expect| expect.get("always").is_some());
         for failpoint in ["wal.*", "apply.*", "snapshot.*", "membership.*", "checkpoint.*"] {
             let stall = run.step(START, "stall").text("failpoint", failpoint).text("node", "random(1)");
             run.add(stall.with("fraction", 0.1).text("by", "1ms..200ms"));
