@@ -16,6 +16,7 @@ mod load;
 mod lost_entries;
 mod members;
 mod memory;
+mod peers;
 mod proxy;
 mod replication;
 mod requests;
@@ -123,6 +124,17 @@ impl Nemesis {
             Incident::RestartedSnapshot => replication::restarted_snapshot(side).boxed(),
             Incident::ToleratedGarbage => disk::tolerated_garbage(side).boxed(),
             Incident::WrongBackups => import::wrong_backups(side).boxed(),
+            Incident::RandomMessages => peers::random_messages(side).boxed(),
+            Incident::UnknownPeer => peers::unknown_peer(side).boxed(),
+            Incident::IsolatedLearner => members::isolated_learner(side).boxed(),
+            Incident::SlowApply => replication::slow_apply(side).boxed(),
+            Incident::ConcurrentWrites => disk::concurrent_writes(side).boxed(),
+            Incident::MissingFiles => lost_entries::missing_files(side).boxed(),
+            Incident::DiscardedAuthChange => access::discarded_auth_change(side).boxed(),
+            Incident::ChangingHeaders => connections::changing_headers(side).boxed(),
+            Incident::StuckMember => connections::stuck_member(side).boxed(),
+            Incident::AbsentReader => memory::absent_reader(side).boxed(),
+            Incident::LargeEvents => memory::large_events(side).boxed(),
         };
         let timeout = verb::Drill::TIMEOUT.to_std();
         let outcome = tokio::select! {

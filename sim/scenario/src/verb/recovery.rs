@@ -190,6 +190,28 @@ words! {
         RepeatedRanges = "repeated-ranges",
         /// Clients write more during a Raft snapshot than the leader may keep in memory and on its disk together.
         FullSpool = "full-spool",
+        /// A follower gets random vote requests and appends, and must respond as Raft prescribes.
+        RandomMessages = "random-messages",
+        /// A follower falls silent, and a peer that was never added appears.
+        UnknownPeer = "unknown-peer",
+        /// A learner loses contact during a membership change.
+        IsolatedLearner = "isolated-learner",
+        /// A follower stores entries faster than it can apply them.
+        SlowApply = "slow-apply",
+        /// Many writes arrive during one slow fsync.
+        ConcurrentWrites = "concurrent-writes",
+        /// The WAL's end file is deleted, and later its newest segment.
+        MissingFiles = "missing-files",
+        /// A member restarts with an `auth enable` in its log that is never committed.
+        DiscardedAuthChange = "discarded-auth-change",
+        /// A client keeps replacing the entries of HPACK's dynamic table.
+        ChangingHeaders = "changing-headers",
+        /// The member that serves a watch stops applying entries, and the cluster later loses its quorum.
+        StuckMember = "stuck-member",
+        /// A client leaves many small responses and a long range unread.
+        AbsentReader = "absent-reader",
+        /// A watcher gets more events than the member may cache.
+        LargeEvents = "large-events",
     }
 }
 

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use evenkeel::config::auth::Tokens;
+use evenkeel::env::MessageKind;
 use evenkeel::error::RequestError::{self, *};
 use evenkeel_client::raw::Call;
 use evenkeel_client::{
@@ -12,11 +13,13 @@ use evenkeel_client::{
     PutOptions, Txn, TxnOp, UserAddOptions, WatchOptions,
 };
 use evenkeel_proto::etcdserverpb as pb;
+use futures_util::future::join_all;
 
-use super::cluster::{DrillCluster, key};
+use super::cluster::{DrillCluster, PROMPT, key};
 use super::slow_client::watch;
 use super::{MustSucceed, WATCH, require_equal, require_rejection, require_verdict, require_warning, require_within};
 use crate::cluster::connection::ROOT;
+use crate::env::net::Kinds;
 use crate::nemesis::recover::require;
 use crate::nemesis::side_cluster::SideCluster;
 
@@ -240,10 +243,12 @@ pub async fn failed_logins(side: &SideCluster<'_>) -> Result<(), String> {
     let mut cluster = DrillCluster::bootstrap(side, 2, |_| {}).await?;
     let (client, mut failures) = (cluster.client(0), 0);
     secure(&cluster).await?;
+    // Several clients at one address may each repeat an outdated password.
+    let outdated = 2 + side.below("passwords", 4);
     for (name, is_guessing) in [(USER, true), (ROOT, false)] {
         let (began, mut attempts) = (cluster.now(), 0);
         let last = loop {
-            let password = format!("guess {}", if is_guessing { attempts } else { 0 });
+            let password = format!("guess {}", if is_guessing { attempts } else { attempts % outdated });
             match log_in(&client, name, &password).await {
                 Err(error) if RequestError::from_text(error.message()) == Some(AuthFailed) && attempts < 20 => {
                     attempts += 1
@@ -252,7 +257,7 @@ pub async fn failed_logins(side: &SideCluster<'_>) -> Result<(), String> {
             }
         };
         require_rejection("the last of many failed logins", last, TooManyRequests)?;
-        let free = 10 + u64::from(!is_guessing);
+        let free = 10 + if is_guessing { 0 } else { outdated };
         require_within("the number of failed logins", attempts, free..=free + (cluster.now() - began).as_secs())?;
         require_warning(&["invalid authentication was requested", name, "invalid password"])?;
         failures += attempts;
@@ -299,4 +304,30 @@ pub async fn revoked_watch(side: &SideCluster<'_>) -> Result<(), String> {
         require_equal("the watcher, the number of events and whether it is denied", next().await?, expected)?;
     }
     Ok(())
+}
+
+/// A member restarts with an `auth enable` at the end of its log, which the next leader has discarded. Once it has caught up, it
+/// must no longer wait for that entry, even though the log has not reached its index again.
+pub async fn discarded_auth_change(side: &SideCluster<'_>) -> Result<(), String> {
+    let mut cluster = DrillCluster::bootstrap(side, 3, |_| {}).await?;
+    let [old, other, _] = cluster.leader_first().await?;
+    let client = cluster.client(old);
+    client.user_add(ROOT, PASSWORD, None).await.must_succeed("`user add`")?;
+    client.user_grant_role(ROOT, ROOT).await.must_succeed("`user grant-role`")?;
+    // Heartbeats still arrive, so the leader accepts requests that it cannot commit.
+    let partition = cluster.cut(Kinds::named([MessageKind::Append.name()])?, |from, _| from == old);
+    let puts = join_all((0..10 + side.below("puts", 10)).map(|_| client.put("lost", "", None)));
+    cluster.require_waiting("a put that is not replicated", PROMPT / 3, puts).await?;
+    cluster.require_waiting("an `auth enable` that is not replicated", PROMPT / 3, client.auth_enable()).await?;
+    cluster.power_off(old);
+    cluster.write(other, 0..1).await?;
+    cluster.heal(partition);
+    cluster.start(old, |_| {}).await?;
+    cluster.require_keys(old, 1).await?;
+    cluster.isolate(old);
+    let (client, local) = (cluster.client(old), GetOptions::new().with_serializable());
+    cluster
+        .promptly("a serializable read on a member that had caught up", client.get(key(0), Some(local)))
+        .await
+        .map(drop)
 }

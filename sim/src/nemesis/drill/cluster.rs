@@ -2,6 +2,7 @@
 
 mod clients;
 mod monitoring;
+mod scripted_peer;
 
 use std::fmt::Display;
 use std::ops::Range;
@@ -20,6 +21,7 @@ use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::NodeId;
 
 pub use self::clients::PROMPT;
+pub use self::scripted_peer::ScriptedPeer;
 use crate::env::disk::SimDisk;
 use crate::env::net::{Effect, Kinds, Rule, RuleId};
 use crate::nemesis::recover::require;

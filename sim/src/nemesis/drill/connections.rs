@@ -1,7 +1,9 @@
 //! Drills about the lifetime and the limits of a client connection, as each of its two ends sees them.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
+use evenkeel::error::RequestError;
 use evenkeel_client::Error;
 use evenkeel_client::raw::Call;
 use evenkeel_proto::etcdserverpb as pb;
@@ -10,7 +12,7 @@ use prost::Message;
 use tonic::Code;
 
 use super::cluster::{DrillCluster, PROMPT, key, value};
-use super::{MustSucceed, WATCH, require_equal, require_warning, require_within};
+use super::{MustSucceed, WATCH, require_equal, require_rejection, require_warning, require_within};
 use crate::env::net::{ClientFault, Side};
 use crate::nemesis::misbehave::frames::*;
 use crate::nemesis::recover::require;
@@ -242,4 +244,72 @@ pub async fn repeated_headers(side: &SideCluster<'_>) -> Result<(), String> {
         }
     }
     Err("the member accepts more repeated headers than its limit".into())
+}
+
+/// A client adds many times the capacity of the dynamic table to it, and refers to any entry that has not been evicted.
+pub async fn changing_headers(side: &SideCluster<'_>) -> Result<(), String> {
+    const TABLE_BYTES: usize = 4_096;
+    const FIRST_INDEX: u8 = 62;
+    let cluster = DrillCluster::bootstrap(side, 1, |_| {}).await?;
+    // The table holds the newest field first.
+    let (mut peer, mut table) = (greeted(&cluster).await?, VecDeque::new());
+    let add = |table: &mut VecDeque<(&str, String)>, name, value: String| {
+        let field = [&[0x40], &literal(name, &value)[1..]].concat();
+        table.push_front((name, value));
+        while TABLE_BYTES < table.iter().map(|(name, value)| name.len() + value.len() + 32).sum() {
+            table.pop_back();
+        }
+        field
+    };
+    for call in 0..100 {
+        let index = side.below("index", table.len() as u64 + 1) as u8;
+        let (path, field) = match table.get(usize::from(index)) {
+            Some((":path", path)) => (String::clone(path), vec![0x80 | (FIRST_INDEX + index)]),
+            _ => {
+                let path = format!("/etcdserverpb.KV/Method{call}");
+                (path.clone(), add(&mut table, ":path", path))
+            }
+        };
+        let filler = add(&mut table, "x", ".".repeat(100 + side.below("size", 600) as usize));
+        let others = [(":method", "POST"), (":scheme", "http"), ("content-type", "application/grpc")];
+        let (stream, fields) =
+            (2 * call + 1, [field, others.map(|(name, value)| literal(name, value)).concat(), filler].concat());
+        let frames = [frame(HEADERS, END_HEADERS, stream, &fields), data(stream, END_STREAM, &grpc_message(0, &[]))];
+        peer.send(frames).await.ok_or(CLOSED)?;
+        peer.reaction(stream).await.ok_or(CLOSED)?;
+        let expected = path.rsplit('/').next().map(|it| format!("unknown method {it} for service etcdserverpb.KV"));
+        require_equal("the error of a call", peer.field("grpc-message"), expected.as_deref())?;
+    }
+    Ok(())
+}
+
+/// A follower with a hung disk has a leader and responds to pings, so only the client library's health check can move its watches.
+/// Without a leader, the library makes exactly as many attempts as a call allows.
+pub async fn stuck_member(side: &SideCluster<'_>) -> Result<(), String> {
+    const ATTEMPTS: &str = "grpc_server_started_total{grpc_method=\"DeleteRange\"";
+    let mut cluster = DrillCluster::bootstrap(side, 3, |_| {}).await?;
+    let [leader, stuck, other] = cluster.leader_first().await?;
+    let (client, mut watches) = (cluster.balanced_client(|it| it.with_health_check(SECOND, PROMPT)), Vec::new());
+    while cluster.resource(stuck, "watchers") == 0 {
+        watches.push(client.watch(key(0), None).await.must_succeed("a watch")?);
+        cluster.sleep(PROMPT).await;
+    }
+    cluster.disk(stuck).set_faults(|faults| faults.stuck = true);
+    cluster.write(leader, 0..1).await?;
+    let responses = try_join_all(watches.iter_mut().map(|(_, responses)| responses.message()));
+    let responses = cluster.within(SECOND + 3 * PROMPT, responses).await.ok_or("a watch stays on a stuck member")?;
+    for response in responses.must_succeed("a watch")? {
+        require_equal("the number of events", response.map(|it| it.events().len()), Some(1))?;
+    }
+    drop(watches);
+
+    cluster.power_off(stuck);
+    cluster.power_off(leader);
+    cluster.await_metrics(other, &[("etcd_server_has_leader", 0)]).await?;
+    let attempts = 2 + side.below("attempts", 3);
+    let call = Call::write("/etcdserverpb.KV/DeleteRange").with_leader(true).with_attempts(attempts as u32);
+    let request = pb::DeleteRangeRequest { key: key(0).into(), ..Default::default() };
+    let outcome = client.channel().unary::<pb::DeleteRangeResponse>(&call, &request).await;
+    require_rejection("a delete without a leader", outcome, RequestError::NoLeader)?;
+    cluster.require_metrics(other, &[(ATTEMPTS, attempts)])
 }

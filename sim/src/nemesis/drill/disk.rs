@@ -10,6 +10,7 @@ use evenkeel_client::{
     AlarmAction, AlarmOptions, AlarmType, CompactionOptions, Compare, CompareOp, DeleteOptions, GetOptions, Txn, TxnOp,
 };
 use evenkeel_proto::etcdserverpb as pb;
+use futures_util::future::try_join_all;
 use prost::Message;
 use tonic::Code;
 
@@ -254,4 +255,22 @@ pub async fn tolerated_garbage(side: &SideCluster<'_>) -> Result<(), String> {
         require_equal(&what, cluster.copies(0, &value(2)) != written, is_moved)?;
     }
     Ok(())
+}
+
+/// All writes that arrive during an fsync share the next one, on the leader and on the followers.
+pub async fn concurrent_writes(side: &SideCluster<'_>) -> Result<(), String> {
+    const FSYNC: Duration = Duration::from_millis(200);
+    let size = 1 + side.below("size", 3) as usize;
+    let cluster = &DrillCluster::bootstrap(side, size, |_| {}).await?;
+    cluster.leader_first().await?;
+    for member in 0..size {
+        cluster.disk(member).set_faults(|faults| faults.slow_sync = Some(FSYNC..FSYNC * 21 / 20));
+    }
+    let (client, count, began) = (&cluster.client(0), 10 + side.below("puts", 30) as u32, cluster.now());
+    let put = |number: u32| async move {
+        cluster.sleep(FSYNC / 2 * number / count).await;
+        client.put(key(number.into()), "", None).await
+    };
+    try_join_all((0..count).map(put)).await.must_succeed("a put")?;
+    require_within(&format!("the time for {count} concurrent puts"), cluster.now() - began, FSYNC..FSYNC * 5 / 2)
 }

@@ -59,7 +59,9 @@ pub async fn imported_log(side: &SideCluster<'_>) -> Result<(), String> {
         // The file ends in the middle of a further write, which is possible only after etcd has repaired its WAL.
         wal.push(Record::ENTRY, &Entry { kind: Entry::NORMAL, term, index: index + 1, data: vec![1; 100].into() });
         wal.bytes.truncate(wal.bytes.len() - 16 - side.below("cut", 80) as usize);
-        let (mut files, path) = (files.clone(), format!("wal/{FIRST_FILE}"));
+        let (mut files, path) = (files.clone(), format!("wal/{:016x}-{:016x}.wal", 2, 0));
+        // A later file has all entries that are needed, so neither this file nor the gap after it matters.
+        files.insert(format!("wal/{FIRST_FILE}"), "obsolete".into());
         files.insert(path.clone(), wal.bytes.into());
         require_failure("reading a truncated WAL", EtcdDirectory::read(&config, &files, 0), "truncated")?;
         files.insert(format!("{path}.broken"), Bytes::new());

@@ -78,6 +78,7 @@ fn fencing_token(lock: &LockResponse) -> i64 {
 /// is lost only when its lease is.
 pub async fn contended_lock(side: &SideCluster<'_>) -> Result<(), String> {
     const LOCK: &str = "lock";
+    const CALLS: &str = "grpc_server_started_total{grpc_method=\"Txn\"";
     const TTL: i64 = 3;
     let cluster = DrillCluster::bootstrap(side, 1, |_| {}).await?;
     let client = &cluster.balanced_client(|options| options);
@@ -89,9 +90,16 @@ pub async fn contended_lock(side: &SideCluster<'_>) -> Result<(), String> {
     let (holder, impatient, revoked) = (session().await?, session().await?, session().await?);
     let mut held = cluster.promptly("a free lock", client.lock(LOCK, owned_by(&holder))).await?;
     cluster.promptly("the holder's second request", client.lock(LOCK, owned_by(&holder))).await?;
-    cluster.require_waiting("a request for a held lock", PROMPT, client.lock(LOCK, owned_by(&impatient))).await?;
-    cluster.sleep(PROMPT).await;
-    require_queue(1).await?;
+    // The second request must not be woken by the deletion of the first one's key.
+    for _ in 0..2 {
+        let mut waiter = Box::pin(client.lock(LOCK, owned_by(&impatient)));
+        cluster.require_waiting("a request for a held lock", PROMPT, &mut waiter).await?;
+        let before = cluster.metric(0, CALLS)?;
+        cluster.require_waiting("a request for a held lock", PROMPT, waiter).await?;
+        require_equal("the number of transactions of a waiting client", cluster.metric(0, CALLS)? - before, 0)?;
+        cluster.sleep(PROMPT).await;
+        require_queue(1).await?;
+    }
 
     let mut doomed = pin!(client.lock(LOCK, owned_by(&revoked)));
     cluster.require_waiting("a request for a held lock", PROMPT, &mut doomed).await?;

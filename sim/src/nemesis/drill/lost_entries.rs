@@ -5,7 +5,7 @@ use std::time::Duration;
 use evenkeel::config::Config;
 use evenkeel::offline::Directory;
 use evenkeel::offline::check::Verdict;
-use evenkeel_storage::wal::{Dump, Dumped};
+use evenkeel_storage::wal::{Dump, Dumped, END_FILE};
 use tracing::Level;
 
 use super::cluster::{DrillCluster, key, value};
@@ -15,7 +15,7 @@ use super::{
 use crate::cluster::simulated::observer::segment_file;
 use crate::env::disk::SimDisk;
 use crate::nemesis::recover::{check, require};
-use crate::nemesis::side_cluster::SideCluster;
+use crate::nemesis::side_cluster::{QUICK_DISK, SideCluster};
 
 const MISSING: &str = "evenkeel_log_missing_entries";
 
@@ -44,6 +44,12 @@ pub async fn corrupt_last_write(side: &SideCluster<'_>) -> Result<(), String> {
         cluster.start(follower, |_| {}).await?;
         cluster.await_metrics(follower, &[(MISSING, 1)]).await?;
         require_equal("whether older builds are kept from starting", has_fence(&cluster), true)?;
+        let (_, report) = check(&cluster.disk(follower).fork("copy", QUICK_DISK)).await?;
+        require_equal(
+            "the verdict before the repair",
+            (report.verdict, report.awaits_entries),
+            (Verdict::Degraded, true),
+        )?;
     }
     cluster.heal(partition);
     cluster.require_keys(follower, keys).await?;
@@ -208,6 +214,31 @@ pub async fn torn_write(side: &SideCluster<'_>) -> Result<(), String> {
         cluster.require_keys(0, 1).await?;
     }
     require_no_warning(TORN)
+}
+
+/// A member warns once about a missing end file, and writes it again. That file then reveals the loss of the newest segment.
+pub async fn missing_files(side: &SideCluster<'_>) -> Result<(), String> {
+    let flags = |config: &mut Config| (config.wal_segment_bytes, config.checks.rejoin) = (4 << 10, false);
+    let (mut cluster, keys) = (DrillCluster::bootstrap(side, 2, flags).await?, 20 + writes(side));
+    cluster.leader_first().await?;
+    cluster.write(0, 0..keys).await?;
+    cluster.stop(0).await;
+    cluster.disk(0).move_file(END_FILE, "deleted-end-file");
+    require_equal("the verdict without the end file", check(cluster.disk(0)).await?.1.verdict, Verdict::Harmless)?;
+    for warnings in [1, 0] {
+        cluster.start(0, |_| {}).await?;
+        cluster.require_keys(0, keys).await?;
+        require_logged(Level::WARN, &[END_FILE, "is missing or corrupt"], warnings..=warnings)?;
+        cluster.stop(0).await;
+    }
+    let (directory, _) = check(cluster.disk(0)).await?;
+    let file = segment_file(directory.wal.as_ref().must_succeed("reading the WAL")?.end().0);
+    cluster.disk(0).move_file(&file, "deleted-segment");
+    let (_, report) = check(cluster.disk(0)).await?;
+    require(report.problems.iter().any(|problem| problem.contains(&file) && problem.contains("missing")), || {
+        format!("`check` must say that {file} is missing, but it reports {report:?}")
+    })?;
+    cluster.require_refusal(0, |_| {}, &file).await
 }
 
 /// A flipped bit in the header of a segment loses nothing, even if the segment begins with a new term.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use evenkeel::config::Config;
+use evenkeel::env::MessageKind;
 use evenkeel::error::RequestError::*;
 use evenkeel_client::{AlarmAction, AlarmType, Client, DowngradeAction, Error, GetOptions, Member, MemberAddOptions};
 use tracing::Level;
@@ -82,6 +83,25 @@ pub async fn absent_learner(side: &SideCluster<'_>) -> Result<(), String> {
     client.member_remove(id).await.must_succeed("`member remove`")?;
     require_rejection("a second removal", client.member_remove(id).await, MemberNotFound)?;
     cluster.require_metrics(0, &[("etcd_network_known_peers", size as u64)])
+}
+
+/// A learner does not campaign, even if its newest configuration is not committed.
+pub async fn isolated_learner(side: &SideCluster<'_>) -> Result<(), String> {
+    const LEARNER: usize = 2;
+    let mut cluster = DrillCluster::bootstrap(side, 2, connects_at_once).await?;
+    cluster.add_member(0, true).await?;
+    cluster.start(LEARNER, |_| {}).await?;
+    let [leader, ..] = cluster.leader_first().await?;
+    cluster.cut(Kinds::named([MessageKind::Append.name()])?, |from, to| from == leader && to != LEARNER);
+    let client = cluster.client(leader);
+    let update =
+        client.member_update(cluster.id(leader).0, [cluster.peer_urls(leader), vec![SPARE_URL.into()]].concat());
+    cluster.require_waiting("a `member update` that only the learner stores", PROMPT, update).await?;
+    (0..LEARNER).for_each(|voter| cluster.power_off(voter));
+    let requests = || side.net.counters().of(MessageKind::Vote).sent_bytes;
+    let before = requests();
+    cluster.sleep(Duration::from_secs(3)).await;
+    require_equal("the size of the learner's vote requests", requests() - before, 0)
 }
 
 /// A member that has not heard of its removal keeps campaigning. The others drop its messages, and it exits once they can respond.
@@ -287,7 +307,12 @@ pub async fn canceled_downgrade(side: &SideCluster<'_>) -> Result<(), String> {
         let changes = if action == Validate { 0 } else { 3 };
         require_logged(Level::INFO, &["updated cluster version"], changes..=changes)?;
     }
-    Ok(())
+    // Release 3.6 could not replay this write, so each member must replace it with a checkpoint before it migrates.
+    cluster.write(follower, 0..1).await?;
+    client.downgrade(Enable, "3.6").await.must_succeed("`downgrade enable`")?;
+    cluster.await_metrics(follower, &[("etcd_cluster_version{cluster_version=\"3.6\"", 1)]).await?;
+    cluster.sleep(PROMPT).await;
+    require_logged(Level::ERROR, &["cannot downgrade storage, WAL contains newer entries"], 3..=3)
 }
 
 /// The quorum depends on a follower that needs a Raft snapshot. The transfer keeps its rate limit, and the leader stays although it

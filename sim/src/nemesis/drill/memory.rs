@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use evenkeel::config::Config;
-use evenkeel_client::{CompactionOptions, Compare, CompareOp, PutOptions, Txn, TxnOp};
+use evenkeel_client::{CompactionOptions, Compare, CompareOp, GetOptions, PutOptions, Txn, TxnOp, WatchOptions};
 use evenkeel_proto::etcdserverpb as pb;
 use prost::Message;
 use tonic::Code;
@@ -12,7 +12,8 @@ use tonic::Code;
 use super::cluster::{DrillCluster, key};
 use super::slow_client::{REACTION, SlowClient, get, watch};
 use super::{MustSucceed, require_equal, require_within};
-use crate::nemesis::misbehave::frames::grpc_message;
+use crate::nemesis::misbehave::all_keys;
+use crate::nemesis::misbehave::frames::{grpc_message, number};
 use crate::nemesis::side_cluster::SideCluster;
 
 /// A connection has shrunk its buffers after this time.
@@ -173,19 +174,26 @@ pub async fn unread_kinds(side: &SideCluster<'_>) -> Result<(), String> {
     require_within("the memory of small unread responses", used_after(&cluster, REACTION).await, held)
 }
 
-/// A running transaction is charged for each of its operations, and for two copies of the values that it compares.
+/// A running transaction is charged for each of its operations, and for two copies of the values that it compares and of the
+/// rows that it reads.
 pub async fn running_transactions(side: &SideCluster<'_>) -> Result<(), String> {
     const OPERATION_BYTES: u64 = 512;
+    const RANGES: u64 = 8;
     let cluster = DrillCluster::bootstrap(side, 1, |config| config.value_cache_bytes = 0).await?;
     let (client, size, count) =
         (cluster.client(0), 100_000 + side.below("size", 100_000), 64 + side.below("count", 64));
     client.put("large", vec![b'.'; size as usize], None).await.must_succeed("a put")?;
+    let puts = Vec::from_iter((0..count).map(|number| TxnOp::put(key(number), "", None)));
+    client.txn(Txn::new().and_then(puts)).await.must_succeed("a transaction")?;
+    let mut ranges = vec![TxnOp::get(key(0), Some(GetOptions::new().with_range(key(count)))); RANGES as usize];
+    ranges.push(TxnOp::delete("k", None));
     let idle = used_after(&cluster, IDLE).await;
     let slow = Some(2 * REACTION..3 * REACTION);
     cluster.disk(0).set_faults(|faults| (faults.slow_sync, faults.slow_read) = (slow.clone(), slow));
     let txns = [
         (Txn::new().and_then(vec![TxnOp::delete("k", None); count as usize]), count * OPERATION_BYTES),
         (Txn::new().when([Compare::value("large", CompareOp::Greater, "a")]), 2 * size),
+        (Txn::new().and_then(ranges), RANGES * (OPERATION_BYTES + 2 * count * size_of::<evenkeel_mvcc::Row>() as u64)),
     ];
     for (txn, bytes) in txns {
         let (outcome, used) = tokio::join!(client.txn(txn), used_after(&cluster, REACTION));
@@ -193,4 +201,51 @@ pub async fn running_transactions(side: &SideCluster<'_>) -> Result<(), String> 
         require_within("the memory of a running transaction", used - idle, bytes..bytes + 2 * CALL_BYTES)?;
     }
     Ok(())
+}
+
+/// A client that reads nothing is served until its small responses reach their limit. A long range that it has not read for a
+/// minute fails, after a complete message, because gRPC clients would otherwise hide the status.
+pub async fn absent_reader(side: &SideCluster<'_>) -> Result<(), String> {
+    const LIMIT: u64 = 384 << 10;
+    const KEYS: u64 = 120;
+    const RANGES: &str = "etcd_mvcc_range_total";
+    let flags = |config: &mut Config| {
+        (config.capacity.bytes_per_connection, config.limits.whole_list_bytes) = (16 * LIMIT as usize, 64 << 10);
+    };
+    let (cluster, size) = (DrillCluster::bootstrap(side, 1, flags).await?, 3_000 + side.below("size", 500));
+    let puts = Vec::from_iter((0..KEYS).map(|number| TxnOp::put(key(number), vec![b'.'; size as usize], None)));
+    cluster.client(0).txn(Txn::new().and_then(puts)).await.must_succeed("a transaction")?;
+    let (before, mut reader) = (cluster.metric(0, RANGES)?, SlowClient::connect(&cluster, 0).await?);
+    for _ in 0..LIMIT / size + 10 {
+        reader.call("KV/Range", &get(&key(0))).await?;
+        cluster.sleep(REACTION / 20).await;
+    }
+    let served = (cluster.metric(0, RANGES)? - before) * size;
+    require_within("the size of the unread responses", served, LIMIT * 3 / 4..=LIMIT + size)?;
+    drop(reader);
+
+    let mut reader = SlowClient::connect(&cluster, 0).await?;
+    reader.call("KV/Range", &all_keys()).await?;
+    cluster.sleep(Duration::from_secs(61)).await;
+    let range = reader.read().await?.remove(0);
+    require_equal("the status of a range that is read too late", range.status, Some(Code::Unavailable))?;
+    let (prefix, message) = range.body.split_at_checked(5).ok_or("a long range has no message")?;
+    require_equal("the length of its message", message.len(), number(&prefix[1..]) as usize)?;
+    pb::RangeResponse::decode(message).map(drop).must_succeed("decoding its message")
+}
+
+/// The cache of encoded events fills up, and keeps its limit.
+pub async fn large_events(side: &SideCluster<'_>) -> Result<(), String> {
+    const CACHE_BYTES: u64 = 8 << 20;
+    let cluster = DrillCluster::bootstrap(side, 1, |_| {}).await?;
+    let (client, size) = (cluster.client(0), 100_000 + side.below("size", 100_000));
+    client.put("large", vec![b'.'; size as usize], None).await.must_succeed("a put")?;
+    let options = WatchOptions::new().with_prev_key();
+    let (_watcher, mut responses) = client.watch("large", Some(options)).await.must_succeed("a watch")?;
+    for _ in 0..CACHE_BYTES / (2 * size) + 4 {
+        client.put("large", "", Some(PutOptions::new().with_ignore_value())).await.must_succeed("a put")?;
+        cluster.promptly("the wait for an event", responses.message()).await?.ok_or("a watch ends")?;
+    }
+    let used = cluster.metric(0, "evenkeel_memory_bytes{part=\"events\"")?;
+    require_within("the memory of recent events", used, CACHE_BYTES - 3 * size..CACHE_BYTES + size)
 }

@@ -8,8 +8,9 @@ use evenkeel_client::raw::{Call, Channel};
 use evenkeel_client::{
     Client, ConnectOptions, DeleteOptions, GetOptions, PutOptions, Txn, TxnOp, WatchOptions, WatchStream, Watcher,
 };
-use evenkeel_proto::etcdserverpb as pb;
+use evenkeel_proto::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
 use futures_util::future::join;
+use prost::Message;
 use tokio::sync::oneshot;
 
 use super::cluster::{DrillCluster, PROMPT, key, value};
@@ -65,6 +66,7 @@ pub async fn namespaced_proxy(side: &SideCluster<'_>) -> Result<(), String> {
         let registered = Vec::from_iter(contents(&client).await?.into_keys());
         require_equal("the keys in the namespace", registered, vec![format!("proxies/{ADDRESS}").into()])?;
         keys_have_no_prefix(&cluster, &client).await?;
+        locks_stay_in_the_namespace(&client).await?;
         progress_is_not_shared_with_a_future_watch(&cluster, &client).await?;
         watchers_are_limited(side, &cluster, &client).await
     };
@@ -101,6 +103,35 @@ async fn keys_have_no_prefix(cluster: &DrillCluster<'_>, client: &Client) -> Res
     require_key("the key of a lease", listed.keys.first().map(|key| &key[..]))?;
     let deleted = client.delete(key(1), Some(DeleteOptions::new().with_range("l").with_prev_key())).await;
     require_key("a deleted key", deleted.must_succeed("a delete")?.prev_kvs().first().map(|kv| kv.key()))
+}
+
+async fn call<T: Message + Default>(client: &Client, path: &str, request: impl Message) -> Result<T, String> {
+    client.channel().unary(&Call::write(path), &request).await.must_succeed(path)
+}
+
+/// The Lock and Election services create, change and delete keys that the client can read under the names that they return.
+async fn locks_stay_in_the_namespace(client: &Client) -> Result<(), String> {
+    let lease = client.lease_grant(100, None).await.must_succeed("`lease grant`")?.id();
+    let require_value = async |after: &str, key: &[u8], expected: Option<&str>| {
+        require_equal(&format!("the value after {after}"), contents(client).await?.remove(key), expected.map(Vec::from))
+    };
+    let lock::LockResponse { key, .. } =
+        call(client, "/v3lockpb.Lock/Lock", lock::LockRequest { name: "lock".into(), lease }).await?;
+    require_value("Lock", &key, Some("")).await?;
+    call::<()>(client, "/v3lockpb.Lock/Unlock", lock::UnlockRequest { key: key.clone() }).await?;
+    require_value("Unlock", &key, None).await?;
+
+    let request = election::CampaignRequest { name: "election".into(), lease, value: "first".into() };
+    let election::CampaignResponse { leader, .. } = call(client, "/v3electionpb.Election/Campaign", request).await?;
+    let election::LeaderKey { name, key, .. } = leader.clone().ok_or("Campaign returns no key")?;
+    require_value("Campaign", &key, Some("first")).await?;
+    let request = election::ProclaimRequest { leader: leader.clone(), value: "second".into() };
+    call::<()>(client, "/v3electionpb.Election/Proclaim", request).await?;
+    let election::LeaderResponse { kv, .. } =
+        call(client, "/v3electionpb.Election/Leader", election::LeaderRequest { name }).await?;
+    require_equal("the leader", kv.map(|kv| (kv.key, kv.value)), Some((key.clone(), "second".into())))?;
+    call::<()>(client, "/v3electionpb.Election/Resign", election::ResignRequest { leader }).await?;
+    require_value("Resign", &key, None).await
 }
 
 /// A watch of the next revision gets no progress responses yet. A watcher that has caught up with it must still get its own.

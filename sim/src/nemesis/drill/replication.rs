@@ -5,6 +5,7 @@ use std::time::Duration;
 use evenkeel::config::Config;
 use evenkeel::env::MessageKind;
 use evenkeel::offline::Directory;
+use evenkeel_client::{Compare, CompareOp, Txn, TxnOp};
 use futures_util::future::join_all;
 
 use super::cluster::{DrillCluster, PROMPT, key, value};
@@ -57,6 +58,33 @@ pub async fn hung_leader(side: &SideCluster<'_>) -> Result<(), String> {
     cluster.sleep(FSYNC + 2 * PROMPT).await;
     cluster.require_metrics(leader, &[(IS_LEADER, 0)])?;
     cluster.require_keys(follower, 2).await
+}
+
+/// A follower waits for a value that a transaction compares. It accepts entries only until the unapplied ones reach their limit,
+/// and catches up afterwards.
+pub async fn slow_apply(side: &SideCluster<'_>) -> Result<(), String> {
+    const LIMIT: u64 = 64 << 10;
+    const READ: Duration = Duration::from_secs(3);
+    let flags = |config: &mut Config| {
+        (config.value_cache_bytes, config.limits.apply_queue, config.limits.unapplied_bytes) = (0, 1, LIMIT as usize);
+    };
+    let cluster = DrillCluster::bootstrap(side, 3, flags).await?;
+    let ([leader, follower, _], size) = (cluster.leader_first().await?, 4_000 + side.below("size", 4_000));
+    let (client, keys) = (cluster.client(leader), 3 * LIMIT / size);
+    cluster.write(follower, 0..1).await?;
+    cluster.disk(follower).set_faults(|faults| faults.slow_read = Some(READ..READ + PROMPT));
+    let txn =
+        Txn::new().when([Compare::value(key(0), CompareOp::Greater, "a")]).and_then([TxnOp::put(key(0), "", None)]);
+    cluster.promptly("a transaction", client.txn(txn)).await?;
+    for number in 0..keys {
+        cluster.promptly("a put", client.put(key(number), vec![b'.'; size as usize], None)).await?;
+        cluster.sleep(PROMPT / 30).await;
+    }
+    cluster.sleep(PROMPT).await;
+    let unapplied = cluster.resource(follower, "unapplied_bytes") as u64;
+    require_within("the size of the follower's unapplied entries", unapplied, LIMIT..LIMIT + 4 * size)?;
+    cluster.disk(follower).set_faults(|faults| faults.slow_read = None);
+    cluster.await_metrics(follower, &[(KEYS_TOTAL, keys)]).await
 }
 
 /// A former leader has many entries that were never committed. A later leader finds where their logs agree in a few messages.

@@ -15,6 +15,7 @@ use tonic::Code;
 
 use super::cluster::{DrillCluster, PROMPT, key, value};
 use super::{MustSucceed, WATCH, require_equal, require_rejection, require_verdict, require_within};
+use crate::nemesis::misbehave::all_keys;
 use crate::nemesis::recover::require;
 use crate::nemesis::side_cluster::SideCluster;
 
@@ -63,6 +64,15 @@ pub async fn invalid_requests(side: &SideCluster<'_>) -> Result<(), String> {
             let request = format!("a transaction with {excess} more {items} than the limit");
             require_verdict(&request, client.txn(txn).await, excess == 0, TooManyOps)?;
         }
+        // As in etcd, the number of operations is checked before their contents, at each level.
+        let txn = |success| pb::TxnRequest { success, ..Default::default() };
+        let empty = |count| txn(vec![pb::RequestOp::default(); count]);
+        let nested = pb::RequestOp { request: Some(pb::request_op::Request::RequestTxn(empty(count - outer))) };
+        for txn in [empty(count), txn(vec![nested; outer])] {
+            let outcome = client.channel().unary::<pb::TxnResponse>(&Call::write("/etcdserverpb.KV/Txn"), &txn).await;
+            let request = format!("a transaction with {excess} more empty operations than the limit");
+            require_rejection(&request, outcome, if excess == 0 { KeyNotFound } else { TooManyOps })?;
+        }
     }
     for method in ["KV/Range", "KV/Txn", "KV/Compact", "Lease/LeaseGrant", "Cluster/MemberAdd", "Auth/UserAdd"] {
         let path = format!("/etcdserverpb.{method}");
@@ -79,6 +89,14 @@ pub async fn invalid_requests(side: &SideCluster<'_>) -> Result<(), String> {
             error.map(|it| (it.code(), it.message().to_owned())),
             Some(expected),
         )?;
+    }
+    for (request, text) in [
+        (pb::RangeRequest { sort_order: 2, ..all_keys() }, "RangeStream does not support custom sort orders"),
+        (pb::RangeRequest { min_mod_revision: 1, ..all_keys() }, "RangeStream does not support revision filters"),
+    ] {
+        let call = Call::read("/etcdserverpb.KV/RangeStream");
+        let outcome = client.channel().unary::<pb::RangeStreamResponse>(&call, &request).await;
+        require_rejection("a RangeStream with an unsupported option", outcome, Unsupported(text))?;
     }
     // The limit applies to the Raft entry, which has a small header.
     for (size, is_valid) in [(bytes_max - 64, true), (bytes_max, false)] {

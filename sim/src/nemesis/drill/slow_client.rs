@@ -20,7 +20,7 @@ const CONNECTION_WINDOW: usize = 65_535;
 /// What the member has sent on a stream.
 #[derive(Default)]
 pub struct Received {
-    body: Vec<u8>,
+    pub body: Vec<u8>,
     pub status: Option<Code>,
     pub window: u64,
 }

@@ -1,0 +1,67 @@
+//! A peer whose messages the drill writes itself.
+
+use std::sync::Arc;
+
+use evenkeel::cluster::bootstrap::initial_members;
+use evenkeel::cluster::query;
+use evenkeel::env::{Ids, Inbound, Network, Peer, queue};
+use evenkeel::peers::message::{self, Content};
+use evenkeel_proto::peer::{Query, QueryAnswer};
+use evenkeel_raft::NodeId;
+use evenkeel_raft::message::Message;
+
+use super::DrillCluster;
+use crate::nemesis::drill::MustSucceed;
+
+/// The limits of a scripted peer's inbox.
+const INBOX: queue::Limits = queue::Limits { items: 1_024, bytes: 1 << 20 };
+
+pub struct ScriptedPeer {
+    ids: Ids,
+    /// The peer URLs with which it introduces itself.
+    pub urls: Vec<String>,
+    target: NodeId,
+    network: Arc<dyn Network>,
+    inbox: queue::Receiver<Inbound>,
+}
+
+impl DrillCluster<'_> {
+    /// Powers a member off. A scripted peer with this ID takes over its machine, and talks to the member `target`.
+    pub fn replace_with_script(&mut self, member: usize, id: NodeId, target: usize) -> Result<ScriptedPeer, String> {
+        self.power_off(member);
+        self.log(member, "is replaced by a script");
+        let cluster = initial_members(&self.members[member].config).must_succeed("computing the cluster ID")?.0.cluster;
+        let (network, (sender, inbox)) = (self.side.net.plug(self.id(member)), queue::queue(INBOX));
+        network.start(id, cluster, sender);
+        network.set_peers(vec![Peer { id: self.id(target), urls: self.peer_urls(target) }]);
+        let ids = Ids { cluster, member: id.0 };
+        Ok(ScriptedPeer { ids, urls: self.peer_urls(member), target: self.id(target), network, inbox })
+    }
+}
+
+impl ScriptedPeer {
+    pub fn send(&self, message: Message) {
+        let (kind, bytes) = message::encode_raft(self.ids, &self.urls, self.target, message);
+        self.network.send(self.target, kind, bytes);
+    }
+
+    /// Discards the target's messages until `select` accepts one.
+    pub async fn receive<T>(&mut self, select: impl Fn(Content) -> Option<T>) -> Result<T, String> {
+        loop {
+            if let Inbound::Message { from, bytes } = self.inbox.recv().await.ok_or("a peer's inbox is closed")?
+                && from == self.target
+                // Messages for the machine's former member are not decoded.
+                && let Ok((_, content)) = message::decode(&bytes, self.ids, from)
+                && let Some(selected) = select(content)
+            {
+                return Ok(selected);
+            }
+        }
+    }
+
+    /// Asks the member at `url` what it knows about this peer.
+    pub async fn query(&self, url: &str) -> Result<QueryAnswer, String> {
+        let query = Query { cluster_id: self.ids.cluster, from: self.ids.member, question: None };
+        query::ask(&*self.network, url, &query).await
+    }
+}
