@@ -92,7 +92,10 @@ impl<'a> DrillCluster<'a> {
             cluster.start(member, |_| {}).await?;
         }
         for member in 0..size {
-            cluster.require_keys(member, 0).await?;
+            cluster
+                .require_keys(member, 0)
+                .await
+                .map_err(|why| format!("the new cluster does not become ready: {why}"))?;
         }
         Ok(cluster)
     }
@@ -140,7 +143,8 @@ impl<'a> DrillCluster<'a> {
         self.promptly("`move-leader`", self.client(leader).move_leader(self.id(successor).0)).await.map(drop)
     }
 
-    fn log(&self, member: usize, action: &str) {
+    /// Records an action of a member for `explain`.
+    pub fn log(&self, member: usize, action: &str) {
         super::log_action(self.side, &format!("{} {action}", label(member)));
     }
 

@@ -286,11 +286,13 @@ pub async fn changing_headers(side: &SideCluster<'_>) -> Result<(), String> {
 /// A follower with a hung disk has a leader and responds to pings, so only the client library's health check can move its watches.
 /// Without a leader, the library makes exactly as many attempts as a call allows.
 pub async fn stuck_member(side: &SideCluster<'_>) -> Result<(), String> {
+    const WATCHES_MAX: usize = 50;
     const ATTEMPTS: &str = "grpc_server_started_total{grpc_method=\"DeleteRange\"";
     let mut cluster = DrillCluster::bootstrap(side, 3, |_| {}).await?;
     let [leader, stuck, other] = cluster.leader_first().await?;
     let (client, mut watches) = (cluster.balanced_client(|it| it.with_health_check(SECOND, PROMPT)), Vec::new());
     while cluster.resource(stuck, "watchers") == 0 {
+        require(watches.len() < WATCHES_MAX, || "the client library opens no watch on a healthy follower".into())?;
         watches.push(client.watch(key(0), None).await.must_succeed("a watch")?);
         cluster.sleep(PROMPT).await;
     }

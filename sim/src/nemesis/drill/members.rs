@@ -98,6 +98,9 @@ pub async fn isolated_learner(side: &SideCluster<'_>) -> Result<(), String> {
         client.member_update(cluster.id(leader).0, [cluster.peer_urls(leader), vec![SPARE_URL.into()]].concat());
     cluster.require_waiting("a `member update` that only the learner stores", PROMPT, update).await?;
     (0..LEARNER).for_each(|voter| cluster.power_off(voter));
+    let (copy, _) = check(&cluster.disk(LEARNER).fork("copy", QUICK_DISK)).await?;
+    let urls = copy.cluster().members.get(&cluster.id(leader).0).map(|member| member.peer_urls.len());
+    require_equal("the number of the leader's URLs in the learner's log", urls, Some(2))?;
     let requests = || side.net.counters().of(MessageKind::Vote).sent_bytes;
     let before = requests();
     cluster.sleep(Duration::from_secs(3)).await;

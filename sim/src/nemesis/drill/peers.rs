@@ -15,6 +15,7 @@ use tracing::Level;
 
 use super::cluster::{DrillCluster, PROMPT, ScriptedPeer};
 use super::{require_equal, require_logged, require_within};
+use crate::nemesis::recover::require;
 use crate::nemesis::side_cluster::SideCluster;
 
 const COMMITTED: &str = "etcd_server_proposals_committed_total";
@@ -23,7 +24,6 @@ const TERM: &str = "evenkeel_raft_term";
 const IGNORED: Duration = Duration::from_millis(100);
 
 /// The model of a follower that has recently heard from its leader, if it has one. Peers are identified by their position.
-#[derive(Debug)]
 struct Follower {
     term: Term,
     vote: Option<usize>,
@@ -116,6 +116,34 @@ fn vote_request(side: &SideCluster<'_>, follower: &Follower) -> Message {
     Message { term: Term(term), body: Body::VoteRequest { pre_vote, last_index, last_term, force } }
 }
 
+fn describe(message: Option<&Message>) -> String {
+    let Some(Message { term, body }) = message else { return "no response".into() };
+    let entry = |index: &Index, term: &Term| format!("entry {} (term {})", index.0, term.0);
+    let vote = |pre_vote: &bool| if *pre_vote { "pre-vote" } else { "vote" };
+    let text = match body {
+        Body::VoteRequest { pre_vote, last_index, last_term, force } => {
+            let forced = if *force { "forced " } else { "" };
+            format!("a {forced}{} request with the last {}", vote(pre_vote), entry(last_index, last_term))
+        }
+        Body::VoteResponse { pre_vote, granted: true } => format!("a granted {}", vote(pre_vote)),
+        Body::VoteResponse { pre_vote, granted: false } => format!("a refused {}", vote(pre_vote)),
+        Body::AppendRequest { prev_index, prev_term, entries, commit, .. } => {
+            let terms = Vec::from_iter(entries.iter().map(|entry| entry.term.0));
+            format!(
+                "an append of the terms {terms:?} after {} with commit index {}",
+                entry(prev_index, prev_term),
+                commit.0
+            )
+        }
+        Body::AppendAccepted { matched } => format!("an acknowledgment up to entry {}", matched.0),
+        Body::AppendRejected { prev_index, hint_index, hint_term, needs_snapshot: false } => {
+            format!("a rejection of index {} with the hint {}", prev_index.0, entry(hint_index, hint_term))
+        }
+        other => format!("{other:?}"),
+    };
+    format!("{text} in term {}", term.0)
+}
+
 /// Sends a message, and returns the response.
 async fn exchange(
     cluster: &DrillCluster<'_>,
@@ -152,12 +180,11 @@ pub async fn random_messages(side: &SideCluster<'_>) -> Result<(), String> {
     let (mut log, mut commit, mut leader) = (vec![term; start as usize + 1], start, 0);
     let mut model = Follower { term, vote: None, leader: None, log: log.clone(), commit: Index(start) };
     let mut check = async |model: &mut Follower, from: usize, message: Message| {
-        let (Follower { term, vote, leader, commit, .. }, last) = (&*model, model.last());
-        let what = format!(
-            "the response to {message:?} from peer {from}, in {term:?} with the vote {vote:?}, the leader {leader:?}, the commit \
-             index {commit:?} and the last entry {last:?},"
-        );
-        require_equal(&what, exchange(&cluster, &mut peers[from], message.clone()).await?, model.respond(from, message))
+        let (request, due) = (describe(Some(&message)), model.respond(from, message.clone()));
+        let response = exchange(&cluster, &mut peers[from], message).await?;
+        let actual = describe(response.as_ref());
+        cluster.log([first, second][from], &format!("sends {request}, and gets {actual}"));
+        require(response == due, || format!("{request} gets {actual} instead of {}", describe(due.as_ref())))
     };
     for _ in 0..ROUNDS {
         let mut term = model.term;
@@ -184,14 +211,16 @@ pub async fn random_messages(side: &SideCluster<'_>) -> Result<(), String> {
     }
     cluster.await_metrics(member, &[(COMMITTED, model.commit.0)]).await?;
 
+    let kept = cluster.resource(member, "raft_log_entries") as u64;
+    require_within("the length of the compacted log", kept, ..model.last().1.0 - start)?;
     log.truncate(start as usize + 1);
     log.push(model.term.next());
     peers[leader].send(append(&log, start, 1, start));
     cluster.require_exit(member, "the leader lacks entries that this member has committed").await
 }
 
-/// A member probes a silent link five times per election timeout. It responds to a peer that it does not know yet, and follows
-/// that peer's URLs. Only the leader may tell the peer that it was never added.
+/// A member probes a silent link five times per election timeout. It responds to a peer that it does not know yet, and logs
+/// each change of that peer's URLs. Only the leader may tell the peer that it was never added.
 pub async fn unknown_peer(side: &SideCluster<'_>) -> Result<(), String> {
     const ELECTION: Duration = Duration::from_secs(1);
     let mut cluster = DrillCluster::bootstrap(side, 3, |config| config.heartbeat_interval = ELECTION / 20).await?;
