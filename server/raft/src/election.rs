@@ -204,6 +204,7 @@ impl Raft {
         let own_term = self.hard_state.term;
 
         if ballot.pre_vote {
+            mutant!(self.config.mutants, PreVoteIgnoresLog, when !up_to_date => let up_to_date = true);
             let granted = own_term < term && up_to_date && !leased;
             let even = self.last_position() == candidate;
             if granted && matches!(self.stand, RoleState::PreCandidate(_)) && (!even || self.config.id < from) {

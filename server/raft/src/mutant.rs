@@ -276,6 +276,9 @@ mutant_table! {
     NoSpool, "no-spool", "the entries for the receiver of a Raft snapshot are kept only in memory";
     SpooledDataNotRestored, "spooled-data-not-restored", "spooled entries are sent without their data";
     SpoolUnlimited, "spool-unlimited", "the spool grows beyond its limit";
+    ApplyQueueUncounted, "apply-queue-uncounted", "the entries in the apply queue do not count against the limit on unapplied bytes";
+    NoGroupCommit, "no-group-commit", "each write to the WAL has its own fsync";
+    PreVoteIgnoresLog, "prevote-ignores-log", "a pre-vote is granted to a candidate with an outdated log";
     SweepStaysPaused, "sweep-stays-paused", "the removal of compacted versions does not resume after a pause";
     CachedEventsSentWhole, "cached-events-sent-whole", "a watcher that needs some events of a cached buffer receives all of them";
     SnapshotDropsTerm, "snapshot-drops-term", "a term or a vote that is written together with a Raft snapshot is lost";

@@ -137,6 +137,7 @@ impl LogTask {
                 // The mutant acts only if exactly one write is queued. With more, a slow disk would never catch up.
                 mutant!(self.context.config.mutants, BenignSmallBatches,
                     differs self.works.len() == 1 => let group_commit = 1);
+                mutant!(self.context.config.mutants, NoGroupCommit, when !self.works.is_empty() => let group_commit = 1);
                 while writes.len() < group_commit && bytes < group_commit_bytes {
                     match self.held.next().or_else(|| self.works.try_recv().ok()) {
                         Some(LogWork::Write { write, received: None }) => {

@@ -11,13 +11,16 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use evenkeel_raft::{Entry, Index};
+use evenkeel_raft::{Entry, Index, mutant};
 use tokio::sync::mpsc::{self, error::TrySendError};
 
 use crate::disk::log::size_bytes;
 use crate::member::Context;
 use crate::pipeline::apply::ApplyWork;
 use crate::state::received::ReceivedSnapshot;
+
+/// A follower's channel may hold the entries of this many group commits before they count against the limit of unapplied bytes.
+const GROUP_COMMITS_UNCOUNTED: usize = 4;
 
 /// The phase of a repair.
 enum Repair {
@@ -33,6 +36,9 @@ enum Repair {
 pub(super) struct ApplyQueue {
     context: Arc<Context>,
     sender: mpsc::Sender<ApplyWork>,
+    /// The total size of the work that was sent, and its value before each item that may still be in the channel.
+    sent_bytes: u64,
+    sent_before: VecDeque<u64>,
     /// The work that does not fit into the channel yet. Its entries are also in the core's log.
     unapplied: VecDeque<ApplyWork>,
     unapplied_bytes: usize,
@@ -46,6 +52,8 @@ impl ApplyQueue {
         ApplyQueue {
             context: context.clone(),
             sender,
+            sent_bytes: 0,
+            sent_before: VecDeque::new(),
             unapplied: VecDeque::new(),
             unapplied_bytes: 0,
             released: applied,
@@ -68,11 +76,33 @@ impl ApplyQueue {
         self.unapplied_bytes
     }
 
+    /// The size of the entries in the channel, beyond [`GROUP_COMMITS_UNCOUNTED`].
+    pub(super) fn excess_bytes(&self) -> usize {
+        let in_channel = self.sent_before.get(self.received()).map_or(0, |before| self.sent_bytes - before) as usize;
+        let uncounted = self.context.config.limits.group_commit_bytes.saturating_mul(GROUP_COMMITS_UNCOUNTED);
+        mutant!(self.context.config.mutants, ApplyQueueUncounted, when uncounted < in_channel => return 0);
+        in_channel.saturating_sub(uncounted)
+    }
+
+    /// Returns how many items of `sent_before` have left the channel. While the log task has a Raft snapshot in the
+    /// channel, the result can be one too low.
+    fn received(&self) -> usize {
+        self.sent_before.len().saturating_sub(self.sender.max_capacity() - self.sender.capacity())
+    }
+
+    fn record_sent(&mut self, bytes: usize) {
+        self.sent_before.push_back(self.sent_bytes);
+        self.sent_bytes += bytes as u64;
+        self.sent_before.drain(..self.received());
+    }
+
     /// Sends the oldest waiting work.
     pub(super) fn send_next(&mut self, permit: mpsc::Permit<'_, ApplyWork>) {
         let work = self.unapplied.pop_front().expect("there is a backlog");
-        self.unapplied_bytes -= work.size_bytes();
+        let bytes = work.size_bytes();
+        self.unapplied_bytes -= bytes;
         permit.send(work);
+        self.record_sent(bytes);
     }
 
     /// Drops everything that the Raft snapshot at `index` supersedes, because it must not be applied after it.
@@ -148,15 +178,17 @@ impl ApplyQueue {
     }
 
     fn send(&mut self, work: ApplyWork) {
+        let bytes = work.size_bytes();
         let waiting = if self.unapplied.is_empty() {
             match self.sender.try_send(work) {
                 Err(TrySendError::Full(work)) => work,
-                _ => return, // Sent, or the channel is closed because the member is stopping.
+                Err(TrySendError::Closed(_)) => return, // The member is stopping.
+                Ok(()) => return self.record_sent(bytes),
             }
         } else {
             work
         };
-        self.unapplied_bytes += waiting.size_bytes();
+        self.unapplied_bytes += bytes;
         self.unapplied.push_back(waiting);
     }
 }

@@ -8,7 +8,7 @@ use evenkeel_proto::peer::Ask;
 use evenkeel_proto::peer::ask::Question;
 use evenkeel_raft::message::{Body, Message};
 use evenkeel_raft::ready::Input as RaftInput;
-use evenkeel_raft::{NodeId, mutant};
+use evenkeel_raft::{NodeId, Role, mutant};
 
 use super::Driver;
 use crate::cluster::{query, version};
@@ -115,7 +115,10 @@ impl Driver {
     fn is_backlogged(&self) -> bool {
         let waits = self.context.space.room() == FreeSpace::None;
         let most = self.context.config.limits.unapplied_bytes;
-        most < self.apply_queue.bytes() || waits && most + self.context.config.raft_log_bytes < self.raft.log_bytes()
+        // A leader would only drop forwarded proposals, which nobody resends, and keep accepting its own.
+        let excess = if self.raft.soft_state().role == Role::Leader { 0 } else { self.apply_queue.excess_bytes() };
+        most < self.apply_queue.bytes() + excess
+            || waits && most + self.context.config.raft_log_bytes < self.raft.log_bytes()
     }
 }
 

@@ -65,26 +65,35 @@ pub async fn hung_leader(side: &SideCluster<'_>) -> Result<(), String> {
 pub async fn slow_apply(side: &SideCluster<'_>) -> Result<(), String> {
     const LIMIT: u64 = 64 << 10;
     const READ: Duration = Duration::from_secs(3);
+    const COMMITTED: &str = "etcd_server_proposals_committed_total";
     let flags = |config: &mut Config| {
-        (config.value_cache_bytes, config.limits.apply_queue, config.limits.unapplied_bytes) = (0, 1, LIMIT as usize);
+        config.value_cache_bytes = 0;
+        (config.limits.unapplied_bytes, config.limits.group_commit_bytes) = (LIMIT as usize, LIMIT as usize);
     };
-    let cluster = DrillCluster::bootstrap(side, 3, flags).await?;
-    let ([leader, follower, _], size) = (cluster.leader_first().await?, 4_000 + side.below("size", 4_000));
-    let (client, keys) = (cluster.client(leader), 3 * LIMIT / size);
-    cluster.write(follower, 0..1).await?;
-    cluster.disk(follower).set_faults(|faults| faults.slow_read = Some(READ..READ + PROMPT));
-    let txn =
-        Txn::new().when([Compare::value(key(0), CompareOp::Greater, "a")]).and_then([TxnOp::put(key(0), "", None)]);
-    cluster.promptly("a transaction", client.txn(txn)).await?;
-    for number in 0..keys {
-        cluster.promptly("a put", client.put(key(number), vec![b'.'; size as usize], None)).await?;
-        cluster.sleep(PROMPT / 30).await;
+    let mut cluster = DrillCluster::bootstrap(side, 3, flags).await?;
+    let ([leader, follower, _], size) = (cluster.leader_first().await?, 8_000 + side.below("size", 4_000));
+    let client = cluster.client(leader);
+    // A long apply queue holds four group commits in addition to the limit.
+    for (queue, limit) in [(1, LIMIT), (1_024, 5 * LIMIT)] {
+        cluster.power_off(follower);
+        cluster.start(follower, |config| config.limits.apply_queue = queue).await?;
+        cluster.write(follower, 0..1).await?;
+        cluster.disk(follower).set_faults(|faults| faults.slow_read = Some(READ..READ + PROMPT));
+        let txn = Txn::new().when([Compare::value(key(0), CompareOp::Greater, "a")]);
+        cluster.promptly("a transaction", client.txn(txn.and_then([TxnOp::put(key(0), "", None)]))).await?;
+        cluster.sleep(PROMPT).await;
+        let (before, keys) = (cluster.metric(follower, COMMITTED)?, limit / size + 10);
+        for number in 0..keys {
+            cluster.promptly("a put", client.put(key(number), vec![b'.'; size as usize], None)).await?;
+            cluster.sleep(PROMPT / 30).await;
+        }
+        cluster.sleep(PROMPT).await;
+        let unapplied = (cluster.metric(follower, COMMITTED)? - before) * size;
+        require_within("the size of the follower's unapplied values", unapplied, limit - size..limit + 5 * size)?;
+        cluster.disk(follower).set_faults(|faults| faults.slow_read = None);
+        cluster.await_metrics(follower, &[(KEYS_TOTAL, keys)]).await?;
     }
-    cluster.sleep(PROMPT).await;
-    let unapplied = cluster.resource(follower, "unapplied_bytes") as u64;
-    require_within("the size of the follower's unapplied entries", unapplied, LIMIT..LIMIT + 4 * size)?;
-    cluster.disk(follower).set_faults(|faults| faults.slow_read = None);
-    cluster.await_metrics(follower, &[(KEYS_TOTAL, keys)]).await
+    Ok(())
 }
 
 /// A former leader has many entries that were never committed. A later leader finds where their logs agree in a few messages.
