@@ -16,6 +16,7 @@ use tokio::sync::mpsc::{self, error::TrySendError};
 
 use crate::disk::log::size_bytes;
 use crate::member::Context;
+use crate::member::lifecycle::Stopped;
 use crate::pipeline::apply::ApplyWork;
 use crate::state::received::ReceivedSnapshot;
 
@@ -103,6 +104,16 @@ impl ApplyQueue {
         self.unapplied_bytes -= bytes;
         permit.send(work);
         self.record_sent(bytes);
+    }
+
+    /// Sends the waiting work as the channel gets capacity. Returns only if the apply task has ended, and is safe to cancel.
+    pub(super) async fn keep_sending(&mut self) -> Stopped {
+        let sender = self.sender();
+        while self.has_backlog() {
+            let Ok(permit) = sender.reserve().await else { return Stopped };
+            self.send_next(permit);
+        }
+        std::future::pending().await
     }
 
     /// Drops everything that the Raft snapshot at `index` supersedes, because it must not be applied after it.

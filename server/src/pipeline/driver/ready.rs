@@ -90,7 +90,12 @@ impl Driver {
         }
         mutant!(let seq = write.seq);
         self.writes.submit(&write, &self.context);
-        self.log.write(write, received).await?;
+        // If committed entries waited too, a member with a full WAL queue would apply only one batch per fsync.
+        tokio::select! {
+            biased;
+            queued = self.log.write(write, received) => queued?,
+            stopped = self.apply_queue.keep_sending() => return Err(stopped),
+        }
         failpoint!(self.context, "node.queued_for_wal");
         mutant!(self.context.config.mutants, SyncInDriver => {
             drop(self.writes.persisted.wait_for(|durable| seq <= *durable).await);
