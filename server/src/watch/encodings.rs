@@ -13,6 +13,7 @@ use evenkeel_raft::{Mutants, mutant};
 use evenkeel_storage::Purpose;
 
 use crate::error::RequestError;
+use crate::member::resources::Usage;
 use crate::state::events;
 use crate::state::shared::Shared;
 
@@ -177,6 +178,11 @@ impl Encodings {
     /// Returns the total size of the buffers.
     pub fn bytes(&self) -> usize {
         self.lock().bytes
+    }
+
+    /// Returns the cache's entry in the member's inventory of resources.
+    pub fn usage(&self) -> Usage {
+        Usage::of("encoded_event_bytes", self.bytes()).at_most(BYTES_MAX)
     }
 
     fn lock(&self) -> MutexGuard<'_, Cache> {

@@ -259,7 +259,8 @@ impl Hub {
         (inner.watchers.len(), inner.streams.len())
     }
 
-    pub(crate) fn usage(&self) -> [Usage; 5] {
+    pub(crate) fn usage(&self) -> [Usage; 6] {
+        let encodings = self.encodings.usage();
         let Inner { watchers, streams, feeds } = &*self.inner();
         [
             Usage::of("watchers", watchers.len()).at_most(self.capacity.watchers),
@@ -267,6 +268,7 @@ impl Hub {
             Usage::of("watch_streams", streams.len()).at_most(self.capacity.watch_streams),
             Usage::of("watch_feeds", feeds.len()),
             Usage::of("recent_events", watchers.ring_events()).at_most(self.limits.log_events),
+            encodings,
         ]
     }
 
