@@ -336,7 +336,7 @@ struct Survey {
     found: Result<Found, ServeError>,
     /// The URLs of the members whose responses a leader has confirmed.
     confirmed_by: Vec<String>,
-    /// The members that a leader has confirmed, if they include this machine and do not match `--initial-cluster`.
+    /// The members according to a judge, if they include this machine and do not match `--initial-cluster`.
     newer_members: Option<Vec<(String, Vec<String>)>>,
 }
 
@@ -379,7 +379,11 @@ async fn survey(config: &Config, env: &Env, cluster_id: u64, timeout: Duration) 
         )))
     });
     let is_flagged = |urls: &[String]| config.initial_cluster.iter().any(|(_, flagged)| address::same(flagged, urls));
-    let mut lists = answers.iter().filter(|it| it.confirmed).map(|answer| initial_cluster(config, own_urls, answer));
+    // The others may be unable to elect a leader until a replacement has found its ID, so the newest log must do without one.
+    let is_only_cluster = |judge: &&QueryAnswer| answers.iter().all(|answer| answer.cluster_id == judge.cluster_id);
+    let unconfirmed = newest(&answers).filter(|_| confirmed_by.is_empty()).filter(is_only_cluster);
+    let judges = answers.iter().filter(|answer| answer.confirmed).chain(unconfirmed);
+    let mut lists = judges.map(|answer| initial_cluster(config, own_urls, answer));
     let newer_members = lists.find(|members| {
         let differs =
             members.len() != config.initial_cluster.len() || !members.iter().all(|(_, urls)| is_flagged(urls));

@@ -252,6 +252,22 @@ async fn who_has_not_heard_of_the_addition_is_a_witness_once_another_tells_of_it
     }
 }
 
+/// The replacement must find its ID, because it tells the others under that ID that they need not wait for its log.
+#[tokio::test]
+async fn a_replacement_tolerates_an_outdated_member_list_while_there_is_no_leader() {
+    for (replace, advertised, expected) in [
+        (true, 3, "cannot replace member 67: the cluster has no leader"),
+        (true, 9, "member count is unequal"),
+        (false, 3, "member count is unequal"),
+    ] {
+        let (_dir, mut config, env) = world(&[Started, Started]);
+        config.initial_cluster.push(("n4".into(), url(4)));
+        let config = Config { replace, initial_advertise_peer_urls: url(advertised), ..config };
+        let error = existing(&config, &env, 0).await.expect_err("there is no leader").to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
 #[tokio::test]
 async fn a_cluster_is_founded_only_when_it_cannot_have_run_with_this_member() {
     let rows: &[(&[Says], Option<&str>)] = &[
