@@ -516,6 +516,21 @@ expect = [{{ id = "it", at_end = "({claim}) in 3s..5s" }}, {{ id = "works", at_e
 }
 
 #[test]
+fn requests_before_authentication_do_not_show_that_a_user_is_served() {
+    for keys in ["at_end = 'served(u)'", "within = '3s', after = 'users', that = 'served(u)'"] {
+        for (permissions, expected) in [("readwrite", 0), ("write", 1)] {
+            let scenario = format!(
+                "client = [{{ id = 'u', user = 'alice', permissions = '{permissions}', rate = 50 }}]\n\
+                 step = [{{ id = 'users', at = '3s', do = 'users' }}, {{ at = '7s', do = 'quiesce' }}]\n\
+                 expect = [{{ id = 'it', {keys} }}, {{ id = 'before', at_end = 'served(u) in 0s..2900ms' }}]"
+            );
+            let (code, text) = played(&scenario, &["--seed", "0"]);
+            assert!(code == expected && !text.contains("before"), "{keys}, {permissions}: {text}");
+        }
+    }
+}
+
+#[test]
 fn a_lock_without_permission_is_denied() {
     holds(
         r#"

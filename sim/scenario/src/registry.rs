@@ -212,7 +212,8 @@ pub const PROBES: &[ProbeDoc] = &[
         Kind::Bool,
         true,
         "Whether both a write and a linearizable read of a client have succeeded, if its workload includes them. In \
-         a `that` condition, only operations since the `after` event count.",
+         a `that` condition, only operations since the `after` event count. Once a `users` step has begun, a group with \
+         a `user` needs operations that succeed after that step has enabled authentication.",
     ),
     probe("stall", CLIENT, Kind::Duration, true, "The longest time so far without a successful operation."),
     probe(

@@ -80,8 +80,11 @@ impl Nemesis {
 
     pub(crate) async fn users(self: &Arc<Self>, step: &verb::Users, id: &str) {
         let outcome = async {
+            self.run_log.lock().stats.enables_authentication();
             self.set_up(id).await?;
-            let end = self.run_log.now() + step.hold.unwrap_or_default().to_std();
+            let now = self.run_log.now();
+            self.run_log.lock().stats.enabled_authentication(now);
+            let end = now + step.hold.unwrap_or_default().to_std();
             while self.run_log.now() < end && !self.is_quiesced() {
                 self.change_users(id).await?;
                 let gap = self.draws.with(|decisions| step.gap.draw(decisions, &format!("step/{id}/gap")));

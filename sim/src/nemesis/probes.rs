@@ -204,10 +204,16 @@ impl Probes for RunProbes {
             "snapshots_installed" => number(self.events(&EventFilter::named("snapshot"), window).len() as u64),
             "restarts" => number(self.restarts(window)),
             "progress" => self.of_clients(call, |group| Value::Bool(!group.acks(from, to).is_empty())),
-            "served" => self.of_clients_by_index(call, |index, group| {
-                let may_be_denied = self.tolerates_denials && self.clients[index].knobs.user.is_some();
-                Value::Bool(if may_be_denied { group.is_partly_served(from, to) } else { group.is_served(from, to) })
-            }),
+            "served" => {
+                let authenticated = self.run_log.lock().stats.authenticated_from(from, to, now);
+                self.of_clients_by_index(call, |index, group| {
+                    Value::Bool(match self.clients[index].knobs.user {
+                        None => group.is_served(from, to),
+                        Some(_) if self.tolerates_denials => group.is_partly_served(from, to),
+                        Some(_) => group.is_served(authenticated, to),
+                    })
+                })
+            }
             "stall" | "max_unavail" => self.of_clients(call, |group| duration(group.longest_gap(from, to))),
             "watch_stall" => self.of_clients(call, |group| duration(group.watch_stall(now))),
             "latency" => {

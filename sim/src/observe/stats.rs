@@ -205,6 +205,16 @@ pub struct Stats {
     changes: Changes,
     /// The openings of the watches on the newest stream, which its group has yet to claim with `watched`.
     opened: Vec<Observation>,
+    authentication: Authentication,
+}
+
+/// How far the first `users` step has got.
+#[derive(Clone, Copy, Debug, Default)]
+enum Authentication {
+    #[default]
+    Off,
+    Enabling,
+    OnSince(Duration),
 }
 
 impl Stats {
@@ -227,6 +237,29 @@ impl Stats {
     pub fn stopped(&mut self, now: Duration) {
         for group in &mut self.groups {
             group.stopped.get_or_insert(now);
+        }
+    }
+
+    /// Records that a step begins to add the users.
+    pub fn enables_authentication(&mut self) {
+        if let Authentication::Off = self.authentication {
+            self.authentication = Authentication::Enabling;
+        }
+    }
+
+    /// Records that a step has enabled authentication.
+    pub fn enabled_authentication(&mut self, now: Duration) {
+        if let Authentication::Enabling = self.authentication {
+            self.authentication = Authentication::OnSince(now);
+        }
+    }
+
+    /// Returns the time from which the responses in a window show what a user may do. Earlier ones needed no permission.
+    pub fn authenticated_from(&self, from: Duration, to: Duration, now: Duration) -> Duration {
+        match self.authentication {
+            Authentication::Enabling if now <= to => now,
+            Authentication::OnSince(since) if since <= to => from.max(since),
+            _ => from,
         }
     }
 
