@@ -572,6 +572,40 @@ fn a_store_without_writes_can_be_watched() {
 }
 
 #[test]
+fn a_workload_begins_at_its_start_or_when_the_faults_end() {
+    let scenario = |start: &str, begins: u32| {
+        format!(
+            r#"
+run = {{ for = "20s" }}
+client = [{{ id = "w", start = "{start}" }}]
+step = [{{ at = "6s", do = "quiesce" }}]
+expect = [{{ id = "it", at_end = "acks(w) in 0s..{begins}s == 0 && acks(w) in {begins}s..{}s >= 5" }}]
+"#,
+            begins + 1
+        )
+    };
+    holds(&scenario("3s", 3));
+    let (code, text) = played(&scenario("60s", 6), &["--seeds", "2"]);
+    assert!(code == 0 && text.contains("NEVER TESTED client w") && text.contains("all faults had ended"), "{text}");
+}
+
+#[test]
+fn a_run_or_a_period_that_ends_before_the_start_of_its_clients_is_untested() {
+    let cut = "client = [{ id = 'w', start = '5s' }]\n\
+               step = [{ id = 'cable', at = '2s', do = 'cut', link = 'all <-> all', for = '2s' }]";
+    let (code, text) = played(&format!("run.for = '4500ms'\n{cut}"), &["--seeds", "2", "--strict"]);
+    assert!(code == 1 && text.contains("the workload ended before its `start`"), "{text}");
+    for claim in ["writes(w) == 0 during cable", "writes(w) <= 3 during cable", "acks(w) in 1s..3s == 0"] {
+        let scenario = format!("run.for = '8s'\n{cut}\nexpect = [{{ id = 'it', at_end = '{claim}' }}]");
+        let (code, text) = played(&scenario, &["--seeds", "2", "--strict"]);
+        assert!(code == 1 && text.contains("the period ends before the `start` of these clients"), "{claim}: {text}");
+    }
+    holds(&format!(
+        "run.for = '8s'\n{cut}\nexpect = [{{ id = 'it', at_end = 'acks(w) in 1s..3s < acks(w) in 5s..8s' }}]"
+    ));
+}
+
+#[test]
 fn clients_slow_down_only_while_nothing_is_awaited() {
     holds(
         r#"

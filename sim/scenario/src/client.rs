@@ -163,10 +163,13 @@ section! {
         value_form: ValueForm = Some(ValueForm::Dots),
         /// Operations per simulated second, in total for the group.
         rate: f64 = Some(10.0),
-        /// The rate while the cluster has recovered: from 2 s after `quiesce` and the last start of a member, whenever no
+        /// The rate while the cluster has recovered: from 0.5 s after `quiesce` and the last start of a member, whenever no
         /// `within` expectation or built-in check is waiting. It makes a long fault-free phase cheap. `stall` and `max_unavail`
         /// count the longer pauses between requests too. By default, it is `rate`.
         recovered_rate: Option<f64> = unset(),
+        /// When the random workload begins. If `quiesce` comes first, it begins then. `stall` and `max_unavail` count the time
+        /// before it too. A group that is still waiting when the faults or the run end is reported as never tested.
+        start: Option<Nanos> = unset(),
         /// Number of concurrent clients in the group.
         count: u64 = Some(1),
         /// The members that the clients use, one at a time. With `leader` or `follower`, clients switch members when
@@ -291,6 +294,8 @@ pub(crate) fn read(cx: &mut Cx<'_>, node: &Node) -> Option<ClientSpec> {
         let counts = knobs.count.extremes();
         positive("count", counts.into_iter().any(|n| !(1..=CLIENTS_MAX).contains(n)), "between 1 and 10000");
         positive("timeout", knobs.timeout.extremes().into_iter().any(|time| *time <= Nanos::ZERO), "longer than 0s");
+        positive("start", knobs.start.iter().flat_map(|it| it.extremes()).any(|at| *at < Nanos::ZERO), "at least 0s");
+        positive("start", !knobs.ops.0.is_empty(), "omitted with `ops`, which have their own times");
         positive(
             "user",
             knobs.user.as_ref().is_some_and(|user| user.0 == "root"),
@@ -340,6 +345,14 @@ mod tests {
     #[test]
     fn a_misspelled_operation_is_the_only_problem_of_its_mix() {
         assert_eq!(problems("mix = { locks = 1 }"), ["unknown key in mix \"locks\", did you mean \"lock\"?"]);
+    }
+
+    #[test]
+    fn a_start_that_would_be_ignored_is_rejected() {
+        assert_eq!(problems("start = '-3s'"), ["start must be at least 0s"]);
+        let with_ops = problems("start = '5s'\nops = ['2s put a']");
+        assert_eq!(with_ops, ["start must be omitted with `ops`, which have their own times"]);
+        assert_eq!(problems("start = '0s..5s'"), [""; 0]);
     }
 
     #[test]

@@ -276,7 +276,16 @@ impl Probes for RunProbes {
             Value::List(groups) => groups.iter().any(Value::is_true),
             group => group.is_true(),
         };
-        (call.name == "watch_stall" && !has_watched()).then_some("no watch of these clients was ever created")
+        if call.name == "watch_stall" && !has_watched() {
+            return Some("no watch of these clients was ever created");
+        }
+        let (wanted, end) = (call.client()?, call.window.map_or(Nanos::MAX, |window| window.to).min(self.now()));
+        // A workload also begins when all faults end.
+        let has_faults = self.run_log.lock().healed().is_none_or(|healed| end < Nanos::from(healed));
+        let mut groups = self.clients.iter().filter(|group| wanted.is_none_or(|wanted| wanted == group.id)).peekable();
+        let is_early =
+            groups.peek().is_some() && groups.all(|group| group.knobs.start.is_some_and(|start| end < start));
+        (has_faults && is_early).then_some("the period ends before the `start` of these clients")
     }
 
     fn why_impossible(&self, event: &str) -> Option<&'static str> {

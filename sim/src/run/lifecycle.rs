@@ -37,7 +37,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The interval at which members that exited on their own are restarted, once the cluster is required to work.
 const REVIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the cluster must have worked before clients change to their `recovered_rate`.
-const RECOVERED_RATE_AFTER: Duration = Duration::from_secs(2);
+const RECOVERED_RATE_AFTER: Duration = Duration::from_millis(500);
 
 /// The maximum number of members with an audit watch, in runs that do not rely on the members' internal state.
 const AUDITS_MAX: usize = 3;
@@ -48,6 +48,8 @@ pub const UNDECIDED: &str = "undecided";
 const BROKE_OFF: &str = "the run ended early";
 /// The prefix of the name of a step's outcome. The step ID follows it.
 pub const STEP_CLAIM: &str = "step ";
+/// The prefix of the name of the outcome of a client group that has a `start`. The group's ID follows it.
+pub const CLIENT_OUTCOME: &str = "client ";
 /// The failure name for a removed member whose process does not exit.
 const OVERSTAYS: &str = "overstays";
 
@@ -326,7 +328,8 @@ impl Run {
             }
             let recovered_for = self.recovered_for(now);
             self.shared.has_recovered.store(RECOVERED_RATE_AFTER <= recovered_for, Ordering::Relaxed);
-            if over || self.resolved.settle.is_some_and(|settle| settle.to_std() <= recovered_for) {
+            let is_operated = self.nemesis.anybody_leaves() || self.nemesis.is_operated();
+            if over || !is_operated && self.resolved.settle.is_some_and(|settle| settle.to_std() <= recovered_for) {
                 return None;
             }
         }
@@ -380,15 +383,14 @@ impl Run {
         self.run_log.coverage().state(self.cluster.members().map(state));
     }
 
-    /// Returns for how long there has been no fault and no start of a member. Returns zero while an expectation, a check of
-    /// availability or an administrative operation is pending.
+    /// Returns for how long there has been no fault and no start of a member. Returns zero while an expectation or a check of
+    /// availability is pending.
     fn recovered_for(&mut self, now: Duration) -> Duration {
         if !self.nemesis.is_quiesced() {
             return Duration::ZERO;
         }
         let quiesced = *self.quiesced_since.get_or_insert(now);
-        let waits =
-            self.monitors.iter().any(Monitor::waits) || self.nemesis.anybody_leaves() || self.nemesis.is_operated();
+        let waits = self.monitors.iter().any(Monitor::waits);
         let recovered = self.run_log.lock().oracles.recovered_since(now.as_nanos() as u64).filter(|_| !waits);
         recovered.map_or(Duration::ZERO, |since| now.saturating_sub(quiesced.max(Duration::from_nanos(since))))
     }
@@ -514,6 +516,7 @@ impl Run {
             }
         }
         outcomes.extend(self.stepped(broke_off));
+        outcomes.extend(self.late_starts());
         if let Some(RunFailure { what, at, message }) = &broken {
             self.run_log.broken(what, *at, message);
         }
@@ -546,6 +549,18 @@ impl Run {
             monitor::Outcome::Untested(why.to_owned())
         };
         self.resolved.steps.iter().map(|step| (format!("{STEP_CLAIM}{}", step.id), outcome(step))).collect()
+    }
+
+    /// Returns, for each client group that has a `start`, whether it began in time to meet a fault.
+    fn late_starts(&self) -> Vec<(String, monitor::Outcome)> {
+        let (ended, healed) = (self.loaded.unwrap_or_else(|| self.run_log.now()), self.run_log.lock().healed());
+        let outcome = |start: Duration| match healed.filter(|healed| *healed < start.min(ended)) {
+            Some(_) => monitor::Outcome::Untested("all faults had ended before its `start`".to_owned()),
+            None if ended <= start => monitor::Outcome::Untested("the workload ended before its `start`".to_owned()),
+            None => monitor::Outcome::Held,
+        };
+        let starts = self.resolved.clients.iter().filter_map(|group| Some((&group.id, group.knobs.start?)));
+        starts.map(|(id, start)| (format!("{CLIENT_OUTCOME}{id}"), outcome(start.to_std()))).collect()
     }
 
     fn counters(&self) -> BTreeMap<String, u64> {

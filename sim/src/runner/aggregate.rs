@@ -8,7 +8,7 @@ use evenkeel_scenario::{Cell, Outcome, RunSummary, Value};
 
 use super::plan::PlannedFile;
 use crate::record::RunReport;
-use crate::run::lifecycle::STEP_CLAIM;
+use crate::run::lifecycle::{CLIENT_OUTCOME, STEP_CLAIM};
 
 /// Determines which multi-run expectations can be evaluated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,7 +55,8 @@ pub fn judge_file(file: &PlannedFile, runs: &[RunSummary], scope: Scope) -> Vec<
         let possible = (scope.many_seeds || !(across || over_seeds)) && (scope.all_cells || !across);
         // Steps that `[swarm]` generated do not count as the scenario's own.
         let step = judgement.expect.strip_prefix(STEP_CLAIM);
-        let own = spec.is_some() || file.scenario.steps.iter().any(|own| Some(own.id.as_str()) == step);
+        let is_client = judgement.expect.starts_with(CLIENT_OUTCOME);
+        let own = spec.is_some() || is_client || file.scenario.steps.iter().any(|own| Some(own.id.as_str()) == step);
         possible.then_some(Evaluation { assessment, about_many: across || over_seeds, own })
     };
     assess(&file.scenario, runs, scope.size).into_iter().filter_map(tell).collect()

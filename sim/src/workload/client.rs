@@ -24,6 +24,8 @@ use crate::env::rng::Draws;
 use crate::observe::names::Names;
 use crate::observe::run_log::RunLog;
 
+/// The interval at which a client checks whether it may begin.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The maximum number of watch streams that one client keeps open.
 const WATCHES_MAX: u64 = 3;
 /// The probability that a client switches to another member after an operation, even if the operation succeeded.
@@ -220,6 +222,13 @@ impl Client {
         }
     }
 
+    /// Waits until `is_ready` holds, or until all faults have ended, because the group must be served from then on.
+    pub(super) async fn wait_until(&self, is_ready: impl Fn() -> bool) {
+        while !is_ready() && !self.stopped() && self.shared.run_log.lock().healed().is_none() {
+            self.pause(POLL_INTERVAL).await;
+        }
+    }
+
     /// Chooses one of the group's keys.
     pub fn key(&self) -> Bytes {
         let keys = self.group.knobs.keys;
@@ -308,6 +317,7 @@ impl Client {
 
     /// Sends requests until the load ends.
     pub async fn run(mut self) {
+        self.wait_until(|| self.group.knobs.start.is_none_or(|start| start <= self.shared.run_log.nanos())).await;
         self.wait_until_bound(&self.group.knobs.on).await;
         let mut member = self.member();
         self.pause(self.between("start", Duration::ZERO, self.interval())).await;

@@ -1,16 +1,11 @@
 //! Target selection: resolves a group's selector to the member that a client sends its next request to.
 
-use std::time::Duration;
-
 use evenkeel_check::MemberId;
 use evenkeel_raft::ready::Role;
 use evenkeel_scenario::Selector;
 
 use super::client::Client;
 use crate::cluster::MemberObserver;
-
-/// The interval between checks of whether a name is bound.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Client {
     /// Chooses the member for a request. Returns `MemberId::ANY` for a balanced client, whose library chooses.
@@ -46,9 +41,7 @@ impl Client {
     /// ended, because no step binds a name after that. An unbound name then matches any voter.
     pub(super) async fn wait_until_bound(&self, selector: &Selector) {
         let is_bound = || self.group.knobs.location.iter().chain([selector]).all(|selector| self.is_bound(selector));
-        while !is_bound() && !self.stopped() && self.shared.run_log.lock().healed().is_none() {
-            self.pause(POLL_INTERVAL).await;
-        }
+        self.wait_until(is_bound).await;
     }
 
     fn is_bound(&self, selector: &Selector) -> bool {

@@ -1,16 +1,20 @@
 //! Detects expectations that pass vacuously. A passing expectation proves nothing if its condition never applied, if
 //! the list that it examines was always empty, if the value that it bounds stayed far below the bound, or if it is about
-//! a member or a time window that the run never had, or about an event that its clients cannot cause.
+//! a member or a time window that the run never had, about an event that its clients cannot cause, or about a period in
+//! which its clients had not started.
 //!
 //! A low count is often the very result that an expectation asks for. A count therefore needs to reach only the whole
 //! part of a tenth of its bound, which is 0 for a bound below 10. A bound on the successful requests of clients is also
 //! tested if no request succeeded or some failed.
+
+use std::cell::RefCell;
 
 use crate::expr::eval::{self, EvalError, Memory, Probes};
 use crate::expr::{Arg, EventFilter, Expr, ExprNode, Op, ProbeCall, Window};
 use crate::registry::Function;
 use crate::select::{Selector, node_number};
 use crate::value::Value;
+use crate::{Nanos, Occurrence};
 
 /// The probes that count the successful requests of clients.
 const SUCCESSES: [&str; 3] = ["reads", "writes", "acks"];
@@ -90,7 +94,7 @@ impl VacuityTracker {
     pub fn missing(&self, probes: &dyn Probes) -> Option<String> {
         self.parts.iter().find_map(|part| {
             let absent = absent_member(&part.claim, probes).or_else(|| absent_window(&part.claim, probes));
-            let absent = absent.or_else(|| absent_activity(&part.claim, probes));
+            let absent = absent.or_else(|| absent_activity(&part.claim, probes)).or_else(|| absent_load(part, probes));
             absent.map(|why| format!("`{}`: {why}", part.claim)).or_else(|| part.missing(probes))
         })
     }
@@ -166,6 +170,40 @@ fn absent_activity(claim: &Expr, probes: &dyn Probes) -> Option<String> {
         }
     });
     found
+}
+
+/// Records, for each probe of clients that is evaluated, why it has nothing to measure in its window.
+struct ClientProbes<'a> {
+    probes: &'a dyn Probes,
+    reasons: RefCell<Vec<Option<&'static str>>>,
+}
+
+impl Probes for ClientProbes<'_> {
+    fn now(&self) -> Nanos {
+        self.probes.now()
+    }
+
+    fn value(&self, call: &ProbeCall) -> Result<Value, EvalError> {
+        self.reasons.borrow_mut().extend(call.client().map(|_| self.probes.why_unmeasured(call)));
+        self.probes.value(call)
+    }
+
+    fn events(&self, filter: &EventFilter, window: Window) -> Vec<Occurrence> {
+        self.probes.events(filter, window)
+    }
+}
+
+/// Says so if none of the part's probes of clients had anything to measure. Their windows are known only during evaluation.
+fn absent_load(part: &Part, probes: &dyn Probes) -> Option<String> {
+    let mut is_about_clients = false;
+    part.claim.walk(&mut |it| is_about_clients |= matches!(&it.node, ExprNode::Probe(call) if call.client().is_some()));
+    if !is_about_clients {
+        return None;
+    }
+    let recorded = ClientProbes { probes, reasons: RefCell::default() };
+    eval::condition(&part.claim, &recorded, &mut part.memory.clone(), None).ok()?;
+    let reasons: Option<Vec<&str>> = recorded.reasons.into_inner().into_iter().collect();
+    reasons?.first().map(ToString::to_string)
 }
 
 /// Says so if `claim` has time windows and the run ended before the first of them. A window around a state is not

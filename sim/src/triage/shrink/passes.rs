@@ -316,6 +316,8 @@ impl Shrinker<'_> {
             for op in case.resolved.clients.iter_mut().flat_map(|client| &mut client.knobs.ops.0) {
                 op.at = Nanos(to(op.at.0));
             }
+            // A workload that kept a late start would miss the steps that have moved.
+            case.resolved.clients.iter_mut().for_each(|client| client.knobs.start = None);
             if let (RunLength::For(end), Some(last)) = (&mut case.resolved.run, self.times().last()) {
                 *end = Nanos(end.0 + (to(*last) - last).max(-end.0 / 2));
             }
