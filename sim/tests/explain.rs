@@ -126,6 +126,33 @@ fn a_negligible_delay_is_not_blamed_instead_of_the_cause() {
 }
 
 #[test]
+fn a_fault_is_not_blamed_for_a_problem_that_it_did_not_cause() {
+    let kill = r#"{ id = "kill", at = "4s", do = "restart", node = "follower", down = "1500ms" },"#;
+    let pause = format!(r#"{kill} {{ id = "p", at = "4100ms", do = "pause_clients", client = "w", for = "3s" }},"#);
+    for (cluster, client, steps, cause) in [
+        ("", "start = '7500ms'", kill, "Likely cause: the clients of `w` wait for their `start` at 7.500 s."),
+        ("", "timeout = '100us'", kill, "The requests already fail at "),
+        ("", "rate = 10", &pause, "Likely cause: step `p` at 4.100 s"),
+        ("quota = '4KiB'", "value_size = 200, rate = 40", kill, "after a NOSPACE alarm at "),
+    ] {
+        let scenario = with_harmless_delay(cluster, client, steps, "served(w) in 4500ms..6s");
+        assert_explains(&scenario, &[cause], &["`kill`", "alarm at 5."]);
+    }
+}
+
+#[test]
+fn a_leak_is_explained_with_the_history_and_the_state_of_its_member() {
+    let steps = r#"{ at = "3s", do = "member", change = "add-learner" }, { at = "4s", do = "transfer", to = "n4" },"#;
+    let scenario =
+        with_harmless_delay("mutants = ['no-snapshots'], limits.healthy_for = 1", "rate = 10", steps, "true");
+    let text = sim("explain", &scenario, &[]);
+    assert!(text.contains("n4 starts for the first time") && text.contains("but the step is rejected at"), "{text}");
+
+    let scenario = CLUSTER.replace("nodes = 3", "nodes = 3, mutants = ['abandoned-proposal-stays']");
+    assert_explains(&scenario, &["but 0 is due.\nAt "], &["Two observations"]);
+}
+
+#[test]
 fn the_member_that_lags_is_named() {
     for keys in ["always = \"converged in 6s..7s\"", "always = \"max(applied) - min(applied) < 15\""] {
         assert_explains(&expecting(keys), &["n3 lags: its applied index is ", CABLE], &["n2 lags", "n1 lags"]);

@@ -29,6 +29,11 @@ pub struct Fault {
 }
 
 impl Fault {
+    /// Returns whether this fault is a pause of the client group with this ID.
+    pub fn pauses(&self, group: &str) -> bool {
+        self.text == of_group(group)
+    }
+
     /// Returns whether `line`, which resumes or heals a member or a client group, ends this fault.
     pub fn is_ended_by(&self, line: &Line) -> bool {
         let is_own = self.nodes == [line.number("node")];
@@ -37,7 +42,7 @@ impl Fault {
                 "resumed" => is_own && self.what == "pause",
                 "disk_relief" => is_own && self.what == "disk",
                 "clients_relief" => is_own && self.text == OF_CONNECTIONS,
-                "clients_resumed" => self.text == of_group(line),
+                "clients_resumed" => self.pauses(line.text("group")),
                 _ => false,
             }
     }
@@ -46,9 +51,9 @@ impl Fault {
 /// The text of a fault on a member's client connections.
 const OF_CONNECTIONS: &str = "and its clients";
 
-/// Returns the text of a fault of the client group that `line` names.
-fn of_group(line: &Line) -> String {
-    format!("of the clients of `{}`", line.text("group"))
+/// Returns the text of a fault of a client group.
+fn of_group(group: &str) -> String {
+    format!("of the clients of `{group}`")
 }
 
 /// Collects the faults of a trace.
@@ -108,10 +113,12 @@ impl Faults {
             "paused" => self.begin(node, "pause", String::new(), line.at_ns),
             "resumed" => self.end_of(node, "pause", line.at_ns),
             "clients_paused" => {
-                _ = self.groups.insert(of_group(line), self.started("pause", of_group(line), line.at_ns))
+                let text = of_group(line.text("group"));
+                self.groups.insert(text.clone(), self.started("pause", text, line.at_ns));
             }
             "clients_resumed" => {
-                self.done.extend(self.groups.remove(&of_group(line)).map(|fault| Fault { until: line.at_ns, ..fault }));
+                let pause = self.groups.remove(&of_group(line.text("group")));
+                self.done.extend(pause.map(|fault| Fault { until: line.at_ns, ..fault }));
             }
             "disk_trouble" => self.begin(node, "disk", line.text("what").to_owned(), line.at_ns),
             "clients_trouble" | "clients_relief" => {

@@ -405,6 +405,7 @@ impl Linearizable {
         let shown = match op.floor.by {
             Some(Related::Member(member)) => format!("{member} had applied"),
             Some(by) => format!("{by} had returned"),
+            None if op.floor.position == Floor::new().position => "the store was at".to_owned(),
             None => "a watch had reported".to_owned(),
         };
         let message = format!(

@@ -96,7 +96,8 @@ pub async fn clogged_watches(side: &SideCluster<'_>) -> Result<(), String> {
         }
     };
     let delay = cluster.within(TIMEOUT + 10 * REACTION, delivered).await.transpose()?;
-    require_within("the delay of an event behind unread ones", delay, Some(TIMEOUT - REACTION)..)?;
+    let delay = delay.ok_or("an event behind unread ones does not arrive")?;
+    require_within("the delay of an event behind unread ones", delay, TIMEOUT - REACTION..)?;
     require_equal("the number of streams that are reset", resets, 1)
 }
 

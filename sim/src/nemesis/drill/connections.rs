@@ -64,7 +64,8 @@ async fn greeted(cluster: &DrillCluster<'_>) -> Result<Peer, String> {
 
 /// The member's timer may have started a moment before the drill's.
 fn require_shortly_after(what: &str, actual: Option<Duration>, due: Duration) -> Result<(), String> {
-    require_within(what, actual, Some(due.saturating_sub(PROMPT / 10))..Some(due + PROMPT))
+    let actual = actual.ok_or_else(|| format!("{what} should be about {due:?}, but the drill waited in vain"))?;
+    require_within(what, actual, due.saturating_sub(PROMPT / 10)..due + PROMPT)
 }
 
 /// The member closes a connection without a preface, and one that ignores its pings. It keeps one that only acknowledges them.

@@ -6,9 +6,13 @@
 //!
 //! If clients had to wait, a delay that is much shorter than their wait is not a suspect. If no severe fault is active in
 //! the middle of the wait, one that ended earlier in it counts as active, because the cluster needs time to recover.
+//!
+//! A fault is no suspect either if the problem existed before it: the clients had not started, the alarm was already raised,
+//! or their requests had always failed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::clients::alarm_since;
 use super::diagnosis::Focus;
 use super::members::Members;
 use super::setup::Setup;
@@ -71,7 +75,9 @@ impl Suspect<'_> {
     }
 
     fn rank(&self, focus: &Focus) -> u8 {
-        2 * u8::from(!self.is_mild(focus)) + u8::from(self.is_direct)
+        // The state of the members does not matter to clients that are paused.
+        let pauses_clients = self.fault.is_some_and(|fault| focus.groups.iter().any(|group| fault.pauses(group)));
+        4 * u8::from(pauses_clients) + 2 * u8::from(!self.is_mild(focus)) + u8::from(self.is_direct)
     }
 
     fn in_words(&self) -> String {
@@ -109,8 +115,12 @@ pub(super) fn likely(
     end_ns: u64,
 ) -> Option<Cause> {
     let faults = Faults::until(trace, end_ns);
+    let alarm_ns =
+        focus.rejection.as_ref().filter(|it| *it == "no space").and_then(|_| alarm_since(trace, focus.at_ns));
+    let onset_ns = alarm_ns.or(focus.failing_since_ns).unwrap_or(focus.at_ns);
     let (negligible, suspects): (Vec<_>, Vec<_>) = suspects(&faults, steps, focus, &Members::at(trace, focus.at_ns))
         .into_iter()
+        .filter(|it| it.from_ns <= onset_ns && focus.awaited_start.is_none())
         .partition(|it| it.is_negligible(focus));
     let has_severe = suspects.iter().any(|it| focus.at_ns <= it.until_ns && !it.is_mild(focus));
     let wait_began_ns = focus.at_ns - focus.wait_ns / 2;
@@ -123,16 +133,23 @@ pub(super) fn likely(
         suspects.iter().filter(is_active).filter(|it| Some(it.rank(focus)) == rank).collect();
     let earlier = suspects.iter().max_by_key(|it| (it.is_direct, it.from_ns)).filter(|_| active.is_empty());
 
-    let rejection = focus.rejection.iter().map(|reason| rejected(trace, reason, focus));
-    let is_slow = focus.rejection.is_none() && 0 < focus.wait_ns && (focus.is_about_latency || active.is_empty());
+    let rejection = focus.rejection.iter().map(|reason| rejected(reason, alarm_ns));
+    let late =
+        |(group, at): &(String, u64)| format!("the clients of `{group}` wait for their `start` at {}", seconds(*at));
+    let known: Vec<String> = focus.awaited_start.iter().map(late).chain(rejection).collect();
+    let is_slow = known.is_empty() && 0 < focus.wait_ns && (focus.is_about_latency || active.is_empty());
     let limits = bandwidth_limits(setup, focus).filter(|_| is_slow);
-    let causes: Vec<String> = rejection.chain(mutants).chain(listed(&active)).chain(limits).collect();
+    let causes: Vec<String> = known.into_iter().chain(mutants).chain(listed(&active)).chain(limits).collect();
     let mut sentences = Vec::new();
     if !causes.is_empty() {
         sentences.push(format!("Likely cause: {}.", causes.join("; ")));
     }
     let severe = if negligible.is_empty() { "" } else { " that is severe enough" };
     let calm = format!("No fault{severe} is active at {}", seconds(focus.at_ns));
+    let fine = match focus.failing_since_ns {
+        Some(at) => format!("The requests already fail at {}, before any fault{severe}", seconds(at)),
+        None => format!("{calm} or before"),
+    };
     match earlier {
         Some(it) => {
             let ended = format!(" It ends at {}.", seconds(it.until_ns));
@@ -140,8 +157,9 @@ pub(super) fn likely(
             sentences.push(format!("{calm}; the last related disturbance is {}.{ended}", it.in_words()));
         }
         None if causes.is_empty() && focus.is_contradiction => return None,
-        None if causes.is_empty() => sentences
-            .push(format!("{calm} or before, so look for the cause in the workload, the settings or the expectation.")),
+        None if causes.is_empty() => {
+            sentences.push(format!("{fine}, so look for the cause in the workload, the settings or the expectation."))
+        }
         None => {}
     }
     let named: Vec<&Suspect<'_>> = active.into_iter().chain(earlier).collect();
@@ -158,14 +176,10 @@ pub(super) fn likely(
 }
 
 /// Describes the rejection of the requests in question.
-fn rejected(trace: &[Line], reason: &str, focus: &Focus) -> String {
-    let is_alarm =
-        |line: &&Line| line.kind() == "happened" && line.text("what") == "alarm" && line.at_ns <= focus.at_ns;
-    let alarm = trace.iter().rfind(is_alarm).filter(|_| reason == "no space");
-    let since = |alarm: &Line| {
-        format!(" after a NOSPACE alarm at {} (see the setting `quota` and the step `disarm`)", seconds(alarm.at_ns))
-    };
-    format!("the members reject the requests ({reason}){}", alarm.map(since).unwrap_or_default())
+fn rejected(reason: &str, alarm_ns: Option<u64>) -> String {
+    let since =
+        |at| format!(" after a NOSPACE alarm at {} (see the setting `quota` and the step `disarm`)", seconds(at));
+    format!("the members reject the requests ({reason}){}", alarm_ns.map(since).unwrap_or_default())
 }
 
 /// Describes the bandwidth limits in `[cluster]` at which one value takes long enough to explain the wait.
@@ -178,7 +192,7 @@ fn bandwidth_limits<'a>(setup: &'a Setup, focus: &'a Focus) -> impl Iterator<Ite
     })
 }
 
-/// Returns the faults and steps that began before the deciding moment, in order.
+/// Returns all faults and steps, in order.
 fn suspects<'a>(faults: &'a [Fault], steps: &'a [Step<'a>], focus: &Focus, members: &Members<'_>) -> Vec<Suspect<'a>> {
     let leaders = members.leaders_of(&focus.members);
     // Without a leader, any fault can be what prevents an election.
@@ -187,6 +201,9 @@ fn suspects<'a>(faults: &'a [Fault], steps: &'a [Step<'a>], focus: &Focus, membe
     let mut suspects = Vec::new();
     for fault in faults {
         let is_direct = match fault.links.is_empty() || members.leader().is_none() {
+            true if fault.what == "pause" && fault.nodes.is_empty() && !focus.groups.is_empty() => {
+                focus.groups.iter().any(|group| fault.pauses(group))
+            }
             true => fault.nodes.is_empty() || fault.nodes.iter().any(concerns),
             false => fault.links.iter().any(|(a, b)| separates(a, b) || separates(b, a)),
         };
@@ -206,7 +223,6 @@ fn suspects<'a>(faults: &'a [Fault], steps: &'a [Step<'a>], focus: &Focus, membe
             suspects.push(Suspect { place, from_ns, until_ns, step: Some(step), fault: None, is_direct });
         }
     }
-    suspects.retain(|it| it.from_ns <= focus.at_ns);
     suspects.sort_by_key(|it| it.place);
     suspects
 }

@@ -8,6 +8,9 @@ use super::setup::Setup;
 use super::{counted, duration, member_list, seconds};
 use crate::record::trace_reader::Line;
 
+/// Requests that are sent this soon after the first election can fail because the members are not ready yet.
+const BOOTSTRAP_NS: u64 = 500_000_000;
+
 /// What a group experienced.
 pub(super) struct Experience {
     pub sentence: String,
@@ -64,6 +67,38 @@ impl Operation<'_> {
     }
 }
 
+/// Returns the requests of a trace with their responses, in the order in which they were sent.
+fn operations(trace: &[Line]) -> impl Iterator<Item = Operation<'_>> {
+    let responses: BTreeMap<u64, &Line> =
+        trace.iter().filter(|line| line.kind() == "return").map(|line| (line.number("op"), line)).collect();
+    let calls = trace.iter().filter(|line| line.kind() == "call");
+    calls.map(move |call| Operation { call, response: responses.get(&call.number("op")).copied() })
+}
+
+/// Returns the `start` of a group that is still waiting for it at the time `at_ns`.
+pub(super) fn awaited_start(trace: &[Line], setup: &Setup, group: &str, at_ns: u64) -> Option<u64> {
+    let has_begun = operations(trace).any(|it| it.call.at_ns <= at_ns && setup.group_of(it.call) == Some(group));
+    setup.starts_ns.get(group).copied().filter(|start| at_ns < *start && !has_begun)
+}
+
+/// If no request of a group has succeeded by the time `at_ns`, returns when the first one failed after the bootstrap.
+pub(super) fn failing_since(trace: &[Line], setup: &Setup, group: &str, at_ns: u64) -> Option<u64> {
+    let elected = trace.iter().find(|line| line.kind() == "standing" && line.text("role") == "leader")?;
+    let ended = operations(trace).filter(|it| it.end_ns() <= at_ns && setup.group_of(it.call) == Some(group));
+    let ended: Vec<Operation<'_>> = ended.collect();
+    let failures = ended.iter().filter(|it| elected.at_ns + BOOTSTRAP_NS <= it.call.at_ns);
+    failures.map(Operation::end_ns).min().filter(|_| !ended.iter().any(Operation::is_ok))
+}
+
+/// Returns when the NOSPACE alarm that is active at the time `at_ns` was raised. A member reports it again when it replays its
+/// WAL, so this is the first report after the last successful put.
+pub(super) fn alarm_since(trace: &[Line], at_ns: u64) -> Option<u64> {
+    let puts = operations(trace).filter(|it| it.call.text("request") == "put" && it.is_ok() && it.end_ns() <= at_ns);
+    let period = puts.map(|it| it.call.at_ns).max().unwrap_or(0)..=at_ns;
+    let alarms = trace.iter().filter(|line| line.kind() == "happened" && line.text("what") == "alarm");
+    alarms.map(|line| line.at_ns).find(|at| period.contains(at))
+}
+
 /// Describes the experience of `group` that led to `reading`. `end_ns` is the time at which the workload stopped.
 pub(super) fn experience(trace: &[Line], setup: &Setup, group: &str, reading: &Reading, end_ns: u64) -> Experience {
     let (from, to) = (reading.from_ns, reading.to_ns.min(end_ns).max(reading.from_ns));
@@ -72,11 +107,8 @@ pub(super) fn experience(trace: &[Line], setup: &Setup, group: &str, reading: &R
     {
         return stall;
     }
-    let responses: BTreeMap<u64, &Line> =
-        trace.iter().filter(|line| line.kind() == "return").map(|line| (line.number("op"), line)).collect();
-    let all: Vec<Operation<'_>> = (trace.iter())
-        .filter(|line| line.kind() == "call" && setup.group_of(line) == Some(group))
-        .map(|call| Operation { call, response: responses.get(&call.number("op")).copied() })
+    let all: Vec<Operation<'_>> = operations(trace)
+        .filter(|operation| setup.group_of(operation.call) == Some(group))
         .filter(|operation| operation.call.at_ns <= to && from <= operation.end_ns())
         .collect();
     if reading.name == "latency"

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use evenkeel_scenario::Selector;
 
-use super::clients::experience;
+use super::clients::{awaited_start, experience, failing_since};
 use super::evidence::{Evidence, Reading};
 use super::members::Members;
 use super::setup::Setup;
@@ -35,6 +35,10 @@ pub(super) struct Focus {
     pub wait_ns: u64,
     /// The reason that members gave, if they rejected the requests in question.
     pub rejection: Option<String>,
+    /// The client group in question and its `start`, if it has not begun at `at_ns`.
+    pub awaited_start: Option<(String, u64)>,
+    /// When the requests in question began to fail, if none has ever succeeded.
+    pub failing_since_ns: Option<u64>,
     pub is_about_latency: bool,
     /// Whether a safety check found observations that contradict each other.
     pub is_contradiction: bool,
@@ -88,6 +92,8 @@ pub(super) fn of_expectation(trace: &[Line], setup: &Setup, evidence: &Evidence,
         focus.is_about_latency |= reading.name == "latency";
         if moment.is_none() {
             (moment, focus.wait_ns) = (Some((reading.from_ns, found.at_ns)), found.wait_ns);
+            focus.awaited_start = awaited_start(trace, setup, group, found.at_ns).map(|at| (group.clone(), at));
+            focus.failing_since_ns = failing_since(trace, setup, group, found.at_ns);
         }
     }
     // An occurrence is more specific than the count that it belongs to.

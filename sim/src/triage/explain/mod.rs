@@ -25,7 +25,7 @@ use std::io;
 use std::time::Duration;
 
 use evenkeel_scenario::Resolved;
-use evenkeel_scenario::defaults::DEFAULTS;
+use evenkeel_scenario::defaults::{DEFAULTS, RESOURCES};
 
 pub use self::cause::Cause;
 use self::evidence::Evidence;
@@ -150,6 +150,8 @@ pub fn explain(trace: &[Line], report: &RunReport, setup: &Setup) -> Explanation
                 focus.members = Members::at(trace, at_ns).numbers();
             }
             end.insert(0, Leadership::after(&before).in_words());
+        }
+        if is_stuck || what == RESOURCES && !focus.members.is_empty() {
             end.extend(diagnosis::state(trace, &focus));
         }
         focus
@@ -218,7 +220,8 @@ fn closing(report: &RunReport, setup: &Setup, at_ns: u64, message: &str) -> Vec<
         None => format!("At {} the `{what}` check fails.", seconds(at_ns)),
     }];
     let turn = [", but ", ", although ", "; but "].into_iter().find_map(|turn| plain.split_once(turn));
-    match turn {
+    // A leak is one observation, although its message has two parts.
+    match turn.filter(|_| what != RESOURCES) {
         Some((one, other)) => {
             sentences.push(format!("Two observations conflict. First: {one}."));
             sentences.push(format!("Second: {}.", other.trim_end_matches('.')));
@@ -389,7 +392,7 @@ mod tests {
         expect![[r#"
             A cluster of one member starts.
             At 0.200 s a client opens watch 1 on n1: `watch a rev=1`.
-            At 0.300 s watch 2 resumes on n1: `watch a rev=1`.
+            At 0.300 s a client resumes watch 1 as watch 2 on n1: `watch a rev=1`.
             From 0.410 s to 0.520 s clients send `put a` 12 times; each request succeeds, at revisions 21 to 32.
             At 0.700 s watch 2 receives an event, at revision 3.
             At 0.700 s the `watch` check fails. It requires that a watch delivers every event exactly once and in order.

@@ -13,6 +13,8 @@ use crate::workload::client::CLIENT_ID_STRIDE;
 pub struct Setup {
     /// The ID of each client group, and the members that it uses.
     pub(super) groups: Vec<(String, Selector)>,
+    /// The `start` of the client groups that have one, by their ID.
+    pub(super) starts_ns: BTreeMap<String, u64>,
     /// The index of each client's group, by client number.
     clients: BTreeMap<u64, usize>,
     /// The program and the name of each instance of a program under test, by client number.
@@ -57,6 +59,9 @@ impl Setup {
             bandwidths: bandwidths.into_iter().filter_map(|(key, bytes)| Some((key, bytes?.0))).collect(),
             value_bytes_max: resolved.clients.iter().map(|group| group.knobs.value_size.high.0).max().unwrap_or(0),
             groups: resolved.clients.iter().map(|group| (group.id.clone(), group.knobs.on.clone())).collect(),
+            starts_ns: (resolved.clients.iter())
+                .filter_map(|group| Some((group.id.clone(), group.knobs.start?.0 as u64)))
+                .collect(),
             clients,
             instances: (trace.iter().filter(|line| line.kind() == crate::record::INSTANCE))
                 .map(|line| (line.number("client"), (line.text("program").to_owned(), line.text("name").to_owned())))

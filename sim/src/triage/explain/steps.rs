@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::duration;
 use super::setup::Setup;
+use super::{duration, seconds};
 use crate::record::trace_reader::Line;
 use crate::triage::step_text;
 
@@ -15,7 +15,7 @@ pub(super) struct Step<'a> {
     /// When its effect ended. For a step without a duration, this is when it began.
     pub until_ns: u64,
     pub members: BTreeSet<u64>,
-    /// The step as a clause.
+    /// The step as a clause, with its rejection if there was one.
     pub words: String,
 }
 
@@ -51,7 +51,14 @@ pub(super) fn executed<'a>(trace: &'a [Line], setup: &Setup, load_end_ns: Option
             None if setup.lasting_steps.contains(id) => (limit, None),
             None => (line.at_ns, None),
         };
-        Step { place, line, until_ns, members, words: step_text::as_executed(verb, arguments, &chosen, lasted) }
+        let mut words = step_text::as_executed(verb, arguments, &chosen, lasted);
+        let mut own = trace[place + 1..].iter().filter(|other| other.text("step") == id);
+        if let Some(end) = own.find(|other| matches!(other.kind(), "acts" | "step_refused"))
+            && end.kind() == "step_refused"
+        {
+            words += &format!(", but the step is rejected at {} ({})", seconds(end.at_ns), end.text("reason"));
+        }
+        Step { place, line, until_ns, members, words }
     };
     acts.map(step).collect()
 }

@@ -135,6 +135,7 @@ impl FactCollector<'_> {
 
     fn watches(&mut self, events: &[&Line]) {
         // A resumed watch gets a new number. If the failure names a watch, its predecessors count as named too.
+        let in_message = self.named.clone();
         for event in events.iter().rev().filter(|event| event.kind() == "watch") {
             if self.names("watch", event.number("watch")) && event.number("resumes") > 0 {
                 self.named.insert(format!("watch{}", event.number("resumes")));
@@ -144,21 +145,30 @@ impl FactCollector<'_> {
         let setup = self.setup;
         let owners: BTreeMap<u64, &str> =
             owners.filter_map(|event| Some((event.number("watch"), setup.group_of(event)?))).collect();
+        // For each resumed watch, the number with which it was opened.
+        let mut originals = BTreeMap::new();
         for event in events {
             let (watch, node, what) = (event.number("watch"), asked(event), event.text("what"));
             let named = self.names("watch", watch);
+            let of = || owners.get(&watch).map_or_else(String::new, |group| format!(" of `{group}`"));
             match event.kind() {
                 "watch" if event.number("resumes") > 0 => {
-                    let weight = if named { 6 } else { 2 };
-                    let fact = self.tell(event, weight, format!("watch {watch} resumes on {node}: `{what}`"));
+                    let original = originals.get(&event.number("resumes")).copied().unwrap_or(event.number("resumes"));
+                    originals.insert(watch, original);
+                    let text =
+                        format!("a client{} resumes watch {original} as watch {watch} on {node}: `{what}`", of());
+                    if in_message.contains(&format!("watch{watch}")) {
+                        self.tell(event, NAMED, text);
+                        continue;
+                    }
+                    let fact = self.tell(event, if named { 6 } else { 2 }, text);
                     let many = "interrupted watches resume {count} times".to_owned();
                     let both = Group { key: format!("goes on {named}"), many, noun: NONE };
                     (fact.equal, fact.alike) = (Some(both.clone()), Some(both));
                 }
                 "watch" => {
                     let weight = if named { NAMED } else { 3 };
-                    let of = owners.get(&watch).map_or_else(String::new, |group| format!(" of `{group}`"));
-                    let text = format!("a client{of} opens watch {watch} on {node}: `{what}`");
+                    let text = format!("a client{} opens watch {watch} on {node}: `{what}`", of());
                     let fact = self.tell(event, weight, text);
                     let many = "clients open {count} watches".to_owned();
                     fact.alike = Some(Group { key: "opens".to_owned(), many, noun: NONE });
@@ -195,6 +205,9 @@ impl FactCollector<'_> {
                     let text = format!("n{node} restarts with term {term} and last log index {}", event.number("last"));
                     let fact = self.tell(event, 5 + about, text);
                     fact.alike = group(format!("boots {node}"), format!("n{node} restarts {{count}} times"), NONE);
+                }
+                "booted" if self.names("n", node) && !leader.is_empty() => {
+                    self.tell(event, NAMED, format!("n{node} starts for the first time"));
                 }
                 "standing" if event.text("role") == "leader" && leader.insert(term, node) != Some(node) => {
                     let known = if self.names("t", term) { 2 } else { 0 };
@@ -242,9 +255,6 @@ impl FactCollector<'_> {
                     fact.numbers = Some((index, index));
                     let many = "members adopt a new membership configuration {count} times{numbers}".to_owned();
                     fact.alike = group("configured".to_owned(), many, ENTRIES);
-                }
-                "step_refused" => {
-                    self.tell(event, 6, format!("step `{}` is rejected: {}", event.text("step"), event.text("reason")));
                 }
                 "fatal" | "refused" => {
                     self.tell(event, 9, format!("n{node} exits with an error: {}", event.text("reason")));
