@@ -164,6 +164,8 @@ pub fn excesses(machine: &Machine<SimHost>, clients: Clients, run_log: &RunLog) 
     let state = inspector.shared().state();
     let is_leader = inspector.standing().role == Role::Leader;
     check_inventory(&mut findings, &usage, machine, if is_leader { state.store.lease_count() } else { 0 });
+    // It would block every later membership change.
+    findings.exactly("a joint configuration", is_leader && state.cluster().configuration.is_joint(), false);
     for (name, labels, value) in inspector.metrics().gauges(&inspector.facts()) {
         if value != 0.0 && !rules::is_exempt_gauge(&name, &labels) {
             findings.add(format_args!("the gauge {name}{labels:?}"), value, 0);
