@@ -24,7 +24,7 @@ const LINK_DRAINS: &str = "link drains";
 /// The fraction of runs with network faults and fixed members that test congestion instead.
 const CONGESTED: f64 = 0.08;
 /// The fraction of runs with a low request rate that have large values.
-const WITH_LARGE_VALUES: f64 = 0.2;
+const WITH_LARGE_VALUES: f64 = 0.1;
 /// The highest request rate of those runs. Every range request and every watch can return the large values.
 const RATE_MAX: f64 = 60.0;
 /// The fraction of the other runs that have limited bandwidth.
@@ -239,7 +239,8 @@ fn pairs<'a>(cluster: &'a Table, table: &str) -> impl Iterator<Item = (&'a str, 
     text.split(", ").filter_map(|pair| pair.split_once(" = "))
 }
 
-fn inner<'a>(cluster: &'a Table, table: &str, key: &str) -> Option<&'a str> {
+/// Returns the value of `key` in the inline table `table`.
+pub(super) fn inner<'a>(cluster: &'a Table, table: &str, key: &str) -> Option<&'a str> {
     pairs(cluster, table).find(|(known, _)| *known == key).map(|(_, value)| value)
 }
 

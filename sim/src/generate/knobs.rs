@@ -7,6 +7,14 @@ use super::choice::{Choices, ms_range, share};
 use super::draft::Table;
 use super::profile::{Family, Profile};
 
+/// The fraction of large runs. Most bugs need only a few events, and many small runs try more combinations of settings and
+/// faults in the same time. The large runs are for the bugs that need a long history or a high load.
+const LARGE: f64 = 0.08;
+/// The range of the length of the fault phase, in a small run and in a large one.
+const FAULT_PHASE_MS: [(f64, f64); 2] = [(2_000.0, 6_000.0), (4_000.0, 12_000.0)];
+/// The most ticks per second, of all members together, that a small run prefers. Each tick causes heartbeats or probes.
+const TICK_RATE_MAX: f64 = 50.0;
+
 /// The parameters that all parts of a generated scenario share.
 #[derive(Clone, Debug)]
 pub(super) struct Frame {
@@ -20,6 +28,8 @@ pub(super) struct Frame {
     pub until_ms: f64,
     /// Whether the workload is light.
     pub calm: bool,
+    /// Whether the run may have many requests and heartbeats.
+    pub is_large: bool,
     /// The families that are enabled for this seed.
     pub families: Vec<Family>,
     /// A multiplier for the fraction of time during which faults are active. The normal value is 1.
@@ -32,9 +42,10 @@ impl Frame {
         let nodes = choices.weighted("nodes", profile.nodes);
         let election_ms = choices.log("election", 150.0, 1_500.0);
         let calm = choices.chance("calm", profile.calm);
-        let until_ms = choices.log("length", 4_000.0, 12_000.0);
+        let is_large = choices.chance("large", LARGE);
+        let (shortest, longest) = FAULT_PHASE_MS[usize::from(is_large)];
         // Faults start either at once, during bootstrap, or after the cluster has formed.
-        let from_ms = if choices.chance("early", 0.25) { 50.0 } else { 3.0 * election_ms };
+        let from_ms = if choices.chance("early", 0.25) { 50.0 } else { 2.0 * election_ms };
         let fitting: Vec<Family> = Family::ALL.iter().map(|(family, _)| *family).filter(|f| f.fits(nodes)).collect();
         let chosen = |family: &Family, choices: &mut Choices| {
             choices.chance(&format!("family/{family:?}"), profile.probability(*family))
@@ -48,8 +59,8 @@ impl Frame {
             let possible: Vec<Family> = fitting.into_iter().filter(|f| profile.probability(*f) > 0.0).collect();
             families.push(choices.pick("forced", &possible));
         }
-        let until_ms = until_ms.max(from_ms + 2_000.0);
-        Frame { nodes, election_ms, from_ms, until_ms, calm, families, strength: 1.0 }
+        let until_ms = from_ms + choices.log("length", shortest, longest);
+        Frame { nodes, election_ms, from_ms, until_ms, calm, is_large, families, strength: 1.0 }
     }
 
     /// Whether a family is enabled.
@@ -89,7 +100,10 @@ const AMPLE: u64 = 1 << 16;
 
 /// Generates the `[cluster]` section.
 pub(super) fn cluster(frame: &Frame, swarm: bool, choices: &mut Choices) -> Table {
-    let ticks = choices.pick("ticks", &[3_u64, 5, 10, 15]);
+    let mut ticks = choices.pick("ticks", &[3_u64, 5, 10, 15]);
+    if !frame.is_large {
+        ticks = ticks.min((TICK_RATE_MAX * frame.election_ms / 1_000.0) as u64 / frame.nodes).max(3);
+    }
     let tick_ms = (frame.election_ms / ticks as f64).round().max(10.0);
     let mut table = Table::new()
         .with("nodes", frame.nodes)

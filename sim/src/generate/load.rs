@@ -55,11 +55,20 @@ const RARE_READS: f64 = 0.15;
 /// The range of the total rate of those rare reads, per second.
 const RARE_RATE: (f64, f64) = (1.0, 4.0);
 
+/// The most requests of a small run's main workload until the faults end, multiplied by the number of members.
+const MEMBER_REQUESTS_MAX: f64 = 500.0;
+
+/// Lowers a rate in a small run, so that its clients send at most this `fraction` of what the main workload may send.
+pub(super) fn limit_rate(rate: f64, fraction: f64, frame: &Frame) -> f64 {
+    let most = fraction * MEMBER_REQUESTS_MAX / frame.nodes as f64 * 1_000.0 / frame.until_ms;
+    if frame.is_large { rate } else { rate.min(most.round().max(10.0)) }
+}
+
 /// Generates one or two client groups, and a separate group of readers if reads are rare.
 pub(super) fn clients(profile: &Profile, frame: &Frame, choices: &mut Choices) -> Vec<Table> {
     let keys = choices.log_whole("keys", 1, 64);
     let (low, high) = RATES[usize::from(frame.calm)];
-    let rate = choices.log("rate", low, high);
+    let rate = limit_rate(choices.log("rate", low, high), 1.0, frame);
     let groups = if choices.chance("second", 0.3) { 2 } else { 1 };
     let of_all = rate / groups as f64;
     let reads = !(profile.swarm && choices.chance("rare-reads", RARE_READS));

@@ -23,8 +23,8 @@ const CALM_MORE_MS: f64 = 5_000.0;
 /// How long after the faults end a run may stop early, if the cluster has recovered.
 const SETTLE: &str = "\"1.5s\"";
 /// The fraction of runs that use the whole fault-free phase. Some permanent stalls are detected only at its end.
-const FULL_RECOVERY_FRACTION: f64 = 0.2;
-/// The fraction of those runs whose clients keep their full rate. In the others, time passes with a light load.
+const FULL_RECOVERY_FRACTION: f64 = 0.125;
+/// The fraction of runs whose clients keep their full rate after the cluster has recovered. In the others, time passes with a light load.
 const FULL_LOAD_FRACTION: f64 = 0.05;
 /// The maximum time that a joining member spends looking for its peers before it is restarted.
 const JOIN_MS: f64 = 12_000.0;
@@ -114,14 +114,14 @@ pub fn draft(profile: &Profile, seed: u64, planted: &MutantList) -> Draft {
         misbehavior::add(&mut draft, &frame, stalls, choices);
         faults::lose_entries(&mut draft, &frame, choices);
         quota::add(&mut draft, &frame, choices);
-        proxy::add(&mut draft, choices);
+        proxy::add(&mut draft, &frame, choices);
         super::migration::add(&mut draft, &frame, choices);
     }
     reconcile(&mut draft);
     if has_features {
         super::bandwidth::add(&mut draft, &frame, choices);
     }
-    if draft.run.get("settle").is_none() && !choices.chance("patient/busy", FULL_LOAD_FRACTION) {
+    if !choices.chance("patient/busy", FULL_LOAD_FRACTION) {
         draft.clients.iter_mut().for_each(load::slow_down_after_recovery);
     }
     draft
@@ -158,6 +158,7 @@ pub(super) fn reconcile(draft: &mut Draft) {
     if draft.clients.iter().any(|group| group.get("balanced") == Some("true")) {
         Draft::lift_limits(&mut draft.cluster, &["watch_streams", "watchers"]);
     }
+    keep_writes_within_timeouts(draft);
     proxy::log_in_if_required(draft);
     super::bandwidth::keep_recoverable(draft);
     single_fault::remove_expectations(draft);
@@ -190,6 +191,20 @@ pub(super) fn reconcile(draft: &mut Draft) {
     expects.retain(|expect| expect.get_text("id") != Some(ENDS));
     if !steps.iter().any(may_end) {
         expects.push(Table::new().text("id", ENDS).text("never", "exit(code != 0)"));
+    }
+}
+
+/// Gives the WAL queue its usual length if the healthy disks are too slow for a short one.
+///
+/// A member handles no message while that queue is full, so a forwarded write can wait for eight group commits in a row. Each
+/// of them needs five fsyncs if it begins a new segment.
+fn keep_writes_within_timeouts(draft: &mut Draft) {
+    const FSYNCS_PER_WRITE: f64 = 8.0 * 5.0;
+    let slowest = super::bandwidth::inner(&draft.cluster, "disk", "fsync").and_then(|range| range.rsplit("..").next());
+    let Some(fsync_us) = slowest.and_then(|time| time.strip_suffix("us\"")?.parse::<f64>().ok()) else { return };
+    let mut timeouts_ms = draft.clients.iter().filter_map(|group| millis(group.get("timeout")?));
+    if timeouts_ms.any(|timeout| timeout < FSYNCS_PER_WRITE * fsync_us / 1_000.0) {
+        Draft::lift_limits(&mut draft.cluster, &["log_queue"]);
     }
 }
 
@@ -359,6 +374,20 @@ mod tests {
             let cluster = draft(&Profile::default(), seed, &nothing()).cluster;
             let limits = cluster.get("limits").unwrap_or_default();
             assert!(!(limits.contains("append_bytes") && limits.contains("inflight_appends")), "{seed}");
+        }
+    }
+
+    #[test]
+    fn a_short_wal_queue_is_kept_only_with_fast_disks() {
+        for (fsync, limits) in
+            [("29240us..116958us", "{ burst = 11 }"), ("500us..2000us", "{ burst = 11, log_queue = 1 }")]
+        {
+            let cluster = Table::new().with("disk", format!("{{ fsync = {fsync:?}, torn = true }}"));
+            let cluster = cluster.with("limits", "{ burst = 11, log_queue = 1 }");
+            let mut draft =
+                Draft { cluster, clients: vec![Table::new().text("timeout", "1881ms")], ..Draft::default() };
+            reconcile(&mut draft);
+            assert_eq!(draft.cluster.get("limits"), Some(limits));
         }
     }
 

@@ -26,6 +26,8 @@ use super::scenario::reconcile;
 const STRICT: &str = "single fault: ";
 /// When the fault begins. The cluster has elected a leader and set its version by then.
 const START: f64 = 5.0;
+/// How long the workload runs before the fault.
+const WARM_UP: f64 = 1.0;
 /// The number of requests per election timeout.
 const REQUESTS: f64 = 40.0;
 /// The longest pause between two requests of one client, as a multiple of the average.
@@ -132,10 +134,11 @@ fn healthy_run(mut draft: Draft, about: &str, repetition: u64, choices: &mut Cho
     };
     draft.cluster.set("net", format!("{{ latency = {} }}", latency("single/net")));
     draft.cluster.set("disk", format!("{{ fsync = {} }}", latency("single/disk")));
-    draft.cluster.set("nodes", choices.pick("single/nodes", &[3, 3, 4, 5, 7]));
+    draft.cluster.set("nodes", choices.weighted("single/nodes", &[(3, 7.0), (4, 1.0), (5, 1.5), (7, 0.5)]));
     draft.cluster.set("tick", ms(tick_ms as f64));
     draft.cluster.set("snapshot_count", choices.log_whole("single/snapshot_count", 20, 1_000));
     let clients = Table::new().text("id", "w").with("mix", "{ put = 3, get = 1, txn_cas = 1, invalid = 0.1 }");
+    let clients = clients.with("start", ms((START - WARM_UP) * election_ms));
     draft.clients.push(clients.with("rate", (REQUESTS * 1_000.0 / election_ms).round()).with("count", 4));
 
     draft.about = format!("Generated: {about}.");
@@ -189,6 +192,11 @@ impl Run {
     fn lead_from_n1(&mut self, on: &str) {
         self.add(self.step(START - 0.5, "transfer").text("to", "n1"));
         self.draft.clients[0].set("on", format!("{on:?}"));
+    }
+
+    /// Halves the rate of the clients, for a situation that needs neither much data nor a request at a particular moment.
+    fn halve_load(&mut self) {
+        self.draft.clients[0].set("rate", (REQUESTS / 2.0 * 1_000.0 / self.election_ms).ceil());
     }
 
     fn nodes(&self) -> u64 {
@@ -257,6 +265,7 @@ impl Run {
         // The settings suit the one fault, and need no allowance for others.
         draft.cluster = cluster;
         draft.expects.extend(strict);
+        draft.clients.iter_mut().for_each(load::slow_down_after_recovery);
         draft
     }
 }
@@ -329,6 +338,7 @@ fn follower_fails(run: &mut Run, choices: &mut Choices) {
 
 /// Two of three voters are a quorum, whether or not the learner responds.
 fn learner_and_voter_are_partitioned(run: &mut Run, _: &mut Choices) {
+    run.halve_load();
     run.period.0 = START + 4.0;
     run.draft.cluster.set("nodes", 3);
     Draft::set_limit(&mut run.draft.cluster, "healthy_for", 1);
@@ -342,12 +352,14 @@ fn learner_and_voter_are_partitioned(run: &mut Run, _: &mut Choices) {
 
 /// Heartbeats do not wait for the disk.
 fn leader_disk_is_slow(run: &mut Run, _: &mut Choices) {
+    run.halve_load();
     let disk = run.step(START, "disk").text("node", "leader").text("fsync", run.range(1.2, 2.5));
     run.add(disk.text("for", run.time(5.0)));
     run.expect_leader_stays();
 }
 
 fn leader_disk_hangs(run: &mut Run, _: &mut Choices) {
+    run.halve_load();
     run.period.1 = START + 6.0;
     Draft::set_limit(&mut run.draft.cluster, "disk_patience", 2 * run.election_ms as u64);
     run.add(run.step(START, "disk").text("node", "leader").text("fsync", run.time(7.0)));
@@ -391,6 +403,7 @@ fn leader_disk_is_full(run: &mut Run, _: &mut Choices) {
 
 /// A Raft snapshot uses at least half of a link's bandwidth, and resumes where it stopped if the link fails.
 fn snapshot_is_sent(run: &mut Run, flaps: bool, choices: &mut Choices) {
+    run.halve_load();
     let (healed, second) = (START + 3.0, 1_000.0 / run.election_ms);
     run.period = (healed, healed + 2.0 + SNAPSHOT_SECONDS as f64 * second * if flaps { 3.0 } else { 2.0 });
     run.choose_follower();
@@ -414,6 +427,7 @@ fn snapshot_is_sent(run: &mut Run, flaps: bool, choices: &mut Choices) {
 
 /// The leader confirms a linearizable read with messages alone, and does not wait for the next heartbeat.
 fn clients_only_read(run: &mut Run, _: &mut Choices) {
+    run.halve_load();
     run.period.1 = START + 4.0;
     run.draft.clients[0].set("mix", "{ get = 4, range = 1 }");
     let first = format!("[\"{} put k/0000\"]", run.time(START - 1.0));

@@ -27,7 +27,8 @@ pub(super) fn add_always(draft: &mut Draft, frame: &Frame, choices: &mut Choices
     if draft.clients.iter().any(|client| client.get("user").is_some()) {
         return;
     }
-    let mut group = draft.group_like_first("u").text("user", "app").with("rate", 30).with("count", 3);
+    let rate = super::load::limit_rate(30.0, 0.5, frame);
+    let mut group = draft.group_like_first("u").text("user", "app").with("rate", rate).with("count", 3);
     let mix = "{ put = 2, get = 2, range = 0.5, txn = 0.5, txn_any = 0.5, delete = 0.5, watch = 0.5, lease = 1, lease_any = 3, compact = 0.1, inspect = 1.5 }";
     group = group.with("mix", mix).with("serializable", 0.5).with("attach", 0.2).with("rare_options", 0.3);
     group.set("balanced", choices.chance("users/balanced", 0.3));

@@ -9,6 +9,7 @@ const VOTES_OF_N2: &str = "count(net.sent('raft.vote') on n2)";
 
 /// The other followers do not mistake the exit for the leader's, and the shortened first election timeout does not expire.
 pub(super) fn follower_restarts(run: &mut Run, _: &mut Choices) {
+    run.halve_load();
     run.lead_from_n1("n1, n3");
     let restart = run.step(START, "restart").text("node", "n2").text("kind", "kill");
     run.repeat(restart.text("down", run.range(0.1, 0.3)), 1.3, 6);
@@ -45,6 +46,7 @@ pub(super) fn full_follower_is_isolated(run: &mut Run, _: &mut Choices) {
 
 /// The followers receive heartbeats but no entries, so only the leader itself can end its term.
 pub(super) fn entries_are_dropped(run: &mut Run, _: &mut Choices) {
+    run.halve_load();
     // The leader waits for at least two election timeouts, and one more second for the entries in flight.
     let resigned = START + 2.5 + 1_000.0 / run.election_ms;
     run.period.1 = resigned + 2.0;

@@ -32,14 +32,16 @@ fn incidents_are_handled(run: &mut Run, turn: usize) {
     run.draft.cluster.set("nodes", 1);
     run.draft.clients[0].set("rate", 1);
     run.draft.clients[0].set("count", 1);
-    run.add(run.step(START, "mark").text("id", "drills").text("name", "drills"));
-    let mut previous = "drills".to_owned();
-    for (incident, _) in Incident::ALL.iter().skip(rare::DRILLS + turn).step_by(DRILL_TURNS) {
+    // The drills wait for each other, in the order in which they start.
+    let mut incidents = Incident::ALL.iter().skip(rare::DRILLS + turn).step_by(DRILL_TURNS).zip(0..).peekable();
+    while let Some(((incident, _), place)) = incidents.next() {
         run.last_step_ms += Drill::TIMEOUT.to_std().as_millis() as f64;
-        let after = std::mem::replace(&mut previous, incident.replace('-', "_"));
-        run.add(Table::new().text("id", &previous).text("after", after).text("do", "drill").text("incident", incident));
+        let step = run.step(START + f64::from(place) / 100.0, "drill").text("incident", incident);
+        match incidents.peek() {
+            Some(_) => run.add(step.text("id", incident.replace('-', "_"))),
+            None => run.end_with(step),
+        }
     }
-    run.end_with(Table::new().text("after", previous).text("do", "mark").text("name", "finished"));
 }
 
 /// Each pause outlasts the sessions, which must know that as soon as their process continues.
@@ -60,6 +62,7 @@ fn lock_holders_are_paused(run: &mut Run, _: &mut Choices) {
 fn data_is_corrupt(run: &mut Run, what: &str, node: &str) {
     run.draft.cluster.set("nodes", 3);
     run.draft.cluster.set("corrupt_check", "\"500ms\"");
+    run.draft.clients[0].remove("start");
     run.draft.clients[0].set("mix", "{ put = 1 }");
     run.draft.clients[0].set("rate", 10);
     run.end_with(run.step(START, "corrupt").text("node", node).text("what", what).with("restart", true));
@@ -129,6 +132,7 @@ fn secured_cluster_is_restored(run: &mut Run, _: &mut Choices) {
     run.draft.cluster.set("nodes", 3);
     run.draft.clients[0].set("mix", "{ put = 3, get = 1, delete = 1, lease = 1, compact = 0.2 }");
     run.draft.clients[0].set("rate", 15);
+    run.draft.clients[0].remove("start");
     run.draft.clients.push(Table::new().text("id", "u").text("user", "app").with("rate", 5));
     run.add(run.step(START - 1.0, "users").text("id", "secured"));
     let restore =

@@ -81,6 +81,7 @@ fn link_flaps(run: &mut Run, _: &mut Choices) {
     let forwarded = Table::new().text("id", "forwarded").text("on", "n2").with("mix", "{ put = 3, get = 1 }");
     let rate = run.draft.clients[0].get("rate").expect("the group has a rate").to_owned();
     run.draft.clients.push(forwarded.with("rate", rate).with("count", 4).text("timeout", run.time(0.3)));
+    run.halve_load();
     let link = run.variant(&["n1 -/- n2", "n2 -> n1", "n1 -> n2"]);
     run.repeat(run.step(START, "cut").text("link", link).text("for", run.range(1.0, 1.5)), 2.2, 4);
     run.expect_leader_stays();
@@ -90,6 +91,7 @@ fn link_flaps(run: &mut Run, _: &mut Choices) {
 
 /// The leader steps down within two election timeouts. Its followers learn that from its probes, and do not wait for a third.
 fn leader_receives_nothing(run: &mut Run, _: &mut Choices) {
+    run.halve_load();
     run.period.1 = START + 6.0;
     run.lead_from_n1("n2, n3");
     run.add(run.step(START, "cut").text("link", "others -> n1"));
@@ -101,6 +103,7 @@ fn leader_receives_nothing(run: &mut Run, _: &mut Choices) {
 
 /// Without n2, the other two voters could not reach each other.
 fn relay_is_not_removed(run: &mut Run, _: &mut Choices) {
+    run.halve_load();
     run.draft.cluster.set("nodes", 3);
     run.period.1 = START + 5.0;
     Draft::set_limit(&mut run.draft.cluster, "healthy_for", 1);
@@ -113,6 +116,7 @@ fn relay_is_not_removed(run: &mut Run, _: &mut Choices) {
 
 /// n3 could relay between n1 and n2, but n4 has not agreed to relaying.
 fn relaying_is_not_agreed(run: &mut Run, _: &mut Choices) {
+    run.halve_load();
     run.draft.cluster.set("nodes", run.variant(&[4, 5]));
     run.draft.cluster.set("direct_only", 4);
     run.period = (START + 0.5, START + 5.0);

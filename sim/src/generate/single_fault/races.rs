@@ -39,6 +39,7 @@ pub(super) fn stage(race: Fault, run: &mut Run, choices: &mut Choices) {
     run.draft.cluster.set("tick", "\"100ms\"");
     run.draft.cluster.set("nodes", 3);
     run.draft.clients[0].set("rate", 3);
+    run.draft.clients[0].remove("start");
     run.draft.clients[0].set("timeout", "\"1s\"");
     run.add(run.step(START - 1.0, "transfer").text("to", "n1"));
     race(run, choices);
@@ -76,6 +77,17 @@ impl Run {
         group.set("mix", mix);
     }
 
+    /// Ends the faults with a membership change that reaches a new leader before it has committed an entry of its own term.
+    fn change_members_in_new_term(&mut self) {
+        let at = self.period.1;
+        self.period.1 += 1.0;
+        let slow = self.step(at, "slow").text("link", "all <-> all").text("match", "raft.append");
+        self.add(slow.text("add", "100ms..200ms"));
+        self.add(self.step(at + 0.1, "transfer").text("id", "elect"));
+        let update = Table::new().text("after", "elect").text("do", "member").text("change", "update");
+        self.add(update.text("node", "random(follower)"));
+    }
+
     /// Partitions n2 until the leader no longer has the entries that n2 lacks.
     fn make_n2_need_snapshot(&mut self, seconds: f64) {
         self.draft.cluster.set("snapshot_count", 20);
@@ -93,14 +105,16 @@ fn leader_misses_election(run: &mut Run, _: &mut Choices) {
     run.script("n1", "1s", ["get k/0000", "range ..", "txn get k/0000 ; get k/0001"].map(|read| (4.0, read)));
 }
 
-/// When the leader continues, it finds expired leases that its successor has renewed.
+/// When the leader continues, it finds expired leases that its successor has renewed. A jump of the wall clocks must not end them either.
 fn leader_is_paused_past_deadlines(run: &mut Run, _: &mut Choices) {
     run.period.1 = START + 6.0;
     let holders = Table::new().text("id", "holders").text("on", "n2, n3").text("timeout", "1s");
     let holders = holders.with("mix", "{ lease = 1, put = 1 }").with("rate", 12).with("count", 6).with("leases", 4);
     let holders = holders.text("lease_ttl", "2s..3s").text("lease_keep_alives", "10..20");
     run.draft.clients.push(holders.text("lease_keep_alive_at", "0.2..0.4"));
+    run.add(run.step(START - 0.5, "clock").text("node", "all").text("offset", "1h"));
     run.add(run.step(START, "pause").text("node", "n1").text("for", "4s..5s"));
+    run.change_members_in_new_term();
 }
 
 /// The leader has decided to revoke a lease. The new leader renews that lease before the old one learns of the election.
@@ -120,6 +134,7 @@ fn unsynced_entries_are_replaced(run: &mut Run, _: &mut Choices) {
     run.script("n1", "500ms", (10..50).map(|number| (f64::from(number) / 100.0, "put burst")));
     run.add(run.step(START, "disk").text("node", "n1").text("fsync", "1500ms..2s").text("for", "3s"));
     run.add(run.step(START, "cut").text("link", "n1 -/- others").text("for", "2s"));
+    run.change_members_in_new_term();
 }
 
 /// A member learns of a revoked permission only from a Raft snapshot. Its watches start before, within and after the skipped revisions.
@@ -145,6 +160,7 @@ fn snapshot_meets_new_term(run: &mut Run, _: &mut Choices) {
     run.add(when("fp(snapshot.staged) on n2", "transfer").text("delay", "125ms").text("to", "n3"));
     let restart = when("fp(snapshot.term_written) on n2", "restart").text("node", "n2").text("kind", "power_loss");
     run.add(restart.text("down", "100ms"));
+    run.change_members_in_new_term();
 }
 
 /// The values that a slow Raft snapshot and a slow backup have yet to read are overwritten and compacted.

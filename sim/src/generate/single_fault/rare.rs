@@ -61,6 +61,7 @@ fn incident_is_handled(run: &mut Run, incident: usize) {
 /// The leader steps down after one or two election timeouts. It then waits for at least three more before it campaigns, so that
 /// the others can elect a leader even without pre-vote.
 fn leader_loses_quorum(run: &mut Run, _: &mut Choices) {
+    run.halve_load();
     run.period.1 = START + 3.7;
     run.draft.cluster.set("pre_vote", false);
     run.add(run.step(START - 0.5, "bind").text("L", "leader"));
@@ -106,6 +107,7 @@ fn many_leases_expire(run: &mut Run, choices: &mut Choices) {
     /// The number of leases that each scan may revoke. There are two scans per second.
     const PER_SCAN: u64 = 100;
     const TTL_SECONDS: u64 = 3;
+    run.halve_load();
     let (leases, second) = (choices.range("rare/leases", 3 * PER_SCAN, 4 * PER_SCAN), 1_000.0 / run.election_ms);
     run.draft.cluster.set("nodes", 3);
     Draft::set_limit(&mut run.draft.cluster, "revoked_per_look", PER_SCAN);
@@ -124,7 +126,8 @@ fn many_leases_expire(run: &mut Run, choices: &mut Choices) {
     run.expect_served_within(BRIEF_REQUEST);
 }
 
-/// The trees that index keys and watchers grow by several levels, are sent in a Raft snapshot, and shrink again.
+/// The trees that index keys and watchers grow by several levels, are sent in a Raft snapshot, and shrink again. The sweep
+/// after a compaction needs so many steps that it pauses.
 fn store_is_large(run: &mut Run, choices: &mut Choices) {
     const KEYS_PER_TXN: u64 = 100;
     let txns = choices.range("rare/txns", 11, 20);
@@ -133,6 +136,7 @@ fn store_is_large(run: &mut Run, choices: &mut Choices) {
     run.draft.cluster.set("nodes", 3);
     run.draft.cluster.set("snapshot_count", 20);
     run.draft.cluster.set("snapshot_catchup", 5);
+    Draft::set_limit(&mut run.draft.cluster, "swept_versions", choices.log_whole("rare/swept", 16, 64));
     run.choose_follower();
     run.add(run.step(START, "cut").text("link", "F -/- others").text("for", run.time(1.5)));
     let mut span = |longest| {
