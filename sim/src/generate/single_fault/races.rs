@@ -81,8 +81,7 @@ impl Run {
     fn change_members_in_new_term(&mut self) {
         let at = self.period.1;
         self.period.1 += 1.0;
-        let slow = self.step(at, "slow").text("link", "all <-> all").text("match", "raft.append");
-        self.add(slow.text("add", "100ms..200ms"));
+        self.add(self.step(at, "disk").text("node", "all").text("fsync", "100ms..150ms"));
         self.add(self.step(at + 0.1, "transfer").text("id", "elect"));
         let update = Table::new().text("after", "elect").text("do", "member").text("change", "update");
         self.add(update.text("node", "random(follower)"));
