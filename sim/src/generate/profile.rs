@@ -123,6 +123,7 @@ pub(super) const SPECIAL: [&str; 4] = ["power", "membership", "watch", "lease"];
 /// The profiles whose runs come from `single_fault.rs`, which ignores the other fields.
 pub(super) const SINGLE_FAULT: &str = "single-fault";
 pub(super) const RACES: &str = "races";
+pub(super) const IMPORTS: &str = "imports";
 pub(super) const RARE: &str = "rare";
 pub(super) const TOPOLOGIES: &str = "topologies";
 pub(super) const OPERATIONS: &str = "operations";
@@ -262,6 +263,7 @@ pub const PROFILES: &[Profile] = &[
     Profile { name: RARE, about: "situations that need much data, much time or an operator", ..PREFERRING },
     Profile { name: OPERATIONS, about: "drills, corruption checks and the failover of clients", ..PREFERRING },
     Profile { name: RACES, about: "orders of events that random faults rarely produce", ..PREFERRING },
+    Profile { name: IMPORTS, about: "migrations from etcd while entries are not committed yet", ..PREFERRING },
 ];
 
 impl Profile {

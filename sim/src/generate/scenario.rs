@@ -256,7 +256,7 @@ pub(super) fn timed_verbs(steps: &[Table]) -> Vec<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::generate::profile::{OPERATIONS, PROFILES, RACES, RARE, SINGLE_FAULT, TOPOLOGIES};
+    use crate::generate::profile::{IMPORTS, OPERATIONS, PROFILES, RACES, RARE, SINGLE_FAULT, TOPOLOGIES};
     use evenkeel_scenario::Decisions;
 
     /// Enough for every combination of two families to occur.
@@ -326,6 +326,7 @@ mod tests {
         assert!(abouts(OPERATIONS, 0..100).is_subset(&abouts("default", 1_234..1_234 + 150)));
         assert!(abouts(RARE, 0..100).is_subset(&abouts("default", 1_234..1_234 + 225)));
         assert!(abouts(RACES, 0..100).is_subset(&abouts("default", 1_234..1_234 + 225)));
+        assert!(abouts(IMPORTS, 0..100).is_subset(&abouts("default", 1_234..1_234 + 150)));
         assert!(abouts(TOPOLOGIES, 0..100).is_subset(&abouts("default", 1_234..1_234 + 210)));
     }
 

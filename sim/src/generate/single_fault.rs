@@ -19,7 +19,7 @@ mod rare;
 use super::choice::{Choices, ms};
 use super::draft::{Draft, Table};
 use super::load;
-use super::profile::{OPERATIONS, Profile, RACES, RARE, SINGLE_FAULT, TOPOLOGIES};
+use super::profile::{IMPORTS, OPERATIONS, Profile, RACES, RARE, SINGLE_FAULT, TOPOLOGIES};
 use super::scenario::reconcile;
 
 /// The prefix of the IDs of the strict expectations.
@@ -98,12 +98,13 @@ const fn series(profile: &'static str, seeds: (u64, u64), situations: &'static [
     Series { profile, seeds, situations, stage: |situation, run, choices| situation(run, choices) }
 }
 
-const SERIES: [Series; 5] = [
+const SERIES: [Series; 6] = [
     series(SINGLE_FAULT, (5, 2), &FAULTS),
     series(RARE, (15, 8), &rare::SITUATIONS),
     series(OPERATIONS, (15, 4), &operations::SITUATIONS),
     series(TOPOLOGIES, (30, 10), &partial::SITUATIONS),
     Series { stage: races::stage, ..series(RACES, (15, 5), &races::SITUATIONS) },
+    Series { stage: races::stage, ..series(IMPORTS, (75, 30), &races::imports::SITUATIONS) },
 ];
 
 /// Generates the run of a seed that belongs to a series. `draft` has only its name, its seed and its mutants. The seeds of a

@@ -3,6 +3,7 @@
 //! Each race begins with n1 as the leader. The election timeout is one second, so times are also in seconds. The built-in checks
 //! judge the outcome. Some runs add a restart and stalled tasks, to vary the order of the events.
 
+pub(super) mod imports;
 mod membership;
 
 use super::{Fault, LAST_STEP, Run, START, strict};

@@ -7,7 +7,7 @@ use crate::generate::draft::{Draft, Table};
 const JOINT: &str = "fp(membership.joint.appended) on leader";
 
 /// Returns a membership change, and lets the leader accept it soon after the bootstrap.
-fn change(run: &mut Run, after: f64, change: &str) -> Table {
+pub(super) fn change(run: &mut Run, after: f64, change: &str) -> Table {
     Draft::set_limit(&mut run.draft.cluster, "healthy_for", 1);
     run.step(START + after, "member").text("change", change)
 }
