@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use evenkeel_check::rejections::Condition;
 use evenkeel_check::{MemberId, Observation};
-use evenkeel_disk_model::Crash;
-use evenkeel_scenario::verb::{Action, DiskError, Stall, TailFault};
+use evenkeel_disk_model::{Crash, Faults};
+use evenkeel_scenario::verb::{Action, ClockStep, DiskError, DiskStep, Stall, TailFault};
 use serde_json::json;
 
 use super::steps::{DRIFT_TOLERATED, Nemesis};
@@ -22,7 +22,7 @@ impl Nemesis {
                 self.before_disk_step(disk);
                 let fills = disk.error == Some(DiskError::Enospc);
                 self.count_full_disks(i64::from(fills));
-                self.disk(disk, hold, id).await;
+                self.disk(action, disk, id).await;
                 self.count_full_disks(-i64::from(fills && hold.is_some()));
             }
             Action::ClockStep(clock) => {
@@ -42,6 +42,7 @@ impl Nemesis {
                     if let Some(drift) = clock.drift {
                         machine.clock.set_drift((drift * 1e6) as i32);
                         machine.has_drifted.store(true, std::sync::atomic::Ordering::Relaxed);
+                        self.overlaps.begin(id, action, *number);
                     }
                 }
                 if let (Some(hold), Some(_)) = (hold, clock.drift) {
@@ -50,7 +51,14 @@ impl Nemesis {
                         return;
                     }
                     for number in &members {
-                        let drift = self.cluster.machine(*number).reset_drift();
+                        let machine = self.cluster.machine(*number);
+                        let drift = match self.overlaps.end(id, action, *number).pop() {
+                            Some(Action::ClockStep(ClockStep { drift: Some(drift), .. })) => {
+                                machine.clock.set_drift((drift * 1e6) as i32);
+                                drift
+                            }
+                            _ => machine.reset_drift(),
+                        };
                         self.run_log.aside("clock", || json!({"node": number, "drift": drift}));
                     }
                     if is_trouble {
@@ -70,12 +78,16 @@ impl Nemesis {
             Action::Corrupt(step) => Box::pin(self.corrupt(step, id)).await,
             Action::PauseClients(pause) => {
                 let group = self.view.groups.iter().position(|group| *group == pause.client.0);
+                let number = group.map_or(u64::MAX, |index| index as u64);
+                self.overlaps.begin(id, action, number);
                 self.fault_started();
                 self.run_log.aside("clients_paused", || json!({"group": pause.client.0}));
                 self.cluster.pause_clients(group, true);
                 self.run_log.time().sleep(pause.hold.to_std()).await;
-                self.run_log.aside("clients_resumed", || json!({"group": pause.client.0}));
-                self.cluster.pause_clients(group, false);
+                if self.overlaps.end(id, action, number).is_empty() {
+                    self.run_log.aside("clients_resumed", || json!({"group": pause.client.0}));
+                    self.cluster.pause_clients(group, false);
+                }
                 self.fault_ended();
             }
             other => self.network_fault(other, id).await,
@@ -120,7 +132,7 @@ impl Nemesis {
         }
     }
 
-    async fn disk(&self, step: &evenkeel_scenario::verb::DiskStep, hold: Option<Duration>, id: &str) {
+    async fn disk(&self, action: &Action, step: &DiskStep, id: &str) {
         let members = self.members(&step.node, id, &[]);
         self.fault_started();
         {
@@ -133,26 +145,13 @@ impl Nemesis {
             let machine = self.cluster.machine(*number);
             let mut detail = String::new();
             machine.disk.set_faults(|faults| {
-                let slow = [
-                    (&step.fsync, &mut faults.slow_sync),
-                    (&step.read, &mut faults.slow_read),
-                    (&step.names, &mut faults.slow_name),
-                ];
-                for (time, slow) in slow {
-                    *slow = time.as_ref().map(|time| time.low.to_std()..time.high.to_std()).or(slow.take());
-                }
-                faults.bandwidth = step.bandwidth.map(|bytes| bytes.0).or(faults.bandwidth);
-                if let Some(share) = step.rot {
-                    faults.rot = share.0;
-                }
-                match step.error {
-                    Some(DiskError::Eio) => (faults.write_error, faults.sync_error) = (step.share.0, step.share.0),
-                    Some(DiskError::Enospc) => faults.full = true,
-                    None => {}
-                }
+                add_disk_faults(step, faults);
                 detail = faults.to_string();
             });
             self.run_log.aside("disk_trouble", || json!({"node": number, "what": detail}));
+            if has_lasting_effect(step) {
+                self.overlaps.begin(id, action, *number);
+            }
             if step.rot.is_some() || step.damaged.is_some() {
                 let member = MemberId(*number);
                 self.run_log.observe(Observation::Condition { member, condition: Condition::Corrupt, holds: true });
@@ -178,15 +177,23 @@ impl Nemesis {
         if step.put_back == Some(true) {
             self.hits(id, 0 < copies);
         }
-        if let Some(hold) = hold {
-            self.run_log.time().sleep(hold).await;
+        if let Some(hold) = step.hold {
+            self.run_log.time().sleep(hold.to_std()).await;
             if self.is_quiesced() {
                 return;
             }
             for number in &members {
                 let machine = self.cluster.machine(*number);
                 machine.reset_disk();
-                self.run_log.aside("disk_relief", || json!({"node": number}));
+                let remaining = self.overlaps.end(id, action, *number);
+                if remaining.is_empty() {
+                    self.run_log.aside("disk_relief", || json!({"node": number}));
+                }
+                for other in remaining {
+                    if let Action::DiskStep(other) = other {
+                        machine.disk.set_faults(|faults| add_disk_faults(&other, faults));
+                    }
+                }
                 if machine.is_meant_to_run() && !machine.is_up() {
                     self.cluster.kill(*number, Crash::Kill);
                     self.cluster.start(*number);
@@ -225,4 +232,32 @@ impl Nemesis {
     pub(crate) fn chance(&self, label: &str, share: f64) -> bool {
         self.draws.chance(self.draws.label(label), share)
     }
+}
+
+/// Adds the lasting effects of a step to the faults of a disk.
+fn add_disk_faults(step: &DiskStep, faults: &mut Faults) {
+    let slow = [
+        (&step.fsync, &mut faults.slow_sync),
+        (&step.read, &mut faults.slow_read),
+        (&step.names, &mut faults.slow_name),
+    ];
+    for (time, slow) in slow {
+        *slow = time.as_ref().map(|time| time.low.to_std()..time.high.to_std()).or(slow.take());
+    }
+    faults.bandwidth = step.bandwidth.map(|bytes| bytes.0).or(faults.bandwidth);
+    if let Some(share) = step.rot {
+        faults.rot = share.0;
+    }
+    match step.error {
+        Some(DiskError::Eio) => (faults.write_error, faults.sync_error) = (step.share.0, step.share.0),
+        Some(DiskError::Enospc) => faults.full = true,
+        None => {}
+    }
+}
+
+/// Returns false for a step that is over at once, such as one that only copies a disk.
+fn has_lasting_effect(step: &DiskStep) -> bool {
+    let mut faults = Faults::default();
+    add_disk_faults(step, &mut faults);
+    faults != Faults::default()
 }

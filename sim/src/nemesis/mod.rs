@@ -32,6 +32,7 @@ mod migrate;
 #[cfg(madsim)]
 mod misbehave;
 mod network;
+mod overlaps;
 pub mod probes;
 mod program;
 #[cfg(madsim)]

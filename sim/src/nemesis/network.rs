@@ -86,6 +86,7 @@ impl Nemesis {
         let mut begun = Vec::new();
         for number in &members {
             self.run_log.aside("clients_trouble", || json!({"node": number, "what": action.verb()}));
+            self.overlaps.begin(id, action, *number);
             begun.extend(
                 troubles.iter().map(|trouble| streams.start_fault(self.cluster.station(*number), trouble.clone())),
             );
@@ -98,7 +99,9 @@ impl Nemesis {
         }
         for number in &members {
             streams.end_faults(self.cluster.station(*number), |trouble| begun.contains(&trouble));
-            self.run_log.aside("clients_relief", || json!({"node": number, "what": action.verb()}));
+            if self.overlaps.end(id, action, *number).is_empty() {
+                self.run_log.aside("clients_relief", || json!({"node": number, "what": action.verb()}));
+            }
         }
         self.fault_ended();
         self.run_log.happened("heal", None);

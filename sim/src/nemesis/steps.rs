@@ -15,6 +15,7 @@ use evenkeel_scenario::{Event, Nanos, Selector, Spread, WhenTrigger, Word};
 use serde_json::json;
 use tokio::sync::oneshot;
 
+use super::overlaps::Overlaps;
 use super::probes::RunProbes;
 use crate::cluster::connection::Connection;
 use crate::cluster::{ActiveCluster, Cluster, Host};
@@ -71,6 +72,7 @@ pub struct Nemesis {
     #[cfg(madsim)]
     pub(super) is_split: std::sync::atomic::AtomicBool,
     troubles: Mutex<ActiveFaults>,
+    pub(super) overlaps: Overlaps,
     /// The member that triggered each step, by step ID.
     subjects: Mutex<BTreeMap<String, u64>>,
     /// The indexes of the events of each active step, and whether `quiesce` ends the step early, by step ID.
@@ -126,6 +128,7 @@ impl Nemesis {
             #[cfg(madsim)]
             is_split: false.into(),
             troubles: Mutex::default(),
+            overlaps: Overlaps::default(),
             subjects: Mutex::default(),
             acting: Mutex::default(),
             announced: Mutex::default(),
@@ -434,9 +437,16 @@ impl Nemesis {
             Action::Pause(pause) => {
                 let members = self.members(&pause.node, id, &[]);
                 self.fault_started();
-                members.iter().for_each(|n| self.cluster.pause(*n));
+                for &number in &members {
+                    self.overlaps.begin(id, action, number);
+                    self.cluster.pause(number);
+                }
                 self.run_log.time().sleep(pause.hold.to_std()).await;
-                members.iter().for_each(|n| self.cluster.resume(*n));
+                for number in members {
+                    if self.overlaps.end(id, action, number).is_empty() {
+                        self.cluster.resume(number);
+                    }
+                }
                 self.fault_ended();
             }
             Action::Quiesce(_) => self.quiesce(),

@@ -114,7 +114,8 @@ impl Faults {
             "resumed" => self.end_of(node, "pause", line.at_ns),
             "clients_paused" => {
                 let text = of_group(line.text("group"));
-                self.groups.insert(text.clone(), self.started("pause", text, line.at_ns));
+                let pause = self.started("pause", text.clone(), line.at_ns);
+                self.groups.entry(text).or_insert(pause);
             }
             "clients_resumed" => {
                 let pause = self.groups.remove(&of_group(line.text("group")));
