@@ -216,6 +216,9 @@ fn judge_sometimes(id: &str, conditions: &[Expr], runs: &[RunSummary], size: Sam
     Assessment { cells, ..Assessment::new(id, None, (met || complete).then_some(met), met, detail) }
 }
 
+/// With this many seeds, a ratio that misses its range by less than the sampling error is close enough to hold.
+pub const NEAR_MISS_SEEDS: u64 = 200;
+
 /// A ratio fails only if its confidence interval lies outside the expected range.
 fn judge_ratio(id: &str, cell: &Cell, bound: Bound, runs: &[RunSummary], size: SampleSize) -> Option<Assessment> {
     let mut proportion = Proportion { hits: 0, runs: 0 };
@@ -243,7 +246,7 @@ fn judge_ratio(id: &str, cell: &Cell, bound: Bound, runs: &[RunSummary], size: S
         Some(false)
     } else {
         let is_inside = bound.low <= low && high <= bound.high;
-        (is_inside || is_last_look || met && size.planned <= seeds).then_some(true)
+        (is_inside || is_last_look && NEAR_MISS_SEEDS <= seeds || met && size.planned <= seeds).then_some(true)
     };
     if holds == Some(true) && !met {
         detail += "; the difference is within the sampling error";

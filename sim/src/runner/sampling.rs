@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use evenkeel_scenario::RunSummary;
-use evenkeel_scenario::campaign::SampleSize;
+use evenkeel_scenario::campaign::{NEAR_MISS_SEEDS, SampleSize};
 use evenkeel_scenario::expect::{ExpectKind, ExpectKindSpec, ExpectSpec};
 
 use super::aggregate::{Evaluation, Scope, judge_file};
@@ -21,8 +21,6 @@ const EARLY_STOP_SEEDS_MIN: u64 = 50;
 const ROUND_SEEDS: u64 = 10;
 /// A `ratio` that narrowly misses its range may use this multiple of the file's seeds.
 const RATIO_FACTOR_MAX: u64 = 4;
-/// It may use this many seeds even if the file asks for few.
-const RATIO_SEEDS: u64 = 200;
 
 /// How the number of seeds is chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,7 +53,8 @@ impl Sampling {
         let (planned, selected) = (file.scenario.seeds.count, file.seeds.end - file.seeds.start);
         let may_stop = policy == Policy::DecideAll && file.scenario.expects.iter().any(estimates);
         let first = if may_stop { selected.min(EARLY_STOP_SEEDS_MIN) } else { selected };
-        let limit = if policy == Policy::Exact { 0 } else { planned.saturating_mul(RATIO_FACTOR_MAX).max(RATIO_SEEDS) };
+        let limit =
+            if policy == Policy::Exact { 0 } else { planned.saturating_mul(RATIO_FACTOR_MAX).max(NEAR_MISS_SEEDS) };
         let scope = Scope {
             many_seeds: 1 < selected || policy == Policy::DecideDoubts && 1 < planned,
             all_cells: file.chosen.len() == file.cells.len(),

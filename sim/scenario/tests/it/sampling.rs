@@ -38,6 +38,7 @@ fn a_ratio_fails_only_if_its_interval_misses_the_range() {
         ("at_least = 0.95", 368, 400, 400, "FAILS"),
         ("at_least = 0.95", 378, 400, 400, "holds"),
         ("at_least = 0.95", 89, 100, 0, "FAILS"),
+        ("at_least = 0.95", 92, 100, 0, "undecided"),
     ] {
         let found = verdict(&format!("ratio = 'elected'\n{bound}"), seeds, limit, |_, seed| {
             (Outcome::Counts(seed < hits), 0.0)
