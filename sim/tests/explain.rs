@@ -263,3 +263,20 @@ fn a_mutant_that_changed_nothing_is_not_the_cause() {
     let text = sim("explain", &scenario, &["--mutant", "puts-fill-the-wal"]);
     assert!(text.contains(CABLE), "{text}");
 }
+
+#[test]
+fn the_permissions_the_location_and_the_bandwidth_of_clients_are_named() {
+    let scenario = |keys: &str| format!("scn = 2\nname = 'explained'\nabout = 'A failure.'\n{keys}");
+    let user = |permissions: &str, claim: &str| {
+        scenario(&format!(
+            "client = [{{ id = 'u', user = 'alice', permissions = '{permissions}', location = 'n1' }}]\n\
+             run.for = '6s'\nstep = [{{ at = '1s', do = 'users' }}]\nexpect = [{{ id = 'it', at_end = '{claim}' }}]"
+        ))
+    };
+    let wanted = ["They are located at n1. Their user `alice` starts with the permissions `write`."];
+    assert_explains(&user("write", "served(u)"), &wanted, &[]);
+    assert_explains(&user("write 0..4", "writes(u) in 3s..6s == 0"), &["succeeded"], &["reject the requests"]);
+    let overload = "cluster.net.bandwidth = '50kB'\nclient = [{ id = 'w', value_size = '20kB' }]\nstep = [{ at = '10s', do = 'quiesce' }]";
+    let text = sim("explain", &scenario(overload), &[]);
+    assert!(text.contains("`availability`") && text.contains("Likely cause: the setting `net.bandwidth`"), "{text}");
+}

@@ -12,7 +12,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::clients::alarm_since;
+use super::clients::{alarm_since, longest_request};
 use super::diagnosis::Focus;
 use super::members::Members;
 use super::setup::Setup;
@@ -33,8 +33,8 @@ const NEGLIGIBLE_FACTOR: u64 = 20;
 /// A delay of this length is never negligible, because it can cause timeouts and elections.
 const SIGNIFICANT_NS: u64 = 50_000_000;
 
-fn is_negligible(delay_ns: u64, focus: &Focus) -> bool {
-    delay_ns < SIGNIFICANT_NS.min(focus.wait_ns / NEGLIGIBLE_FACTOR)
+fn is_negligible(delay_ns: u64, wait_ns: u64) -> bool {
+    delay_ns < SIGNIFICANT_NS.min(wait_ns / NEGLIGIBLE_FACTOR)
 }
 
 /// The likely cause of a failure.
@@ -71,7 +71,7 @@ impl Suspect<'_> {
 
     fn is_negligible(&self, focus: &Focus) -> bool {
         let delay = |step: &Step<'_>| step_text::delay(step.line.text("verb"), step.line.text("arguments"));
-        self.step.and_then(delay).is_some_and(|delay| is_negligible(delay, focus))
+        self.step.and_then(delay).is_some_and(|delay| is_negligible(delay, focus.wait_ns))
     }
 
     fn rank(&self, focus: &Focus) -> u8 {
@@ -137,8 +137,9 @@ pub(super) fn likely(
     let late =
         |(group, at): &(String, u64)| format!("the clients of `{group}` wait for their `start` at {}", seconds(*at));
     let known: Vec<String> = focus.awaited_start.iter().map(late).chain(rejection).collect();
-    let is_slow = known.is_empty() && 0 < focus.wait_ns && (focus.is_about_latency || active.is_empty());
-    let limits = bandwidth_limits(setup, focus).filter(|_| is_slow);
+    let wait_ns = if focus.is_outage { longest_request(trace, focus.at_ns) } else { focus.wait_ns };
+    let is_slow = known.is_empty() && 0 < wait_ns && (focus.is_about_latency || active.is_empty());
+    let limits = bandwidth_limits(setup, wait_ns).filter(|_| is_slow);
     let causes: Vec<String> = known.into_iter().chain(mutants).chain(listed(&active)).chain(limits).collect();
     let mut sentences = Vec::new();
     if !causes.is_empty() {
@@ -183,11 +184,11 @@ fn rejected(reason: &str, alarm_ns: Option<u64>) -> String {
 }
 
 /// Describes the bandwidth limits in `[cluster]` at which one value takes long enough to explain the wait.
-fn bandwidth_limits<'a>(setup: &'a Setup, focus: &'a Focus) -> impl Iterator<Item = String> + 'a {
+fn bandwidth_limits(setup: &Setup, wait_ns: u64) -> impl Iterator<Item = String> {
     let bytes = setup.value_bytes_max;
     setup.bandwidths.iter().filter_map(move |(key, rate)| {
         let nanos = (bytes as f64 / *rate as f64 * 1e9) as u64;
-        (!is_negligible(nanos, focus))
+        (!is_negligible(nanos, wait_ns))
             .then(|| format!("the setting `{key}`, at which a value of {bytes} bytes takes {}", duration(nanos)))
     })
 }

@@ -159,8 +159,26 @@ pub(super) fn experience(trace: &[Line], setup: &Setup, group: &str, reading: &R
         at_ns: wait.0.midpoint(wait.1),
         wait_ns: wait.1 - wait.0,
         members: if suspects.is_empty() { asked } else { members_of(suspects.iter().copied()) },
-        rejection: reasons.into_iter().next().filter(|(_, count)| suspects.len() < 2 * count).map(|it| it.0),
+        rejection: reasons
+            .into_iter()
+            .next()
+            .filter(|(_, count)| suspects.len() < 2 * count && !has_too_many_successes(reading))
+            .map(|it| it.0),
     }
+}
+
+/// Returns whether a count of successful requests has exceeded an upper bound, which rejections cannot explain.
+fn has_too_many_successes(reading: &Reading) -> bool {
+    let mut words = reading.condition.rsplit(' ');
+    let (bound, operator) = (words.next().and_then(|word| word.parse::<f64>().ok()), words.next());
+    ["reads", "writes", "acks"].contains(&reading.name.as_str())
+        && matches!(operator, Some("<" | "<=" | "=="))
+        && bound.zip(reading.amount).is_some_and(|(bound, amount)| bound < amount)
+}
+
+/// Returns the longest time that a request had taken by the time `at_ns`.
+pub(super) fn longest_request(trace: &[Line], at_ns: u64) -> u64 {
+    operations(trace).map(|it| it.end_ns().min(at_ns).saturating_sub(it.call.at_ns)).max().unwrap_or(0)
 }
 
 fn members_of<'a>(operations: impl Iterator<Item = &'a Operation<'a>>) -> BTreeSet<u64> {

@@ -40,6 +40,8 @@ pub(super) struct Focus {
     /// When the requests in question began to fail, if none has ever succeeded.
     pub failing_since_ns: Option<u64>,
     pub is_about_latency: bool,
+    /// Whether a built-in check found that the cluster does not serve its clients.
+    pub is_outage: bool,
     /// Whether a safety check found observations that contradict each other.
     pub is_contradiction: bool,
 }
@@ -85,6 +87,12 @@ pub(super) fn of_expectation(trace: &[Line], setup: &Setup, evidence: &Evidence,
             let on = setup.groups.iter().find(|(id, _)| id == group).map_or(&Selector::All, |(_, on)| on);
             members = selected(on, trace, found.at_ns);
             sentence += &format!(" These clients use {}.", member_list(&members));
+        }
+        if let Some(location) = setup.locations.get(group) {
+            sentence += &format!(" They are located at {location}.");
+        }
+        if let Some(user) = setup.users.get(group).filter(|_| found.rejection.as_deref() == Some("denied")) {
+            sentence += &format!(" {user}");
         }
         sentences.push(sentence);
         focus.members.extend(members);

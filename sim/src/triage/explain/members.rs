@@ -217,7 +217,7 @@ impl<'a> Members<'a> {
                 let member = self.get(*number);
                 let (applied, since) = (member.applied, seconds(member.applied_ns));
                 let hashes = [&member.state_hash, &ahead.state_hash];
-                let text = if applied < due {
+                let text = if applied < due.min(newest) {
                     let snapshot = self.pending_snapshot(*number).unwrap_or_default();
                     format!(
                         "lags: its applied index is {applied} (since {since}), but index {newest} is committed{snapshot}"

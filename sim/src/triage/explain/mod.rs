@@ -145,7 +145,7 @@ pub fn explain(trace: &[Line], report: &RunReport, setup: &Setup) -> Explanation
     } else {
         let mut focus = diagnosis::of_checker(trace, setup, &named, at_ns);
         if is_stuck {
-            focus.is_contradiction = false;
+            (focus.is_contradiction, focus.is_outage) = (false, true);
             if focus.members.is_empty() {
                 focus.members = Members::at(trace, at_ns).numbers();
             }

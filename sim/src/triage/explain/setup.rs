@@ -7,6 +7,7 @@ use evenkeel_scenario::{MutantSelection, Resolved, Selector};
 use crate::catalog::mutants::{self, Origin};
 use crate::record::trace_reader::Line;
 use crate::workload::client::CLIENT_ID_STRIDE;
+use crate::workload::users::Users;
 
 /// The names and settings of a run that its trace does not contain.
 #[derive(Debug, Default)]
@@ -15,6 +16,10 @@ pub struct Setup {
     pub(super) groups: Vec<(String, Selector)>,
     /// The `start` of the client groups that have one, by their ID.
     pub(super) starts_ns: BTreeMap<String, u64>,
+    /// The `location` of the client groups that have one, by their ID.
+    pub(super) locations: BTreeMap<String, Selector>,
+    /// A sentence about the user of each client group that has one, by the group's ID.
+    pub(super) users: BTreeMap<String, String>,
     /// The index of each client's group, by client number.
     clients: BTreeMap<u64, usize>,
     /// The program and the name of each instance of a program under test, by client number.
@@ -61,6 +66,12 @@ impl Setup {
             groups: resolved.clients.iter().map(|group| (group.id.clone(), group.knobs.on.clone())).collect(),
             starts_ns: (resolved.clients.iter())
                 .filter_map(|group| Some((group.id.clone(), group.knobs.start?.0 as u64)))
+                .collect(),
+            locations: (resolved.clients.iter())
+                .filter_map(|group| Some((group.id.clone(), group.knobs.location.clone()?)))
+                .collect(),
+            users: (resolved.clients.iter())
+                .filter_map(|group| Some((group.id.clone(), describe_user(resolved, &group.knobs.user.as_ref()?.0))))
                 .collect(),
             clients,
             instances: (trace.iter().filter(|line| line.kind() == crate::record::INSTANCE))
@@ -125,4 +136,21 @@ impl Setup {
             .filter(move |it| !is_benign(it) && !changed_nothing(it))
             .map(|it| format!("the mutant `{}`", it.name))
     }
+}
+
+/// Says which permissions a user has before any `permit` step.
+fn describe_user(resolved: &Resolved, user: &str) -> String {
+    let groups = resolved.clients.iter().filter(|group| group.knobs.user.as_ref().is_some_and(|name| name.0 == user));
+    let lists = Vec::from_iter(groups.filter_map(|group| group.knobs.permissions.as_ref()));
+    let stated = Vec::from_iter(lists.iter().flat_map(|list| &list.0).map(|permission| format!("`{permission}`")));
+    let permissions = if Users::of(resolved).with_random_permissions().contains(&user) {
+        "random permissions".to_owned()
+    } else if lists.is_empty() {
+        "access to all keys".to_owned()
+    } else if stated.is_empty() {
+        "no permissions".to_owned()
+    } else {
+        format!("the permissions {}", stated.join(", "))
+    };
+    format!("Their user `{user}` starts with {permissions}.")
 }
