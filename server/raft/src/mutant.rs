@@ -282,6 +282,8 @@ mutant_table! {
     SweepStaysPaused, "sweep-stays-paused", "the removal of compacted versions does not resume after a pause";
     CachedEventsSentWhole, "cached-events-sent-whole", "a watcher that needs some events of a cached buffer receives all of them";
     SnapshotDropsTerm, "snapshot-drops-term", "a term or a vote that is written together with a Raft snapshot is lost";
+    ApplyWaitsForWalQueue, "apply-waits-for-wal-queue", "committed entries are not passed to the apply task while the WAL queue is full";
+    ReplaceNeedsConfirmedList, "replace-needs-confirmed-list", "a replacement corrects an outdated member list only if the cluster has a leader";
 }
 
 /// The set of mutants enabled in one member. Without the `mutants` feature, this type has no size.

@@ -379,9 +379,11 @@ async fn survey(config: &Config, env: &Env, cluster_id: u64, timeout: Duration) 
         )))
     });
     let is_flagged = |urls: &[String]| config.initial_cluster.iter().any(|(_, flagged)| address::same(flagged, urls));
-    // The others may be unable to elect a leader until a replacement has found its ID, so the newest log must do without one.
+    // The others may be unable to elect a leader until a replacement has found its ID. If no leader has confirmed a
+    // member list, the list of the most up-to-date log is therefore used.
     let is_only_cluster = |judge: &&QueryAnswer| answers.iter().all(|answer| answer.cluster_id == judge.cluster_id);
     let unconfirmed = newest(&answers).filter(|_| confirmed_by.is_empty()).filter(is_only_cluster);
+    mutant!(config.mutants, ReplaceNeedsConfirmedList, when config.replace && unconfirmed.is_some() => let unconfirmed = None);
     let judges = answers.iter().filter(|answer| answer.confirmed).chain(unconfirmed);
     let mut lists = judges.map(|answer| initial_cluster(config, own_urls, answer));
     let newer_members = lists.find(|members| {

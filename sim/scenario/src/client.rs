@@ -226,7 +226,8 @@ section! {
         user: Option<Name> = unset(),
         /// The user's permissions, such as `["read", "write 0..8"]`: `read`, `write` or `readwrite`, for all keys or for
         /// a range of the group's key numbers. By default, the user may access all keys. If the `users` step has `for`,
-        /// or the scenario refers to the event `denied`, the default is random permissions until `quiesce`.
+        /// or the scenario refers to the event `denied` without `never = "denied"`, the default is random permissions until
+        /// `quiesce`. A user that several groups share has the permissions of all of them.
         permissions: Option<Permissions> = unset(),
         /// Fraction of requests that use a rare option: `RangeStream`, `ignore_value`, `ignore_lease`, `physical`,
         /// `hashedPassword`, or a watch ID that the client chooses.

@@ -116,6 +116,8 @@ const DETECTIONS: &[(Mutant, u64, &str)] = &[
     (Mutant::RetriedAddKeepsId, 185, "converged"),
     (Mutant::StalledUploadStays, 200, "protocol"),
     (Mutant::SnapshotDropsTerm, 440, "ledger"),
+    (Mutant::ApplyWaitsForWalQueue, 94, "recovery"),
+    (Mutant::ReplaceNeedsConfirmedList, 4, "recovery"),
 ];
 
 /// Returns the first seed to try and the check that must fail, if the gate must detect this mutant.

@@ -226,6 +226,8 @@ pub const CATALOG: &[MutantInfo] = &[
     own(Mutant::CheckpointNotDeferred),
     own(Mutant::ParkedRequestStays),
     own(Mutant::ApplySkipsRepair),
+    own(Mutant::ApplyWaitsForWalQueue),
+    own(Mutant::ReplaceNeedsConfirmedList),
     benign(Mutant::BenignSmallBatches),
     benign(Mutant::BenignExtraHeartbeat),
     benign(Mutant::BenignYield),

@@ -11,6 +11,7 @@ mod connections;
 mod corruption;
 mod disk;
 mod import;
+mod leadership;
 mod leases;
 mod load;
 mod lost_entries;
@@ -20,7 +21,10 @@ mod peers;
 mod proxy;
 mod replication;
 mod requests;
+mod scripted_server;
 mod slow_client;
+mod space;
+mod startup;
 mod top;
 
 use std::fmt::{Debug, Display};
@@ -135,6 +139,21 @@ impl Nemesis {
             Incident::StuckMember => connections::stuck_member(side).boxed(),
             Incident::AbsentReader => memory::absent_reader(side).boxed(),
             Incident::LargeEvents => memory::large_events(side).boxed(),
+            Incident::FullWalQueue => disk::full_wal_queue(side).boxed(),
+            Incident::LeaderlessReplacement => lost_entries::leaderless_replacement(side).boxed(),
+            Incident::IdleCluster => leadership::idle_cluster(side).boxed(),
+            Incident::IsolatedLeader => leadership::isolated_leader(side).boxed(),
+            Incident::SlowWitness => startup::slow_witness(side).boxed(),
+            Incident::RepeatedStarts => startup::repeated_starts(side).boxed(),
+            Incident::ForeignServer => scripted_server::foreign_server(side).boxed(),
+            Incident::FullVoter => space::full_voter(side).boxed(),
+            Incident::StalledCommits => space::stalled_commits(side).boxed(),
+            Incident::TinyValues => space::tiny_values(side).boxed(),
+            Incident::SlowMemberList => members::slow_member_list(side).boxed(),
+            Incident::UnreadLists => memory::unread_lists(side).boxed(),
+            Incident::LostSegment => lost_entries::lost_segment(side).boxed(),
+            Incident::ImportedUsers => import::imported_users(side).boxed(),
+            Incident::IncompleteMigration => import::incomplete_migration(side).boxed(),
         };
         let timeout = verb::Drill::TIMEOUT.to_std();
         let outcome = tokio::select! {

@@ -108,6 +108,7 @@ impl ApplyQueue {
 
     /// Sends the waiting work as the channel gets capacity. Returns only if the apply task has ended, and is safe to cancel.
     pub(super) async fn keep_sending(&mut self) -> Stopped {
+        mutant!(self.context.config.mutants, ApplyWaitsForWalQueue, when self.has_backlog() => return std::future::pending().await);
         let sender = self.sender();
         while self.has_backlog() {
             let Ok(permit) = sender.reserve().await else { return Stopped };

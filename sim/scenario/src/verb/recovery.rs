@@ -212,6 +212,36 @@ words! {
         AbsentReader = "absent-reader",
         /// A watcher gets more events than the member may cache.
         LargeEvents = "large-events",
+        /// Writes arrive faster than a slow disk empties a short WAL queue.
+        FullWalQueue = "full-wal-queue",
+        /// One member loses its disk and another its last write, so no leader is elected.
+        LeaderlessReplacement = "leaderless-replacement",
+        /// No request arrives for longer than any timeout of the leader.
+        IdleCluster = "idle-cluster",
+        /// A forwarded write is lost, and the leader is later isolated.
+        IsolatedLeader = "isolated-leader",
+        /// A new member has one silent peer, and one that responds late.
+        SlowWitness = "slow-witness",
+        /// A member without a leader is restarted repeatedly.
+        RepeatedStarts = "repeated-starts",
+        /// A server resets calls, limits their headers, and sends pings without reading.
+        ForeignServer = "foreign-server",
+        /// The leader fails while the WAL of a follower is full.
+        FullVoter = "full-voter",
+        /// Nothing is committed while a disk is full.
+        StalledCommits = "stalled-commits",
+        /// Segments consist mostly of padding.
+        TinyValues = "tiny-values",
+        /// The membership is changed through a member whose disk is slow.
+        SlowMemberList = "slow-member-list",
+        /// A client leaves lists of roles unread, and sends a large watch request.
+        UnreadLists = "unread-lists",
+        /// An old WAL segment is deleted, and the newest one is rolled back.
+        LostSegment = "lost-segment",
+        /// etcd is killed before it has applied the requests of several users.
+        ImportedUsers = "imported-users",
+        /// First one peer and then both run etcd.
+        IncompleteMigration = "incomplete-migration",
     }
 }
 

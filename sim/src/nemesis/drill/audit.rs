@@ -85,6 +85,17 @@ pub async fn data_audit(side: &SideCluster<'_>) -> Result<(), String> {
         }
     }
 
+    client.hash().await.must_succeed("Hash")?;
+    client.defragment().await.must_succeed("`defrag`")?;
+    cluster.require_metrics(
+        0,
+        &[
+            ("etcd_mvcc_hash_duration_seconds_count", 1),
+            ("etcd_mvcc_hash_rev_duration_seconds_count", 8),
+            ("etcd_disk_backend_defrag_duration_seconds_count", 1),
+        ],
+    )?;
+
     let mut hashes = cluster.state_hashes(0);
     let mut require_current = |request: &str, is_change: bool, header: Option<&ResponseHeader>| {
         require_equal(&format!("the revision of {request}"), header.map_or(0, ResponseHeader::revision), newest)?;

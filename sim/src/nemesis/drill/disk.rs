@@ -15,7 +15,7 @@ use prost::Message;
 use tonic::Code;
 
 use super::cluster::{DrillCluster, PROMPT, key, value};
-use super::{MustSucceed, require_equal, require_rejection, require_warning, require_within, writes};
+use super::{MustSucceed, require_equal, require_rejection, require_warning, require_warnings, require_within, writes};
 use crate::cluster::connection::ROOT;
 use crate::env::disk::SimDisk;
 use crate::nemesis::recover::require;
@@ -88,11 +88,9 @@ pub async fn slow_disk(side: &SideCluster<'_>) -> Result<(), String> {
     cluster.disk(0).set_faults(|faults| (faults.slow_sync, faults.slow_read) = (None, Some(SLOW)));
     let range = pb::RangeRequest { key: key(0).into(), range_end: key(keys).into(), ..Default::default() };
     let size = call("Range", range.encode_to_vec()).await?;
-    require_warning(&[
-        "apply request took too long",
-        &key(0),
-        &key(keys),
-        &format!("range_response_count:{keys} size:{size}"),
+    require_warnings(&[
+        &["apply request took too long", &key(0), &key(keys), &format!("range_response_count:{keys} size:{size}")],
+        &["request stats", "KV/Range", &format!("response count={keys} response size={size} ")],
     ])?;
     cluster.require_metrics(0, &[(SLOW_APPLIES, 1)])
 }
@@ -273,4 +271,22 @@ pub async fn concurrent_writes(side: &SideCluster<'_>) -> Result<(), String> {
     };
     try_join_all((0..count).map(put)).await.must_succeed("a put")?;
     require_within(&format!("the time for {count} concurrent puts"), cluster.now() - began, FSYNC..FSYNC * 5 / 2)
+}
+
+/// The driver waits for the WAL queue most of the time. Committed entries must be applied meanwhile, however small their batches are.
+pub async fn full_wal_queue(side: &SideCluster<'_>) -> Result<(), String> {
+    const FSYNC: Duration = Duration::from_millis(100);
+    let flags =
+        |Config { limits, .. }: &mut Config| (limits.log_queue, limits.apply_queue, limits.committed_bytes) = (1, 1, 1);
+    let cluster = &DrillCluster::bootstrap(side, 1, flags).await?;
+    cluster.leader_first().await?;
+    cluster.disk(0).set_faults(|faults| faults.slow_sync = Some(FSYNC..FSYNC * 21 / 20));
+    let (client, per_fsync) = (&cluster.client(0), 4 + side.below("rate", 3) as u32);
+    let put = |number: u32| async move {
+        cluster.sleep(FSYNC * number / per_fsync).await;
+        let began = cluster.now();
+        client.put(key(0), "", None).await.must_succeed("a put")?;
+        require_within("the latency of a put", cluster.now() - began, FSYNC..FSYNC * 8)
+    };
+    try_join_all((0..20 * per_fsync).map(put)).await.map(drop)
 }

@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use evenkeel::etcd_data::DATABASE;
@@ -12,14 +13,17 @@ use evenkeel::etcd_data::source::{Database, EtcdDirectory};
 use evenkeel::etcd_data::wal::FIRST_FILE;
 use evenkeel::offline::Directory;
 use evenkeel::restore::{Options, RestoreError, restore};
+use evenkeel_client::GetOptions;
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_storage::OpenMode;
 use evenkeel_storage::bbolt::{Layout, Writer};
+use pb::InternalRaftRequest as Request;
 use pb::request_op::Request as Op;
 use prost::Message;
 
 use super::cluster::{DrillCluster, key, value};
 use super::{MustSucceed, require_equal, writes};
+use crate::cluster::connection::ROOT;
 use crate::env::disk::SimDisk;
 use crate::nemesis::migrate::files_of;
 use crate::nemesis::recover::require;
@@ -89,8 +93,113 @@ pub async fn imported_log(side: &SideCluster<'_>) -> Result<(), String> {
         .open(START_RECORD, OpenMode::Read)
         .await
         .must_succeed("opening the imported start record")?;
+    let offline = Directory::read(cluster.disk(0).mount()).await?.hash_kv(0, 2).await?;
     cluster.start(0, |_| {}).await?;
-    cluster.require_keys(0, keys + 1).await
+    cluster.require_keys(0, keys + 1).await?;
+    let online = cluster.client(0).hash_kv(0).await.must_succeed("HashKV")?.hash();
+    require_equal("the hash of the imported data before its first start", offline, online)
+}
+
+/// etcd has committed requests of several users without applying them. The import must authorize them by etcd's rules, which differ
+/// from Evenkeel's, and must stop at an entry whose effect it cannot reproduce.
+pub async fn imported_users(side: &SideCluster<'_>) -> Result<(), String> {
+    const PASSWORD: &str = "a long password";
+    let mut cluster = DrillCluster::bootstrap(side, 1, |_| {}).await?;
+    cluster.leader_first().await?;
+    let client = cluster.client(0);
+    for user in [ROOT, "guest"] {
+        client.user_add(user, PASSWORD, None).await.must_succeed("`user add`")?;
+    }
+    client.user_grant_role(ROOT, ROOT).await.must_succeed("`user grant-role`")?;
+    let current = client.auth_status().await.must_succeed("`auth status`")?.auth_revision() + 1;
+    client.auth_enable().await.must_succeed("`auth enable`")?;
+    cluster.stop(0).await;
+    let directory = Directory::read(cluster.disk(0).mount()).await?;
+    let export = Export::of(&directory, known_committed(&directory, None)).await?;
+
+    let by = |user: &str, auth_revision| Request {
+        header: Some(pb::RequestHeader { id: 1, username: user.into(), auth_revision, ..Default::default() }),
+        ..Default::default()
+    };
+    let put = |key: &'static str| Some(pb::PutRequest { key: key.into(), ..Default::default() });
+    let role = |name: &str| Some(pb::AuthRoleAddRequest { name: name.into() });
+    let grant = |id| Some(pb::LeaseGrantRequest { id, ttl: 100 });
+    let requests = [
+        Request { put: put("by root"), ..by(ROOT, current) },
+        Request { put: put("with an outdated token"), ..by(ROOT, 1) },
+        Request { put: put("by a guest"), ..by("guest", current) },
+        Request { put: put("without a user"), ..by("", 0) },
+        // When it applies an entry, etcd checks neither who grants a lease nor who revokes an empty one.
+        Request { lease_grant: grant(1), ..by("", 0) },
+        Request { lease_grant: grant(2), ..by("", 0) },
+        Request { lease_revoke: Some(pb::LeaseRevokeRequest { id: 2 }), ..by("guest", 1) },
+        // It also ignores the age of a token when it checks for the root role.
+        Request { auth_role_add: role("by root"), ..by(ROOT, 1) },
+        Request { auth_role_add: role("by a guest"), ..by("guest", current + 1) },
+    ];
+    let plain = pb::AuthUserAddRequest { name: "old".into(), password: PASSWORD.into(), ..Default::default() };
+    let unsupported = [Request { auth_user_add: Some(plain.into()), ..by(ROOT, current) }];
+    require_failure(
+        "the import of an entry of etcd 3.4",
+        import_with(side, &export, &unsupported).await,
+        "plain text",
+    )?;
+    cluster.disk(0).replace_with(&import_with(side, &export, &requests).await?);
+
+    cluster.start(0, |_| {}).await?;
+    let root = cluster.client_with(0, |options| options.with_user(ROOT, PASSWORD));
+    let read = cluster.retry("a read", || root.get("", Some(GetOptions::new().with_all_keys()))).await?;
+    let keys = Vec::from_iter(read.kvs().iter().map(|kv| kv.key().escape_ascii().to_string()));
+    require_equal("the imported keys", keys, vec!["by root".to_owned()])?;
+    let leases = root.leases().await.must_succeed("`lease list`")?;
+    require_equal("the imported leases", Vec::from_iter(leases.leases().iter().map(|lease| lease.id())), vec![1])?;
+    require_equal(
+        "the imported roles",
+        root.role_list().await.must_succeed("`role list`")?.roles(),
+        &["by root".to_owned()],
+    )
+}
+
+/// Imports the files of a single member whose WAL has further committed requests.
+async fn import_with(side: &SideCluster<'_>, export: &Export, requests: &[Request]) -> Result<SimDisk, String> {
+    let (mut files, mut wal, mut state) = (files_of(export).await?, export.wal_head(), export.hard_state);
+    export.entries.iter().for_each(|entry| wal.push(Record::ENTRY, entry));
+    for request in requests {
+        state.commit += 1;
+        let data = request.encode_to_vec().into();
+        wal.push(Record::ENTRY, &Entry { kind: Entry::NORMAL, term: state.term, index: state.commit, data });
+    }
+    wal.push(Record::STATE, &state);
+    files.insert(format!("wal/{FIRST_FILE}"), wal.finish());
+    let (mut config, disk) = (side.config(MACHINES[0]), empty_disk(side));
+    config.initial_cluster.truncate(1);
+    import(&config, &EtcdDirectory::read(&config, &files, 0)?, &disk.mount(), false)
+        .await
+        .must_succeed("the import")?;
+    Ok(disk)
+}
+
+/// A member names the peers that still run etcd and says which side can serve, until their requests stop.
+pub async fn incomplete_migration(side: &SideCluster<'_>) -> Result<(), String> {
+    const EXPIRY: Duration = Duration::from_secs(3);
+    let mut cluster = DrillCluster::bootstrap(side, 3, |_| {}).await?;
+    let [leader, first, second] = cluster.leader_first().await?;
+    let status = cluster.client(leader).status().await.must_succeed("`endpoint status`")?;
+    let id = status.header().map_or(0, |header| header.cluster_id());
+    for (cluster_id, member) in [(id ^ 1, cluster.id(first).0), (id, 1), (id, cluster.id(leader).0)] {
+        cluster.etcd_peers(leader).note(cluster_id, member);
+    }
+    require_equal("the notice after requests of strangers", cluster.etcd_peers(leader).notice(), None)?;
+    for (member, verdict) in [(first, "The members that run etcd have no quorum"), (second, "etcd has the quorum")] {
+        cluster.power_off(member);
+        cluster.etcd_peers(leader).note(id, cluster.id(member).0);
+        let (notice, name) = (cluster.etcd_peers(leader).notice().unwrap_or_default(), cluster.id(member).to_string());
+        require(notice.contains(&name) && notice.contains(verdict), || {
+            format!("the notice must name {name} and say {verdict:?}, but it is {notice:?}")
+        })?;
+        cluster.sleep(EXPIRY * 2 / 3).await;
+    }
+    require_equal("the members that run etcd", cluster.etcd_peers(leader).current(), vec![cluster.id(second).0])
 }
 
 /// Members that are restored from different backups get different cluster IDs, even at the same revision. A file that is corrupt,

@@ -212,5 +212,12 @@ pub async fn inherited_leases(side: &SideCluster<'_>) -> Result<(), String> {
     let mut remaining = Vec::from_iter(remaining.must_succeed("`timetolive`")?.iter().map(|it| it.ttl()));
     remaining.sort_unstable();
     require_within("the shortest TTL under a new leader", remaining[0], TTL - 8..=TTL - 2)?;
-    require_within("the TTL after a second's worth of leases", remaining[PER_SECOND as usize], remaining[0] + 1..)
+    require_within("the TTL after a second's worth of leases", remaining[PER_SECOND as usize], remaining[0] + 1..)?;
+
+    // The leader also writes new checkpoints at that version.
+    let lease = client.lease_grant(TTL / 2, None).await.must_succeed("`lease grant`")?.id();
+    cluster.sleep(5 * SECOND).await;
+    cluster.transfer(second, first).await?;
+    let remaining = client.lease_time_to_live(lease, None).await.must_succeed("`timetolive`")?.ttl();
+    require_within("the TTL of a lease that was granted after the downgrade", remaining, TTL / 2 - 6..TTL / 2)
 }

@@ -2,18 +2,19 @@
 
 use std::time::Duration;
 
-use evenkeel::config::Config;
+use evenkeel::config::{ClusterState, Config};
 use evenkeel::offline::Directory;
 use evenkeel::offline::check::Verdict;
 use evenkeel_storage::wal::{Dump, Dumped, END_FILE};
 use tracing::Level;
 
-use super::cluster::{DrillCluster, key, value};
+use super::cluster::{DrillCluster, PROMPT, key, value};
 use super::{
     MustSucceed, require_equal, require_logged, require_no_warning, require_warning, require_warnings, writes,
 };
 use crate::cluster::simulated::observer::segment_file;
 use crate::env::disk::SimDisk;
+use crate::env::net::Kinds;
 use crate::nemesis::recover::{check, require};
 use crate::nemesis::side_cluster::{QUICK_DISK, SideCluster};
 
@@ -117,6 +118,40 @@ pub async fn last_copy(side: &SideCluster<'_>) -> Result<(), String> {
         cluster.require_keys(lagging, keys).await?;
     }
     Ok(())
+}
+
+/// A member that may have lost its last write waits for a voter whose disk is gone. The replacement of that voter must end the wait,
+/// although no leader can correct its outdated `--initial-cluster`.
+pub async fn leaderless_replacement(side: &SideCluster<'_>) -> Result<(), String> {
+    let mut cluster = DrillCluster::bootstrap(side, 3, never_rejoins).await?;
+    let ([lost, torn, lagging], keys) = (cluster.leader_first().await?, writes(side));
+    cluster.write(lagging, 0..keys).await?;
+    cluster.power_off(lagging);
+    cluster.sleep(PROMPT).await;
+    let end_file = cluster
+        .disk(torn)
+        .peek(END_FILE, 0, cluster.disk(torn).used_len(END_FILE) as usize)
+        .ok_or("the end file is missing")?;
+    // The leader gets no acknowledgment, so it never commits this write.
+    let cut = cluster.cut(Kinds::ALL, |_, to| to == lost);
+    cluster.require_waiting("a put", PROMPT / 20, cluster.client(lost).put(key(keys), value(keys), None)).await?;
+    cluster.power_off(torn);
+    cluster.power_off(lost);
+    cluster.heal(cut);
+    cluster.disk(lost).wipe();
+    // A write that the end file does not cover looks torn instead of corrupt.
+    cluster.corrupt(torn, &value(keys))?;
+    cluster.disk(torn).restore_bytes(END_FILE, 0, &end_file);
+    cluster.start(torn, |_| {}).await?;
+    cluster.start(lagging, |_| {}).await?;
+    cluster.sleep(Duration::from_secs(4)).await;
+    cluster.require_metrics(lagging, &[("etcd_server_has_leader", 0)])?;
+    let replaces = |config: &mut Config| {
+        (config.replace, config.initial_cluster_state) = (true, ClusterState::Existing);
+        config.initial_cluster.remove(torn);
+    };
+    cluster.start(lost, replaces).await?;
+    cluster.require_keys(lost, keys).await
 }
 
 /// Reads the WAL as `evenkeel util wal dump` does.
@@ -277,4 +312,34 @@ pub async fn corrupt_header(side: &SideCluster<'_>) -> Result<(), String> {
     directory.accept_loss(false).await.must_succeed("`accept-loss`")?;
     cluster.start(0, |_| {}).await?;
     cluster.require_keys(0, keys + 1).await
+}
+
+/// The checkpoint refers to values that the WAL no longer has, because an old segment is missing or the newest one was rolled back.
+pub async fn lost_segment(side: &SideCluster<'_>) -> Result<(), String> {
+    let flags = |config: &mut Config| (config.wal_segment_bytes, config.snapshot_count) = (16 << 10, 5);
+    let (mut cluster, keys) = (DrillCluster::bootstrap(side, 1, flags).await?, 70 + writes(side));
+    cluster.write(0, 0..keys).await?;
+    cluster.stop(0).await;
+    let (oldest, _) = cluster.copies(0, &value(0)).pop().ok_or("an acknowledged value is not on the disk")?;
+    cluster.disk(0).move_file(&oldest, "deleted-segment");
+    let (_, report) = check(cluster.disk(0)).await?;
+    require(report.problems.iter().any(|problem| problem.contains("segment")), || {
+        format!("`check` must say that {oldest} is missing, but it reports {report:?}")
+    })?;
+    cluster.require_refusal(0, |_| {}, "segment").await?;
+    cluster.disk(0).move_file("deleted-segment", &oldest);
+
+    // In a new cluster with larger segments, all writes go to the segment that is rolled back.
+    let large = |config: &mut Config| config.wal_segment_bytes = 128 << 10;
+    cluster.disk(0).wipe();
+    cluster.start(0, large).await?;
+    cluster.write(0, 0..1).await?;
+    let before = cluster.disk(0).fork("copy", QUICK_DISK);
+    cluster.write(0, 1..20).await?;
+    cluster.sleep(PROMPT).await;
+    cluster.stop(0).await;
+    for (file, len) in before.files().into_iter().filter(|(file, _)| file.ends_with(".seg") || file == END_FILE) {
+        cluster.disk(0).restore_bytes(&file, 0, &before.peek(&file, 0, len as usize).unwrap_or_default());
+    }
+    cluster.require_refusal(0, large, "values that were written later").await
 }

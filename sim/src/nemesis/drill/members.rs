@@ -6,7 +6,9 @@ use std::time::Duration;
 use evenkeel::config::Config;
 use evenkeel::env::MessageKind;
 use evenkeel::error::RequestError::*;
+use evenkeel_client::raw::Call;
 use evenkeel_client::{AlarmAction, AlarmType, Client, DowngradeAction, Error, GetOptions, Member, MemberAddOptions};
+use evenkeel_proto::etcdserverpb as pb;
 use tracing::Level;
 
 use super::cluster::{DrillCluster, PROMPT, key, value};
@@ -253,6 +255,30 @@ pub async fn shrinking_cluster(side: &SideCluster<'_>) -> Result<(), String> {
         .await
 }
 
+/// A member whose disk is slow responds to a membership change only once its own list shows that change.
+pub async fn slow_member_list(side: &SideCluster<'_>) -> Result<(), String> {
+    let cluster = DrillCluster::bootstrap(side, 3, connects_at_once).await?;
+    let [_, slow, _] = cluster.leader_first().await?;
+    cluster.disk(slow).set_faults(|faults| faults.slow_sync = Some(PROMPT..2 * PROMPT));
+    let (client, call) = (cluster.client(slow), Call::read("/etcdserverpb.Cluster/MemberList"));
+    let require_listed = async |count| {
+        let list = client
+            .channel()
+            .unary::<pb::MemberListResponse>(&call, &pb::MemberListRequest { linearizable: false })
+            .await;
+        require_equal(
+            "the length of a serializable member list",
+            list.must_succeed("`member list`")?.members.len(),
+            count,
+        )
+    };
+    let added = client.member_add([SPARE_URL], Some(MemberAddOptions::new().with_is_learner())).await;
+    let id = added.must_succeed("`member add`")?.member().ok_or("`member add` returns no member")?.id();
+    require_listed(4).await?;
+    client.member_remove(id).await.must_succeed("`member remove`")?;
+    require_listed(3).await
+}
+
 /// An isolated leader accepts a `member add` that the next leader discards. The former leader must forget that member.
 pub async fn discarded_addition(side: &SideCluster<'_>) -> Result<(), String> {
     let cluster = DrillCluster::bootstrap(side, 3, connects_at_once).await?;
@@ -295,6 +321,8 @@ pub async fn canceled_downgrade(side: &SideCluster<'_>) -> Result<(), String> {
     for (target, expected) in mistakes {
         require_rejection(&format!("a downgrade to {target}"), client.downgrade(Enable, target).await, expected)?;
     }
+    client.downgrade(Cancel, "").await.must_succeed("`downgrade cancel` without a downgrade")?;
+    require_warning(&["failed to cancel downgrade"])?;
     for (action, version) in [(Validate, "3.7"), (Enable, "3.6"), (Cancel, "3.7")] {
         client.downgrade(action, "3.6").await.must_succeed(&format!("the downgrade action {action:?}"))?;
         let is_stored = || async {
@@ -326,7 +354,7 @@ pub async fn slow_snapshot(side: &SideCluster<'_>) -> Result<(), String> {
     let rate = 40_000 + side.below("rate", 40_000);
     let flags = |config: &mut Config| {
         (config.snapshot_count, config.snapshot_catchup_entries) = (5, 0);
-        (config.snapshot_transfer_rate, config.snapshot_piece_bytes) = (rate, 4_096);
+        config.snapshot_transfer_rate = rate;
         config.limits.following_patience = Duration::from_secs(1);
     };
     let mut cluster = DrillCluster::bootstrap(side, 3, flags).await?;
@@ -341,8 +369,11 @@ pub async fn slow_snapshot(side: &SideCluster<'_>) -> Result<(), String> {
     cluster.sleep(Duration::from_secs(2)).await;
     cluster.start(lagging, |_| {}).await?;
     cluster.power_off(failed);
-    let began = cluster.now();
+    let messages = || side.net.counters().of(MessageKind::Snapshot).sent;
+    let (began, before) = (cluster.now(), messages());
     client.put("key", "", None).await.must_succeed("a put that waits for the snapshot")?;
+    // The leader sends about four chunks per second, however low the rate is, and each chunk is acknowledged.
+    require_within("the number of the snapshot's messages", messages() - before, 6 * SECONDS..)?;
     require_within(
         "the duration of the snapshot in seconds",
         (cluster.now() - began).as_secs(),

@@ -13,7 +13,7 @@ use super::cluster::{DrillCluster, key};
 use super::slow_client::{REACTION, SlowClient, get, watch};
 use super::{MustSucceed, require_equal, require_within};
 use crate::nemesis::misbehave::all_keys;
-use crate::nemesis::misbehave::frames::{grpc_message, number};
+use crate::nemesis::misbehave::frames::{CLOSED, END_STREAM, data, grpc_message, number};
 use crate::nemesis::side_cluster::SideCluster;
 
 /// A connection has shrunk its buffers after this time.
@@ -248,4 +248,30 @@ pub async fn large_events(side: &SideCluster<'_>) -> Result<(), String> {
     }
     let used = cluster.metric(0, "evenkeel_memory_bytes{part=\"events\"")?;
     require_within("the memory of recent events", used, CACHE_BYTES - 3 * size..CACHE_BYTES + size)
+}
+
+/// The budget counts the unread responses of administrative calls too. A stream may send at most 2 MiB ahead of its handler.
+pub async fn unread_lists(side: &SideCluster<'_>) -> Result<(), String> {
+    const ROLES: u64 = 10;
+    const CALLS: u64 = 4;
+    /// The initial window of a stream, and its largest one.
+    const WINDOWS: (u64, u64) = (64 << 10, 2 << 20);
+    let cluster = DrillCluster::bootstrap(side, 1, |_| {}).await?;
+    let (client, size) = (cluster.client(0), 4_000 + side.below("size", 1_000));
+    cluster.leader_first().await?;
+    for number in 0..ROLES {
+        client.role_add(key(number) + &".".repeat(size as usize)).await.must_succeed("`role add`")?;
+    }
+    let (before, mut reader) = (used_after(&cluster, IDLE).await, SlowClient::connect(&cluster, 0).await?);
+    for _ in 0..CALLS {
+        let stream = reader.call("Auth/RoleList", &pb::AuthRoleListRequest {}).await?;
+        reader.peer.send([data(stream, END_STREAM, &[])]).await.ok_or(CLOSED)?;
+    }
+    let held = before + CALLS * ROLES * size..CALLS * (ROLES * size + CALL_BYTES) + IDLE_BYTES;
+    require_within("the memory of unread lists of roles", used_after(&cluster, REACTION).await, held)?;
+
+    let (mut watcher, request) = (SlowClient::connect(&cluster, 0).await?, watch(&".".repeat((ROLES * size) as usize)));
+    watcher.call("Watch/Watch", &request).await?;
+    let window = WINDOWS.0 + watcher.read().await?[0].window - request.encoded_len() as u64 - 5;
+    require_within("the window of a stream after a large request", window, WINDOWS.1 - WINDOWS.0..=WINDOWS.1)
 }

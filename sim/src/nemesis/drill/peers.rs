@@ -14,7 +14,7 @@ use evenkeel_raft::{Entry, Index, NodeId, Payload, Term};
 use tracing::Level;
 
 use super::cluster::{DrillCluster, PROMPT, ScriptedPeer};
-use super::{require_equal, require_logged, require_within};
+use super::{MustSucceed, require_equal, require_logged, require_within};
 use crate::nemesis::recover::require;
 use crate::nemesis::side_cluster::SideCluster;
 
@@ -225,6 +225,7 @@ pub async fn unknown_peer(side: &SideCluster<'_>) -> Result<(), String> {
     const ELECTION: Duration = Duration::from_secs(1);
     let mut cluster = DrillCluster::bootstrap(side, 3, |config| config.heartbeat_interval = ELECTION / 20).await?;
     let [leader, follower, replaced] = cluster.leader_first().await?;
+    cluster.client(follower).role_add("role").await.must_succeed("`role add`")?;
     let (mut silent, began) = (cluster.replace_with_script(replaced, cluster.id(replaced), follower)?, cluster.now());
     let mut probes = 0;
     while cluster.now() < began + 4 * ELECTION {
@@ -250,6 +251,9 @@ pub async fn unknown_peer(side: &SideCluster<'_>) -> Result<(), String> {
     }
     for (role, member) in [("leader", leader), ("follower", follower)] {
         let response = cluster.promptly("a peer's query", peer.query(&cluster.peer_urls(member)[0])).await?;
+        // A build that cannot store roles reads only the first version, which must keep it from joining.
+        let versions = (&*response.cluster_version, &*response.true_cluster_version);
+        require_equal("the versions that a joining member sees", versions, ("99.2.0", "3.7.0"))?;
         require_equal(
             &format!("whether the {role} says that a peer was never added"),
             response.unknown,

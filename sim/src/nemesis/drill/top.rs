@@ -117,6 +117,9 @@ pub async fn counts_exactly(side: &SideCluster<'_>, cluster: &DrillCluster<'_>) 
     require_equal("the operations by prefix in `top`", &numbers(&report.prefixes, operations), &by_prefix)?;
     require_equal("the watchers in `top`", &numbers(&report.prefixes, |row| [row.watchers]), &model.watchers)?;
     require_within("the number of clients in `top`", numbers(&report.clients, operations).len(), 1..=1)?;
+    // A sample also ends if its client goes away.
+    cluster.require_waiting("`top`", PROMPT, sample(&client, INTERVAL)).await?;
+    cluster.sleep(PROMPT).await;
     require_equal("the number of samples in progress", cluster.resource(0, "top_samples"), 0)?;
 
     let writes = by_prefix.values().map(|[_, writes, _]| writes).sum();

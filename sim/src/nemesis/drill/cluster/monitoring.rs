@@ -5,6 +5,7 @@ use std::time::Duration;
 use evenkeel::metrics::Metrics;
 use evenkeel::metrics::facts::Facts;
 use evenkeel::service::Inspector;
+use evenkeel::service::etcd_peers::EtcdPeers;
 use evenkeel::service::inspect::Inspect;
 use evenkeel_raft::Role;
 
@@ -50,6 +51,11 @@ impl DrillCluster<'_> {
         let mut state = self.inspector(member).shared().state().clone();
         state.store.note_applied(u64::MAX, u64::MAX);
         (state.hash(), state.content_hash())
+    }
+
+    /// Returns the record that the member's peer port updates for each request of etcd's peer protocol.
+    pub fn etcd_peers(&self, member: usize) -> &EtcdPeers {
+        self.inspector(member).etcd_peers().expect("a member keeps this record")
     }
 
     pub fn facts(&self, member: usize) -> Facts {

@@ -2,13 +2,15 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use evenkeel::cluster::bootstrap::initial_members;
-use evenkeel::cluster::query;
 use evenkeel::env::{Ids, Inbound, Network, Peer, queue};
 use evenkeel::peers::message::{self, Content};
 use evenkeel_proto::peer::{Query, QueryAnswer};
 use evenkeel_raft::NodeId;
 use evenkeel_raft::message::Message;
+use prost::Message as _;
+use tokio::sync::oneshot;
 
 use super::DrillCluster;
 use crate::nemesis::drill::MustSucceed;
@@ -59,9 +61,35 @@ impl ScriptedPeer {
         }
     }
 
+    /// Collects the queries that arrive until `end`, and discards all other messages.
+    pub async fn queries_until(&mut self, end: impl Future<Output = ()>) -> Vec<PendingQuery> {
+        let (mut end, mut queries) = (std::pin::pin!(end), Vec::new());
+        loop {
+            tokio::select! {
+                biased;
+                () = &mut end => return queries,
+                Some(inbound) = self.inbox.recv() => if let Inbound::Query { reply, .. } = inbound {
+                    queries.push(PendingQuery(reply));
+                },
+            }
+        }
+    }
+
     /// Asks the member at `url` what it knows about this peer.
     pub async fn query(&self, url: &str) -> Result<QueryAnswer, String> {
         let query = Query { cluster_id: self.ids.cluster, from: self.ids.member, question: None };
-        query::ask(&*self.network, url, &query).await
+        let response = self.network.query(url.to_owned(), query.encode_to_vec().into()).await?;
+        let response = QueryAnswer::decode(response).must_succeed("decoding the response to a query")?;
+        if response.error.is_empty() { Ok(response) } else { Err(response.error) }
+    }
+}
+
+/// A query that a scripted peer has received.
+pub struct PendingQuery(oneshot::Sender<Bytes>);
+
+impl PendingQuery {
+    pub fn respond(self, response: &QueryAnswer) {
+        // The caller may have timed out.
+        _ = self.0.send(response.encode_to_vec().into());
     }
 }
