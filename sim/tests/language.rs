@@ -590,6 +590,19 @@ expect = [{{ id = "it", at_end = "acks(w) in 0s..{begins}s == 0 && acks(w) in {b
 }
 
 #[test]
+fn a_fault_of_clients_that_ends_before_their_start_is_untested() {
+    for fault in ["do = 'pause_clients', client = 'w'", "do = 'cut_clients', node = 'all'"] {
+        for (length, is_untested) in [("1s", true), ("3s", false)] {
+            let scenario = format!(
+                "run.for = '8s'\nclient = [{{ id = 'w', start = '4s' }}]\nstep = [{{ at = '2s', {fault}, for = '{length}' }}]"
+            );
+            let (_, text) = played(&scenario, &["--seeds", "2"]);
+            assert_eq!(text.contains("it ended before the `start` of its clients"), is_untested, "{fault}: {text}");
+        }
+    }
+}
+
+#[test]
 fn a_run_or_a_period_that_ends_before_the_start_of_its_clients_is_untested() {
     let cut = "client = [{ id = 'w', start = '5s' }]\n\
                step = [{ id = 'cable', at = '2s', do = 'cut', link = 'all <-> all', for = '2s' }]";
@@ -617,5 +630,78 @@ expect = [
     { id = "slow", at_end = "acks(w) in 10s..20s >= 6 && acks(w) in 10s..20s <= 14" },
 ]
 "#,
+    );
+}
+
+#[test]
+fn a_short_fault_does_not_end_a_longer_one_of_the_same_kind() {
+    for (long, short, claim) in [
+        ("do = 'pause', node = 'all'", "do = 'pause', node = 'all'", "acks(w) in 5s..7s == 0"),
+        ("do = 'pause_clients', client = 'w'", "do = 'pause_clients', client = 'w'", "acks(w) in 5s..7s == 0"),
+        (
+            "do = 'disk', node = 'all', fsync = '200ms'",
+            "do = 'disk', node = 'all', read = '1ms'",
+            "latency(w, max) in 6s..8s > 200ms",
+        ),
+        // Members whose clocks stand still do not notice that they have lost their leader.
+        (
+            "do = 'clock', node = 'all', drift = -0.999 }, { at = '4500ms', for = '3s', do = 'cut', link = 'leader <-> others'",
+            "do = 'clock', node = 'all', drift = 0.01",
+            "count(elected) in 4s..8s == 0",
+        ),
+    ] {
+        holds(&format!(
+            "run.for = '11s'\nclient = [{{ id = 'w' }}]\n\
+             step = [{{ at = '2s', for = '6s', {long} }}, {{ at = '3s', for = '1s', {short} }}]\n\
+             expect = [{{ id = 'it', at_end = '{claim}' }}, {{ id = 'ends', at_end = 'acks(w) in 9s..11s > 0' }}]"
+        ));
+    }
+}
+
+/// Returns a scenario in which the client group `u` logs in as alice.
+fn with_user(keys: &str, steps: &str, expect: &str) -> String {
+    format!(
+        "client = [{{ id = 'u', user = 'alice', {keys} }}]\n\
+         step = [{{ at = '1s', do = 'users' }}, {{ at = '6s', do = 'quiesce' }}, {steps}]\n\
+         expect = [{{ id = 'it', {expect} }}]"
+    )
+}
+
+#[test]
+fn leases_do_not_show_that_a_user_may_write_or_lock() {
+    for mix in ["{ put = 1, get = 1, lease = 1 }", "{ lock = 1 }"] {
+        for (permissions, claim) in [("read", "at_end = '!served(u)'"), ("readwrite", "at_end = 'served(u)'")] {
+            holds(&with_user(&format!("balanced = true, mix = {mix}, permissions = '{permissions}'"), "", claim));
+        }
+    }
+}
+
+#[test]
+fn a_user_has_the_permissions_that_the_scenario_states() {
+    let shared = "permissions = 'read' }, { id = 'v', user = 'alice', permissions = 'write'";
+    holds(&with_user(shared, "", "at_end = 'served(u) && served(v)'"));
+    holds(&with_user("rate = 10", "", "never = 'denied'"));
+    let revocation = "{ at = '4s', do = 'permit', user = 'alice', permissions = [] }";
+    holds(&with_user("permissions = 'readwrite' }, { id = 'root'", revocation, "at_end = 'acks(u) in 5s..9s == 0'"));
+}
+
+#[test]
+fn a_skipped_restore_and_claims_that_cannot_fail_are_untested() {
+    for (keys, why) in [
+        ("step = [{ at = '3s', do = 'restore', age = '3s' }, { at = '4s', do = 'quiesce' }]", "it was skipped"),
+        ("expect = [{ id = 'it', at_end = 'writes(r) <= 3' }]", "no write in their mix"),
+        ("expect = [{ id = 'it', never = 'rolled_back' }]", "no step restored the cluster"),
+    ] {
+        let scenario = format!("client = [{{ id = 'w' }}, {{ id = 'r', mix = {{ get = 1 }} }}]\n{keys}");
+        let (code, text) = played(&scenario, &["--seeds", "2", "--strict"]);
+        assert!(code == 1 && text.contains(why), "{keys}: {text}");
+    }
+}
+
+#[test]
+fn the_revision_does_not_fall_in_a_restore_that_bumps_it() {
+    holds(
+        "client = [{ id = 'w' }]\nstep = [{ at = '3s', do = 'restore', age = '1s', bump_revision = 1000 }]\n\
+         expect = [{ id = 'it', always = 'monotone(revision(n1))' }]",
     );
 }

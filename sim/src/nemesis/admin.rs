@@ -28,6 +28,8 @@ use crate::cluster::connection::Connection;
 use crate::cluster::{ActiveCluster, Cluster, Host};
 use crate::observe::names::release;
 
+/// Why a step was skipped that had to wait for another operation.
+pub(crate) const TOO_LATE: &str = "all faults had ended before it was its turn";
 /// The timeout of one request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
 /// The delay between two attempts.
@@ -239,7 +241,7 @@ impl Nemesis {
     pub(super) async fn turn(&self, id: &str) -> Option<MutexGuard<'_, ()>> {
         let turn = self.operator.lock().await;
         if self.is_quiesced() {
-            self.ended(id, Some("all faults had ended before it was its turn"));
+            self.ended(id, Some(TOO_LATE));
             return None;
         }
         Some(turn)

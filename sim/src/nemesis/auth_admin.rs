@@ -80,10 +80,10 @@ impl Nemesis {
 
     pub(crate) async fn users(self: &Arc<Self>, step: &verb::Users, id: &str) {
         let outcome = async {
-            self.run_log.lock().stats.enables_authentication();
+            self.run_log.lock().stats.begin_user_setup();
             self.set_up(id).await?;
             let now = self.run_log.now();
-            self.run_log.lock().stats.enabled_authentication(now);
+            self.run_log.lock().stats.finish_user_setup(now);
             let end = now + step.hold.unwrap_or_default().to_std();
             while self.run_log.now() < end && !self.is_quiesced() {
                 self.change_users(id).await?;

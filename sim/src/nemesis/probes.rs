@@ -10,9 +10,16 @@ use evenkeel_scenario::client::{Client, Mix, Operation};
 use evenkeel_scenario::{EvalError, Event, EventFilter, Nanos, Occurrence, ProbeCall, Probes, Selector, Value, Window};
 
 use crate::cluster::{ActiveCluster, ActiveMachine, Cluster, Host};
-use crate::observe::run_log::{GOES_ON, MISSED, RunLog};
+use crate::observe::run_log::{GOES_ON, GROUP, MISSED, RunLog};
 use crate::observe::stats::Group;
 use crate::workload::client::Bound;
+use crate::workload::users::Users;
+
+/// The operations that can change a key.
+const WRITING: &[Operation] = {
+    use Operation::*;
+    &[Put, Txn, TxnCas, TxnAny, Delete, DeleteRange, Lease, LeaseAny, Lock, Election]
+};
 
 /// Supplies the probe values and the events of a run to expressions.
 #[derive(Clone)]
@@ -27,6 +34,8 @@ pub struct RunProbes {
     pub groups: Arc<Vec<String>>,
     /// The client groups, in order.
     pub clients: Arc<Vec<Client>>,
+    /// The users of those groups.
+    pub(crate) users: Arc<Users>,
     /// Whether one successful operation is enough for `served` in a group that has a user.
     pub tolerates_denials: bool,
 }
@@ -40,6 +49,29 @@ impl RunProbes {
         } else {
             Cow::Borrowed(self)
         }
+    }
+
+    /// Returns whether the client group `id`, or else every group, is still waiting for its `start` at this time.
+    pub fn waits_for_start(&self, id: Option<&str>, at: Nanos) -> bool {
+        // A workload also begins when all faults end.
+        let has_faults = self.run_log.lock().healed().is_none_or(|healed| at < Nanos::from(healed));
+        let mut groups = self.clients.iter().filter(|group| id.is_none_or(|id| id == group.id)).peekable();
+        has_faults && groups.peek().is_some() && groups.all(|group| group.knobs.start.is_some_and(|start| at < start))
+    }
+
+    /// Returns the IDs of the client groups that had an event with this name in a period.
+    fn groups_with(&self, event: &str, from: Duration, to: Duration) -> BTreeSet<String> {
+        let inner = self.run_log.lock();
+        let events = inner.happenings.named(event).rev().take_while(|event| from <= event.at.to_std());
+        let group = |event: &Event| match event.fields.get(GROUP) {
+            Some(Value::Text(id)) if event.at.to_std() <= to => Some(id.clone()),
+            _ => None,
+        };
+        events.filter_map(group).collect()
+    }
+
+    fn has_occurred(&self, event: &str) -> bool {
+        !self.events(&EventFilter::named(event), Window::ALL).is_empty()
     }
 
     /// Returns the member of the latest event that matches `filter`.
@@ -182,7 +214,11 @@ impl Probes for RunProbes {
             }),
             "commit" => self.of_members(call, |m| number(m.observer.with(|seen| seen.committed))),
             "applied" => self.of_members(call, |m| number(m.observer.with(|seen| seen.applied))),
-            "revision" => self.of_members(call, |m| number(m.observer.with(|seen| seen.revision))),
+            "revision" => self.of_members(call, |m| match m.observer.with(|seen| seen.revision) {
+                // A restored member has not loaded its data yet.
+                0 if self.has_occurred("rolled_back") => Value::Missing,
+                revision => number(revision),
+            }),
             "log_entries" => self.of_members(call, |m| number(m.observer.with(|seen| seen.log_entries))),
             "log_bytes" => self.of_members(call, |m| number(m.observer.with(|seen| seen.log_bytes))),
             "metrics.problems" => {
@@ -205,12 +241,22 @@ impl Probes for RunProbes {
             "restarts" => number(self.restarts(window)),
             "progress" => self.of_clients(call, |group| Value::Bool(!group.acks(from, to).is_empty())),
             "served" => {
-                let authenticated = self.run_log.lock().stats.authenticated_from(from, to, now);
+                let authenticated = self.run_log.lock().stats.authenticated_from(to, now);
+                let (denied, holders) = (
+                    self.groups_with("denied", from, to),
+                    self.groups_with("lock_acquired", from.max(authenticated), to),
+                );
                 self.of_clients_by_index(call, |index, group| {
-                    Value::Bool(match self.clients[index].knobs.user {
+                    let Client { id, knobs, .. } = &self.clients[index];
+                    Value::Bool(match &knobs.user {
                         None => group.is_served(from, to),
-                        Some(_) if self.tolerates_denials => group.is_partly_served(from, to),
-                        Some(_) => group.is_served(authenticated, to),
+                        Some(user) if self.tolerates_denials => {
+                            group.is_partly_served(from, to)
+                                || denied.contains(id) && self.users.has_no_permission(&user.0)
+                        }
+                        // The session of a lock needs no permission, so its requests succeed even if every lock is denied.
+                        Some(_) if knobs.mix.includes(Mix::LOCKING) && !holders.contains(id) => false,
+                        Some(_) => group.is_served_since(authenticated, from, to),
                     })
                 })
             }
@@ -280,12 +326,12 @@ impl Probes for RunProbes {
             return Some("no watch of these clients was ever created");
         }
         let (wanted, end) = (call.client()?, call.window.map_or(Nanos::MAX, |window| window.to).min(self.now()));
-        // A workload also begins when all faults end.
-        let has_faults = self.run_log.lock().healed().is_none_or(|healed| end < Nanos::from(healed));
         let mut groups = self.clients.iter().filter(|group| wanted.is_none_or(|wanted| wanted == group.id)).peekable();
-        let is_early =
-            groups.peek().is_some() && groups.all(|group| group.knobs.start.is_some_and(|start| end < start));
-        (has_faults && is_early).then_some("the period ends before the `start` of these clients")
+        let only_reads = |group: &Client| group.knobs.ops.0.is_empty() && !group.knobs.mix.includes(WRITING);
+        if call.name == "writes" && groups.peek().is_some() && groups.all(only_reads) {
+            return Some("these clients have no write in their mix");
+        }
+        self.waits_for_start(wanted, end).then_some("the period ends before the `start` of these clients")
     }
 
     fn why_impossible(&self, event: &str) -> Option<&'static str> {
@@ -301,6 +347,9 @@ impl Probes for RunProbes {
             }
             "watch_resumed" | "watch_compacted" | "watch_cancelled" | "watch_fragment" => {
                 (sends(&[Operation::Watch]), "no client group has `watch` in its mix")
+            }
+            "rolled_back" => {
+                (self.has_occurred("restore") || self.has_occurred("disk"), "no step restored the cluster")
             }
             _ => return None,
         };

@@ -30,6 +30,8 @@ use crate::record::trace::{Field, Value};
 
 /// The property of a step's event that says that the step affected no member.
 pub const MISSED: &str = "missed";
+/// The property of a client's event that holds the ID of its group.
+pub(crate) const GROUP: &str = "group";
 /// The property of an event that says that its effect continues. A duration gives the time at which the effect ended,
 /// `true` means that it has no end, and `false` means that it lasts until all faults end.
 pub const GOES_ON: &str = "goes_on";

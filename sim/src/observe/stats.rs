@@ -30,13 +30,15 @@ pub struct Ack {
     pub changed: bool,
     /// Whether the request was serializable, so that one member served it from its local state.
     pub local: bool,
+    /// Whether the request revoked a lease, which needs no permission if the lease has no keys.
+    is_revocation: bool,
 }
 
 impl Ack {
     /// Returns whether this is a response of the kind `asked`, which requires a quorum.
     fn is(&self, asked: QuorumRequest) -> bool {
         match asked {
-            QuorumRequest::Put => self.wrote,
+            QuorumRequest::Put => self.wrote && !self.is_revocation,
             QuorumRequest::Read => self.read && !self.local,
         }
     }
@@ -125,13 +127,23 @@ impl Group {
     /// Returns whether the group got at least one response in the window, including one for each kind of request that
     /// it is certain to send. Also true if the group had finished before the window.
     pub fn is_served(&self, from: Duration, to: Duration) -> bool {
-        self.is_partly_served(from, to) && self.unserved(from, to).is_none()
+        self.is_served_since(Duration::ZERO, from, to)
+    }
+
+    /// Works like [`Group::is_served`], but counts only the requests that were sent at `sent` or later.
+    pub fn is_served_since(&self, sent: Duration, from: Duration, to: Duration) -> bool {
+        let acks = || self.acks(from.max(sent), to).iter().filter(|ack| sent + ack.latency <= ack.at);
+        (self.had_finished(from.max(sent)) || acks().next().is_some())
+            && self.asks.iter().all(|asked| acks().any(|ack| ack.is(*asked)))
     }
 
     /// Returns whether the group got any response in the window, or had finished before it.
     pub fn is_partly_served(&self, from: Duration, to: Duration) -> bool {
-        let ended = self.open == 0 && self.last_request.is_some_and(|last| last < from);
-        ended || !self.acks(from, to).is_empty()
+        self.had_finished(from) || !self.acks(from, to).is_empty()
+    }
+
+    fn had_finished(&self, before: Duration) -> bool {
+        self.open == 0 && self.last_request.is_some_and(|last| last < before)
     }
 
     fn forget(&mut self, count: usize) {
@@ -241,25 +253,25 @@ impl Stats {
     }
 
     /// Records that a step begins to add the users.
-    pub fn enables_authentication(&mut self) {
+    pub fn begin_user_setup(&mut self) {
         if let Authentication::Off = self.authentication {
             self.authentication = Authentication::Enabling;
         }
     }
 
     /// Records that a step has enabled authentication.
-    pub fn enabled_authentication(&mut self, now: Duration) {
+    pub fn finish_user_setup(&mut self, now: Duration) {
         if let Authentication::Enabling = self.authentication {
             self.authentication = Authentication::OnSince(now);
         }
     }
 
-    /// Returns the time from which the responses in a window show what a user may do. Earlier ones needed no permission.
-    pub fn authenticated_from(&self, from: Duration, to: Duration, now: Duration) -> Duration {
+    /// Returns the time from which requests need a permission, as seen by a window that ends at `to`.
+    pub fn authenticated_from(&self, to: Duration, now: Duration) -> Duration {
         match self.authentication {
             Authentication::Enabling if now <= to => now,
-            Authentication::OnSince(since) if since <= to => from.max(since),
-            _ => from,
+            Authentication::OnSince(since) if since <= to => since,
+            _ => Duration::ZERO,
         }
     }
 
@@ -331,8 +343,11 @@ impl Stats {
 
     pub(crate) fn called(&mut self, group: usize, op: OpId, now: Duration, request: &Request) {
         let (read, wrote) = (matches!(request, Request::Range(_)), request.may_write());
-        let local = request.is_serializable();
-        self.open.insert(op, (group, Ack { at: now, latency: Duration::ZERO, read, wrote, changed: wrote, local }));
+        let (local, is_revocation) = (request.is_serializable(), matches!(request, Request::LeaseRevoke { .. }));
+        self.open.insert(
+            op,
+            (group, Ack { at: now, latency: Duration::ZERO, read, wrote, changed: wrote, local, is_revocation }),
+        );
         let figures = &mut self.groups[group];
         figures.open += 1;
         figures.last_request = figures.last_request.map(|last| last.max(now));
@@ -382,6 +397,23 @@ mod tests {
         stats.stopped(second(5));
         assert_eq!(stats.group(0).longest_gap(second(0), second(60)), second(3));
         assert_eq!(stats.group(0).longest_gap(second(4), second(60)), second(1));
+    }
+
+    #[test]
+    fn a_request_that_was_sent_before_authentication_does_not_show_a_permission() {
+        let (mut stats, second) = (Stats::new(1), Duration::from_secs);
+        stats.begin_user_setup();
+        stats.finish_user_setup(second(2));
+        let since = stats.authenticated_from(second(9), second(9));
+        for (sent, is_served) in [(1, false), (3, true)] {
+            stats.called(0, OpId(sent), second(sent), &Request::Put(Put::default()));
+            stats.returned(
+                OpId(sent),
+                second(sent + 2),
+                &Outcome::Ok(Header::default(), Body::Put(PutReply::default())),
+            );
+            assert_eq!(stats.group(0).is_served_since(since, second(0), second(9)), is_served);
+        }
     }
 
     #[test]
@@ -436,6 +468,7 @@ mod tests {
     fn a_gap_is_not_forgotten_with_the_answers_around_it() {
         let at = Duration::from_secs;
         let ack = |second| Ack {
+            is_revocation: false,
             at: at(second),
             latency: Duration::ZERO,
             read: true,

@@ -209,6 +209,7 @@ impl Run {
             bound: Arc::clone(&bound),
             groups: Arc::new(resolved.clients.iter().map(|group| group.id.clone()).collect()),
             clients: Arc::new(resolved.clients.clone()),
+            users: Arc::new(Users::of(&resolved)),
             tolerates_denials: false,
         };
         let disk = &resolved.cluster.disk;
@@ -239,7 +240,7 @@ impl Run {
             compacted: Default::default(),
             audited: Default::default(),
             leases: Default::default(),
-            users: Arc::new(Users::of(&resolved)),
+            users: Arc::clone(&view.users),
             bound: Arc::clone(&bound),
         });
         let nemesis = Arc::new(Nemesis::new(Arc::clone(&cluster), Arc::clone(&shared), view.clone(), power));
@@ -535,20 +536,48 @@ impl Run {
     /// Returns, for each step, whether it fired and affected a member. If not, the expectations about it were not
     /// tested.
     fn stepped(&self, broke_off: bool) -> Vec<(String, monitor::Outcome)> {
-        let inner = self.run_log.lock();
         let outcome = |step: &Step| {
+            let (is_early, inner) = (self.precedes_its_clients(step), self.run_log.lock());
             let mut own = inner.happenings.named(STEP_EVENT).filter(|event| event.step.as_ref() == Some(&step.id));
+            let results = |name| inner.happenings.named(name).filter(|event| event.step.as_ref() == Some(&step.id));
+            let rejection = results("refused").next().filter(|_| results("done").next().is_none());
+            // A scenario may expect that the cluster rejects a request, but a rejected restore has changed nothing.
+            if let Some(Value::Text(reason)) = rejection.and_then(|event| event.fields.get("reason"))
+                && (reason == admin::TOO_LATE || matches!(step.action, Action::Restore(_)))
+            {
+                return monitor::Outcome::Untested(format!("it was skipped: {reason}"));
+            }
             let why = match own.next() {
                 None if broke_off => BROKE_OFF,
                 None => "it never fired",
                 Some(first) if first.fields.contains_key(MISSED) && own.all(|it| it.fields.contains_key(MISSED)) => {
                     "it affected no member"
                 }
+                Some(_) if is_early => "it ended before the `start` of its clients",
                 Some(_) => return monitor::Outcome::Held,
             };
             monitor::Outcome::Untested(why.to_owned())
         };
         self.resolved.steps.iter().map(|step| (format!("{STEP_CLAIM}{}", step.id), outcome(step))).collect()
+    }
+
+    /// Returns whether a fault of clients ended for the last time before any of those clients had started.
+    fn precedes_its_clients(&self, step: &Step) -> bool {
+        let group = match &step.action {
+            action if action.lasts_until_quiesce() => return false,
+            Action::PauseClients(pause) => Some(&*pause.client.0),
+            Action::CutClients(_) | Action::SlowClients(_) | Action::ResetClients(_) => None,
+            _ => return false,
+        };
+        let fired = {
+            let inner = self.run_log.lock();
+            inner
+                .happenings
+                .named(STEP_EVENT)
+                .rfind(|event| event.step.as_ref() == Some(&step.id))
+                .map(|event| event.at)
+        };
+        fired.is_some_and(|at| self.view.waits_for_start(group, at + step.action.hold().unwrap_or_default()))
     }
 
     /// Returns, for each client group that has a `start`, whether it began in time to meet a fault.

@@ -22,7 +22,7 @@ use crate::cluster::MemberObserver;
 use crate::cluster::convert;
 use crate::env::rng::Draws;
 use crate::observe::names::Names;
-use crate::observe::run_log::RunLog;
+use crate::observe::run_log::{GROUP, RunLog};
 
 /// The interval at which a client checks whether it may begin.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -305,6 +305,12 @@ impl Client {
     pub(super) fn watched(&self, first: WatchKey, goes_on: bool) {
         let run_log = &self.shared.run_log;
         run_log.lock().stats.watched(self.group_index, first, run_log.now(), goes_on);
+    }
+
+    /// Records an event of this client's group.
+    pub(super) fn record_event(&self, name: &str) {
+        let run_log = &self.shared.run_log;
+        run_log.mark(run_log.happened(name, None), GROUP, evenkeel_scenario::Value::Text(self.group.id.clone()));
     }
 
     /// Returns the average time between two operations of this client.

@@ -93,7 +93,7 @@ impl Contender<'_> {
         self.client.credentials(MemberId::ANY).0.failed("Lock", began, None, error);
         let known = RequestError::from_text(error.message());
         if known == Some(RequestError::PermissionDenied) {
-            self.client.shared.run_log.happened("denied", None);
+            self.client.record_event("denied");
         }
         let is_about_user = known.is_some_and(|it| it.is_about_the_caller() || it == RequestError::AuthFailed);
         if error.code() == Code::InvalidArgument && !is_about_user {
@@ -189,7 +189,7 @@ impl Contender<'_> {
     async fn hold(&self, header: Option<&ResponseHeader>, is_held: Vec<Compare>) -> Result<bool, Error> {
         let client = self.client;
         client.tell_locks(LockEvent::Acquired(self.lease, self.key(), revision(header)));
-        client.shared.run_log.happened("lock_acquired", None);
+        client.record_event("lock_acquired");
         client.pause(client.between("lock-hold", Duration::ZERO, HOLD_MAX)).await;
         let fenced = self.calls.library.txn(Txn::new().when(is_held).and_then([TxnOp::get(self.key(), None)])).await?;
         client.tell_locks(LockEvent::Fenced(self.lease, fenced.succeeded(), revision(fenced.header())));

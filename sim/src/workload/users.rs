@@ -17,6 +17,7 @@ use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_scenario::Resolved;
 use evenkeel_scenario::client::ClientKnobs;
 use evenkeel_scenario::cluster::Tokens;
+use evenkeel_scenario::expect::{Expect, ExpectKind};
 use evenkeel_scenario::permissions::Permissions;
 use evenkeel_scenario::verb::Action;
 
@@ -41,11 +42,16 @@ impl Grant {
         Grant(Type::Readwrite, KeyRange::all())
     }
 
-    /// Converts the stated permissions of a group's user. Permissions for the same keys are merged, because a role has
-    /// only one for each range.
+    /// Converts the stated permissions of a group's user.
     pub fn all(group: &ClientKnobs, permissions: &Permissions) -> Vec<Grant> {
+        Grant::merged(&[(group, permissions)])
+    }
+
+    /// Converts the permissions that several groups state for one user. Those for the same keys are merged, because a role
+    /// has only one for each range.
+    fn merged(stated: &[(&ClientKnobs, &Permissions)]) -> Vec<Grant> {
         let mut types: BTreeMap<KeyRange, (bool, bool)> = BTreeMap::new();
-        for permission in &permissions.0 {
+        for (group, permission) in stated.iter().flat_map(|(group, all)| all.0.iter().map(move |it| (group, it))) {
             let ranges = match permission.keys.clone() {
                 None => vec![KeyRange::all()],
                 Some(numbers) => keys::ranges(group.key_form, numbers.start..numbers.end.min(group.keys)),
@@ -88,6 +94,13 @@ pub(crate) fn password(user: &str, number: u64) -> String {
     format!("password {number} of {user}")
 }
 
+/// Returns whether the scenario refers to the event `denied`, other than to forbid it. Scenarios of release 0.2.0 could not state
+/// permissions, and rely on random ones for their denials.
+fn expects_denials(resolved: &Resolved) -> bool {
+    let forbids = |expect: &Expect| matches!(&expect.kind, ExpectKind::Never(it) if it.to_string() == "denied");
+    resolved.mentions("denied") && !resolved.expects.iter().any(forbids)
+}
+
 impl Users {
     /// Collects the users that the scenario's client groups name.
     pub fn of(resolved: &Resolved) -> Users {
@@ -102,12 +115,12 @@ impl Users {
         };
         let changes =
             |step: &evenkeel_scenario::step::Step| matches!(&step.action, Action::Users(it) if it.hold.is_some());
-        let is_random = resolved.steps.iter().any(changes) || resolved.mentions("denied");
+        let is_random = resolved.steps.iter().any(changes) || expects_denials(resolved);
         let mut stated: BTreeMap<String, Vec<Grant>> = BTreeMap::new();
-        for (user, group) in named.clone() {
-            if let Some(permissions) = &group.permissions {
-                stated.entry(user).or_default().extend(Grant::all(&group, permissions));
-            }
+        for (user, group) in named.clone().filter(|(_, group)| group.permissions.is_some()) {
+            let sharing = resolved.clients.iter().map(|other| &other.knobs).filter(|other| other.user == group.user);
+            let permissions = Vec::from_iter(sharing.filter_map(|other| Some((other, other.permissions.as_ref()?))));
+            stated.insert(user, Grant::merged(&permissions));
         }
         for (user, _) in named.clone().filter(|_| !is_random) {
             stated.entry(user).or_insert_with(|| vec![Grant::everything()]);
@@ -119,6 +132,11 @@ impl Users {
     pub fn with_random_permissions(&self) -> Vec<&str> {
         let stated = self.stated.lock().expect("one thread");
         self.groups.keys().filter(|user| !stated.contains_key(*user)).map(String::as_str).collect()
+    }
+
+    /// Returns whether the scenario has left the user without any permission.
+    pub fn has_no_permission(&self, user: &str) -> bool {
+        self.stated.lock().expect("one thread").get(user).is_some_and(Vec::is_empty)
     }
 
     fn newest_password(&self, user: &str) -> u64 {
@@ -180,7 +198,7 @@ impl Client {
     pub(super) async fn log_in_if_required(&self, member: MemberId, outcome: &Outcome) {
         match outcome {
             Outcome::DefinitelyNot(Rejection::NotLoggedIn) if member != MemberId::ANY => Box::pin(self.log_in()).await,
-            Outcome::DefinitelyNot(Rejection::Denied) => _ = self.shared.run_log.happened("denied", None),
+            Outcome::DefinitelyNot(Rejection::Denied) => self.record_event("denied"),
             _ => {}
         }
     }
@@ -253,7 +271,7 @@ impl Client {
         let rejection = error.map(|_| if is_denied { Rejection::Denied } else { Rejection::NotLoggedIn });
         self.tell(AuthEvent::WatchEnded(OpId(WATCH_OPS + watch.0), rejection));
         if is_denied {
-            self.shared.run_log.happened("denied", None);
+            self.record_event("denied");
         }
         rejection
     }
