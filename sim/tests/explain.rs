@@ -280,3 +280,15 @@ fn the_permissions_the_location_and_the_bandwidth_of_clients_are_named() {
     let text = sim("explain", &scenario(overload), &[]);
     assert!(text.contains("`availability`") && text.contains("Likely cause: the setting `net.bandwidth`"), "{text}");
 }
+
+#[test]
+fn of_two_overlapping_faults_only_the_one_that_still_lasts_is_blamed() {
+    for fault in ["do = 'pause_clients', client = 'w'", "do = 'pause', node = 'all'"] {
+        let scenario = format!(
+            "scn = 2\nname = 'explained'\nabout = 'A failure.'\nclient = [{{ id = 'w' }}]\n\
+             step = [{{ id = 'short', at = '2s', for = '1s', {fault} }}, {{ id = 'long', at = '2500ms', for = '7s', {fault} }}]\n\
+             expect = [{{ id = 'it', at_end = 'acks(w) in 6s..8s > 0' }}]"
+        );
+        assert_explains(&scenario, &["Likely cause: step `long`"], &["`short`"]);
+    }
+}

@@ -658,6 +658,21 @@ fn a_short_fault_does_not_end_a_longer_one_of_the_same_kind() {
     }
 }
 
+#[test]
+fn a_pause_that_a_restart_has_ended_does_not_extend_a_later_one() {
+    holds(
+        r#"
+client = [{ id = "w" }]
+step = [
+    { at = "2s", do = "pause", node = "all", for = "8s" },
+    { at = "3s", do = "restart", node = "all", kind = "kill", down = "100ms" },
+    { at = "6s", do = "pause", node = "all", for = "100ms" },
+]
+expect = [{ id = "it", at_end = "acks(w) in 7s..9s > 0" }]
+"#,
+    );
+}
+
 /// Returns a scenario in which the client group `u` logs in as alice.
 fn with_user(keys: &str, steps: &str, expect: &str) -> String {
     format!(
@@ -669,7 +684,7 @@ fn with_user(keys: &str, steps: &str, expect: &str) -> String {
 
 #[test]
 fn leases_do_not_show_that_a_user_may_write_or_lock() {
-    for mix in ["{ put = 1, get = 1, lease = 1 }", "{ lock = 1 }"] {
+    for mix in ["{ put = 1, get = 1, lease = 1 }", "{ txn_cas = 1, lease = 1 }", "{ lock = 1 }"] {
         for (permissions, claim) in [("read", "at_end = '!served(u)'"), ("readwrite", "at_end = 'served(u)'")] {
             holds(&with_user(&format!("balanced = true, mix = {mix}, permissions = '{permissions}'"), "", claim));
         }
@@ -680,7 +695,9 @@ fn leases_do_not_show_that_a_user_may_write_or_lock() {
 fn a_user_has_the_permissions_that_the_scenario_states() {
     let shared = "permissions = 'read' }, { id = 'v', user = 'alice', permissions = 'write'";
     holds(&with_user(shared, "", "at_end = 'served(u) && served(v)'"));
-    holds(&with_user("rate = 10", "", "never = 'denied'"));
+    holds(&with_user("rate = 10", "", "never = 'denied in 3s..9s'"));
+    holds(&with_user("balanced = true, mix = { put = 99, get = 99, lock = 1 }", "", "at_end = 'served(u) in 3s..5s'"));
+    holds(&with_user("mix = { put = 1 }, permissions = 'read' }, { id = 'root'", "", "at_end = '!served(u)'"));
     let revocation = "{ at = '4s', do = 'permit', user = 'alice', permissions = [] }";
     holds(&with_user("permissions = 'readwrite' }, { id = 'root'", revocation, "at_end = 'acks(u) in 5s..9s == 0'"));
 }

@@ -3,29 +3,53 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-use evenkeel_scenario::Action;
+use evenkeel_scenario::{Action, Nanos};
+use serde_json::json;
+
+use crate::observe::run_log::RunLog;
 
 /// The verb of a step, and the number of the member or the client group that it affects.
 type Target = (&'static str, u64);
 
-/// The ID and the action of each active step, in the order in which the steps began. A target lists each step at most once.
-#[derive(Default)]
-pub(super) struct Overlaps(Mutex<BTreeMap<Target, Vec<(String, Action)>>>);
+struct ActiveStep {
+    id: String,
+    action: Action,
+    began: Nanos,
+}
+
+pub(super) struct Overlaps {
+    run_log: RunLog,
+    /// The active steps in the order in which they began. A target lists each step at most once.
+    targets: Mutex<BTreeMap<Target, Vec<ActiveStep>>>,
+}
 
 impl Overlaps {
+    pub fn new(run_log: RunLog) -> Overlaps {
+        Overlaps { run_log, targets: Mutex::default() }
+    }
+
     /// Records that the step `id` has begun to affect the member or client group `number`.
     pub fn begin(&self, id: &str, action: &Action, number: u64) {
-        let mut targets = self.0.lock().expect("one thread");
+        let mut targets = self.targets.lock().expect("one thread");
         let steps = targets.entry((action.verb(), number)).or_default();
-        steps.retain(|(other, _)| other != id);
-        steps.push((id.to_owned(), action.clone()));
+        steps.retain(|step| step.id != id);
+        steps.push(ActiveStep { id: id.to_owned(), action: action.clone(), began: self.run_log.nanos() });
     }
 
     /// Records the end of a step. Returns the actions with the same verb that still affect `number`, oldest first.
     pub fn end(&self, id: &str, action: &Action, number: u64) -> Vec<Action> {
-        let mut targets = self.0.lock().expect("one thread");
+        let mut targets = self.targets.lock().expect("one thread");
         let steps = targets.entry((action.verb(), number)).or_default();
-        steps.retain(|(other, _)| other != id);
-        steps.iter().map(|(_, action)| action.clone()).collect()
+        steps.retain(|step| step.id != id);
+        if let Action::Pause(_) = action {
+            // A pause ends with the process that it has suspended.
+            let inner = self.run_log.lock();
+            let boot = inner.happenings.named("boot").rfind(|event| event.node == Some(number));
+            steps.retain(|step| boot.is_none_or(|boot| boot.at <= step.began));
+        }
+        if !steps.is_empty() {
+            self.run_log.aside("overlap_ended", || json!({"step": id}));
+        }
+        steps.iter().map(|step| step.action.clone()).collect()
     }
 }

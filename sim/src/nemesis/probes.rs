@@ -10,11 +10,18 @@ use evenkeel_scenario::client::{Client, Mix, Operation};
 use evenkeel_scenario::{EvalError, Event, EventFilter, Nanos, Occurrence, ProbeCall, Probes, Selector, Value, Window};
 
 use crate::cluster::{ActiveCluster, ActiveMachine, Cluster, Host};
-use crate::observe::run_log::{GOES_ON, GROUP, MISSED, RunLog};
+use crate::observe::run_log::{GOES_ON, GROUP, MISSED, OF_LOCK, RunLog};
 use crate::observe::stats::Group;
 use crate::workload::client::Bound;
 use crate::workload::users::Users;
 
+/// The operations that a permission to read is enough for.
+const READING: &[Operation] = &[Operation::Get, Operation::Range, Operation::Watch];
+/// The operations whose successful response shows that a user has a permission.
+const PERMISSIONED: &[Operation] = {
+    use Operation::*;
+    &[Put, Get, Range, Txn, TxnCas, TxnAny, Delete, DeleteRange, Lock, Election]
+};
 /// The operations that can change a key.
 const WRITING: &[Operation] = {
     use Operation::*;
@@ -59,12 +66,35 @@ impl RunProbes {
         has_faults && groups.peek().is_some() && groups.all(|group| group.knobs.start.is_some_and(|start| at < start))
     }
 
-    /// Returns the IDs of the client groups that had an event with this name in a period.
-    fn groups_with(&self, event: &str, from: Duration, to: Duration) -> BTreeSet<String> {
+    fn served(&self, call: &ProbeCall, from: Duration, to: Duration) -> Value {
+        let now = self.run_log.now();
+        let authenticated = self.run_log.lock().stats.authenticated_from(to, now);
+        let since = from.max(authenticated);
+        let denied = self.groups_with("denied", from, to, |_| true);
+        let locked_out = self.groups_with("denied", since, to, |event| event.fields.contains_key(OF_LOCK));
+        let holders = self.groups_with("lock_acquired", since, to, |_| true);
+        self.of_clients_by_index(call, |index, group| {
+            let Client { id, knobs, .. } = &self.clients[index];
+            let Some(user) = &knobs.user else { return Value::Bool(group.is_served(from, to)) };
+            if self.tolerates_denials {
+                let may_succeed =
+                    || self.users.may_access(&user.0, knobs.mix.includes(READING), knobs.mix.includes(WRITING));
+                return Value::Bool(group.is_partly_served(from, to) || denied.contains(id) && !may_succeed());
+            }
+            // Leases need no permission, so their requests succeed even if all others are denied.
+            let needs_keys = knobs.ops.0.is_empty() && knobs.mix.includes(PERMISSIONED);
+            let has_access =
+                holders.contains(id) || !locked_out.contains(id) && (!needs_keys || group.has_accessed_keys(since, to));
+            Value::Bool(has_access && !group.is_denied(since, to) && group.is_served_since(authenticated, from, to))
+        })
+    }
+
+    /// Returns the IDs of the client groups that had a matching event with this name in a period.
+    fn groups_with(&self, name: &str, from: Duration, to: Duration, matches: fn(&Event) -> bool) -> BTreeSet<String> {
         let inner = self.run_log.lock();
-        let events = inner.happenings.named(event).rev().take_while(|event| from <= event.at.to_std());
+        let events = inner.happenings.named(name).rev().take_while(|event| from <= event.at.to_std());
         let group = |event: &Event| match event.fields.get(GROUP) {
-            Some(Value::Text(id)) if event.at.to_std() <= to => Some(id.clone()),
+            Some(Value::Text(id)) if event.at.to_std() <= to && matches(event) => Some(id.clone()),
             _ => None,
         };
         events.filter_map(group).collect()
@@ -240,26 +270,7 @@ impl Probes for RunProbes {
             "snapshots_installed" => number(self.events(&EventFilter::named("snapshot"), window).len() as u64),
             "restarts" => number(self.restarts(window)),
             "progress" => self.of_clients(call, |group| Value::Bool(!group.acks(from, to).is_empty())),
-            "served" => {
-                let authenticated = self.run_log.lock().stats.authenticated_from(to, now);
-                let (denied, holders) = (
-                    self.groups_with("denied", from, to),
-                    self.groups_with("lock_acquired", from.max(authenticated), to),
-                );
-                self.of_clients_by_index(call, |index, group| {
-                    let Client { id, knobs, .. } = &self.clients[index];
-                    Value::Bool(match &knobs.user {
-                        None => group.is_served(from, to),
-                        Some(user) if self.tolerates_denials => {
-                            group.is_partly_served(from, to)
-                                || denied.contains(id) && self.users.has_no_permission(&user.0)
-                        }
-                        // The session of a lock needs no permission, so its requests succeed even if every lock is denied.
-                        Some(_) if knobs.mix.includes(Mix::LOCKING) && !holders.contains(id) => false,
-                        Some(_) => group.is_served_since(authenticated, from, to),
-                    })
-                })
-            }
+            "served" => self.served(call, from, to),
             "stall" | "max_unavail" => self.of_clients(call, |group| duration(group.longest_gap(from, to))),
             "watch_stall" => self.of_clients(call, |group| duration(group.watch_stall(now))),
             "latency" => {
@@ -348,9 +359,7 @@ impl Probes for RunProbes {
             "watch_resumed" | "watch_compacted" | "watch_cancelled" | "watch_fragment" => {
                 (sends(&[Operation::Watch]), "no client group has `watch` in its mix")
             }
-            "rolled_back" => {
-                (self.has_occurred("restore") || self.has_occurred("disk"), "no step restored the cluster")
-            }
+            "rolled_back" => (self.has_occurred(event), "no step restored the cluster"),
             _ => return None,
         };
         (!is_possible).then_some(why)

@@ -117,6 +117,7 @@ impl Nemesis {
         Nemesis {
             cluster,
             run_log: workload.run_log.clone(),
+            overlaps: Overlaps::new(workload.run_log.clone()),
             draws: workload.draws.clone(),
             connections: workload.processes.connections().to_vec(),
             bound: Arc::clone(&workload.bound),
@@ -128,7 +129,6 @@ impl Nemesis {
             #[cfg(madsim)]
             is_split: false.into(),
             troubles: Mutex::default(),
-            overlaps: Overlaps::default(),
             subjects: Mutex::default(),
             acting: Mutex::default(),
             announced: Mutex::default(),

@@ -32,6 +32,8 @@ use crate::record::trace::{Field, Value};
 pub const MISSED: &str = "missed";
 /// The property of a client's event that holds the ID of its group.
 pub(crate) const GROUP: &str = "group";
+/// The property of a denial that says that the request was for a lock or an election.
+pub(crate) const OF_LOCK: &str = "lock";
 /// The property of an event that says that its effect continues. A duration gives the time at which the effect ended,
 /// `true` means that it has no end, and `false` means that it lasts until all faults end.
 pub const GOES_ON: &str = "goes_on";

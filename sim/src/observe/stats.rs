@@ -92,6 +92,8 @@ pub struct Group {
     errors: Vec<(Duration, &'static str)>,
     /// The time of the last error dropped from `errors`.
     older_errors_until: Option<Duration>,
+    /// The most recent requests that were denied, each with the time of its response.
+    denials: Vec<Ack>,
     /// The kinds of request that the group is certain to send.
     asks: Vec<QuorumRequest>,
     /// The time at which the group stopped sending requests.
@@ -140,6 +142,18 @@ impl Group {
     /// Returns whether the group got any response in the window, or had finished before it.
     pub fn is_partly_served(&self, from: Duration, to: Duration) -> bool {
         self.had_finished(from) || !self.acks(from, to).is_empty()
+    }
+
+    /// Returns whether a read or a write of keys has succeeded in the window.
+    pub(crate) fn has_accessed_keys(&self, from: Duration, to: Duration) -> bool {
+        self.acks(from, to).iter().any(|ack| ack.read || ack.is(QuorumRequest::Put))
+    }
+
+    /// Returns whether reads or writes were denied in the window, while none of that kind succeeded.
+    pub(crate) fn is_denied(&self, from: Duration, to: Duration) -> bool {
+        let denials = || self.denials.iter().rev().take_while(|it| from <= it.at).filter(|it| it.at <= to);
+        let kinds: [fn(&Ack) -> bool; 2] = [|ack| ack.read, |ack| ack.is(QuorumRequest::Put)];
+        kinds.into_iter().any(|kind| denials().any(kind) && !self.acks(from, to).iter().any(kind))
     }
 
     fn had_finished(&self, before: Duration) -> bool {
@@ -371,6 +385,12 @@ impl Stats {
                 }
             }
             Outcome::Unknown(cause) => figures.failed(now, unknown_error_kind(*cause)),
+            Outcome::DefinitelyNot(Rejection::Denied) => {
+                figures.denials.push(Ack { at: now, ..called });
+                if ACKS_KEPT < figures.denials.len() {
+                    figures.denials.drain(..ACKS_KEPT / 4);
+                }
+            }
             Outcome::DefinitelyNot(refusal) => {
                 if let Some(kind) = rejection_error_kind(refusal) {
                     figures.failed(now, kind);

@@ -63,10 +63,8 @@ pub struct Faults {
     open: BTreeMap<u64, Fault>,
     /// Finished link faults by start time, end time, type, message kinds and step.
     links: BTreeMap<(u64, u64, String, String, String), Fault>,
-    /// Active member faults by member and type.
-    nodes: BTreeMap<(u64, &'static str), Fault>,
-    /// Active pauses of client groups, by their text.
-    groups: BTreeMap<String, Fault>,
+    /// The active faults of members and client groups.
+    active: Vec<Fault>,
     done: Vec<Fault>,
     /// The step that acted last, and when.
     acting: (String, u64),
@@ -112,14 +110,10 @@ impl Faults {
             }
             "paused" => self.begin(node, "pause", String::new(), line.at_ns),
             "resumed" => self.end_of(node, "pause", line.at_ns),
-            "clients_paused" => {
-                let text = of_group(line.text("group"));
-                let pause = self.started("pause", text.clone(), line.at_ns);
-                self.groups.entry(text).or_insert(pause);
-            }
-            "clients_resumed" => {
-                let pause = self.groups.remove(&of_group(line.text("group")));
-                self.done.extend(pause.map(|fault| Fault { until: line.at_ns, ..fault }));
+            "clients_paused" => self.active.push(self.started("pause", of_group(line.text("group")), line.at_ns)),
+            "clients_resumed" => self.end_all(line.at_ns, |fault| fault.pauses(line.text("group"))),
+            "overlap_ended" => {
+                self.end_all(line.at_ns, |fault| fault.what != "down" && fault.step == line.text("step"))
             }
             "disk_trouble" => self.begin(node, "disk", line.text("what").to_owned(), line.at_ns),
             "clients_trouble" | "clients_relief" => {
@@ -170,11 +164,20 @@ impl Faults {
         {
             fault.step = step;
         }
-        self.nodes.entry((node, what)).or_insert(fault);
+        // Faults of different steps can overlap, but a member is down only once.
+        let is_same =
+            |other: &Fault| other.nodes == [node] && other.what == what && (what == "down" || other.step == fault.step);
+        if !self.active.iter().any(is_same) {
+            self.active.push(fault);
+        }
     }
 
     fn end_of(&mut self, node: u64, what: &'static str, until: u64) {
-        self.done.extend(self.nodes.remove(&(node, what)).map(|fault| Fault { until, ..fault }));
+        self.end_all(until, |fault| fault.nodes == [node] && fault.what == what);
+    }
+
+    fn end_all(&mut self, until: u64, has_ended: impl Fn(&Fault) -> bool) {
+        self.done.extend(self.active.extract_if(.., |fault| has_ended(fault)).map(|fault| Fault { until, ..fault }));
     }
 
     fn close(&mut self, fault: Fault, until: u64) {
@@ -187,10 +190,7 @@ impl Faults {
         for open in std::mem::take(&mut self.open).into_values() {
             self.close(open, end);
         }
-        for (node, what) in self.nodes.keys().copied().collect::<Vec<_>>() {
-            self.end_of(node, what, end);
-        }
-        self.done.extend(self.groups.into_values().map(|fault| Fault { until: end, ..fault }));
+        self.end_all(end, |_| true);
         for fault in self.links.into_values() {
             let mut nodes: Vec<u64> = fault.links.iter().flat_map(|(a, b)| [*a, *b]).collect();
             nodes.sort_unstable();

@@ -307,10 +307,11 @@ impl Client {
         run_log.lock().stats.watched(self.group_index, first, run_log.now(), goes_on);
     }
 
-    /// Records an event of this client's group.
-    pub(super) fn record_event(&self, name: &str) {
-        let run_log = &self.shared.run_log;
-        run_log.mark(run_log.happened(name, None), GROUP, evenkeel_scenario::Value::Text(self.group.id.clone()));
+    /// Records an event of this client's group, and returns its index.
+    pub(super) fn record_event(&self, name: &str) -> usize {
+        let index = self.shared.run_log.happened(name, None);
+        self.shared.run_log.mark(index, GROUP, evenkeel_scenario::Value::Text(self.group.id.clone()));
+        index
     }
 
     /// Returns the average time between two operations of this client.

@@ -17,6 +17,7 @@ use tonic::Code;
 use super::client::Client;
 use super::lock_calls::LockCalls;
 use crate::cluster::connection::typed::key_value;
+use crate::observe::run_log::OF_LOCK;
 
 /// The maximum number of locks, and of elections, that a group competes for.
 const NAMES_MAX: u64 = 2;
@@ -93,7 +94,11 @@ impl Contender<'_> {
         self.client.credentials(MemberId::ANY).0.failed("Lock", began, None, error);
         let known = RequestError::from_text(error.message());
         if known == Some(RequestError::PermissionDenied) {
-            self.client.record_event("denied");
+            self.client.shared.run_log.mark(
+                self.client.record_event("denied"),
+                OF_LOCK,
+                evenkeel_scenario::Value::Bool(true),
+            );
         }
         let is_about_user = known.is_some_and(|it| it.is_about_the_caller() || it == RequestError::AuthFailed);
         if error.code() == Code::InvalidArgument && !is_about_user {

@@ -17,7 +17,7 @@ use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_scenario::Resolved;
 use evenkeel_scenario::client::ClientKnobs;
 use evenkeel_scenario::cluster::Tokens;
-use evenkeel_scenario::expect::{Expect, ExpectKind};
+use evenkeel_scenario::expect::ExpectKind;
 use evenkeel_scenario::permissions::Permissions;
 use evenkeel_scenario::verb::Action;
 
@@ -97,8 +97,9 @@ pub(crate) fn password(user: &str, number: u64) -> String {
 /// Returns whether the scenario refers to the event `denied`, other than to forbid it. Scenarios of release 0.2.0 could not state
 /// permissions, and rely on random ones for their denials.
 fn expects_denials(resolved: &Resolved) -> bool {
-    let forbids = |expect: &Expect| matches!(&expect.kind, ExpectKind::Never(it) if it.to_string() == "denied");
-    resolved.mentions("denied") && !resolved.expects.iter().any(forbids)
+    let mut others = resolved.clone();
+    others.expects.retain(|expect| !matches!(expect.kind, ExpectKind::Never(_)));
+    others.mentions("denied")
 }
 
 impl Users {
@@ -134,9 +135,14 @@ impl Users {
         self.groups.keys().filter(|user| !stated.contains_key(*user)).map(String::as_str).collect()
     }
 
-    /// Returns whether the scenario has left the user without any permission.
-    pub fn has_no_permission(&self, user: &str) -> bool {
-        self.stated.lock().expect("one thread").get(user).is_some_and(Vec::is_empty)
+    /// Returns false if the user's stated permissions allow none of the wanted kinds of access, for any key.
+    pub(crate) fn may_access(&self, user: &str, reads: bool, writes: bool) -> bool {
+        let allows = |Grant(kind, _): &Grant| match kind {
+            Type::Read => reads,
+            Type::Write => writes,
+            Type::Readwrite => true,
+        };
+        self.stated.lock().expect("one thread").get(user).is_none_or(|grants| grants.iter().any(allows))
     }
 
     fn newest_password(&self, user: &str) -> u64 {
@@ -198,7 +204,7 @@ impl Client {
     pub(super) async fn log_in_if_required(&self, member: MemberId, outcome: &Outcome) {
         match outcome {
             Outcome::DefinitelyNot(Rejection::NotLoggedIn) if member != MemberId::ANY => Box::pin(self.log_in()).await,
-            Outcome::DefinitelyNot(Rejection::Denied) => self.record_event("denied"),
+            Outcome::DefinitelyNot(Rejection::Denied) => _ = self.record_event("denied"),
             _ => {}
         }
     }

@@ -169,11 +169,11 @@ pub(super) fn experience(trace: &[Line], setup: &Setup, group: &str, reading: &R
 
 /// Returns whether a count of successful requests has exceeded an upper bound, which rejections cannot explain.
 fn has_too_many_successes(reading: &Reading) -> bool {
-    let mut words = reading.condition.rsplit(' ');
-    let (bound, operator) = (words.next().and_then(|word| word.parse::<f64>().ok()), words.next());
+    let words = Vec::from_iter(reading.condition.split(' '));
+    let exceeds =
+        |bound: &str| bound.parse::<f64>().ok().zip(reading.amount).is_some_and(|(bound, amount)| bound < amount);
     ["reads", "writes", "acks"].contains(&reading.name.as_str())
-        && matches!(operator, Some("<" | "<=" | "=="))
-        && bound.zip(reading.amount).is_some_and(|(bound, amount)| bound < amount)
+        && matches!(words[..], [.., "<" | "<=" | "==", bound] | [bound, ">" | ">=" | "==", ..] if exceeds(bound))
 }
 
 /// Returns the longest time that a request had taken by the time `at_ns`.
