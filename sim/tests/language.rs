@@ -3,6 +3,9 @@
 #![allow(clippy::disallowed_methods, reason = "scenarios are files")]
 #![cfg(madsim)]
 
+#[path = "language/users.rs"]
+mod users;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
@@ -503,45 +506,6 @@ fn a_drill_detects_the_mutants_of_its_subject() {
 }
 
 #[test]
-fn a_user_is_served_only_if_its_reads_and_its_writes_are_permitted() {
-    for (permissions, claim) in [("readwrite", "served(u)"), ("write", "!served(u)"), ("read", "!served(u)")] {
-        holds(&format!(
-            r#"
-client = [{{ id = "u", user = "alice", permissions = "{permissions}", rate = 20 }}]
-step = [{{ at = "500ms", do = "users" }}, {{ at = "5s", do = "quiesce" }}]
-expect = [{{ id = "it", at_end = "({claim}) in 3s..5s" }}, {{ id = "works", at_end = "progress(u) in 3s..5s" }}]
-"#
-        ));
-    }
-}
-
-#[test]
-fn requests_before_authentication_do_not_show_that_a_user_is_served() {
-    for keys in ["at_end = 'served(u)'", "within = '3s', after = 'users', that = 'served(u)'"] {
-        for (permissions, expected) in [("readwrite", 0), ("write", 1)] {
-            let scenario = format!(
-                "client = [{{ id = 'u', user = 'alice', permissions = '{permissions}', rate = 50 }}]\n\
-                 step = [{{ id = 'users', at = '3s', do = 'users' }}, {{ at = '7s', do = 'quiesce' }}]\n\
-                 expect = [{{ id = 'it', {keys} }}, {{ id = 'before', at_end = 'served(u) in 0s..2900ms' }}]"
-            );
-            let (code, text) = played(&scenario, &["--seed", "0"]);
-            assert!(code == expected && !text.contains("before"), "{keys}, {permissions}: {text}");
-        }
-    }
-}
-
-#[test]
-fn a_lock_without_permission_is_denied() {
-    holds(
-        r#"
-client = [{ id = "l", user = "bob", permissions = "read", mix = { lock = 1 }, balanced = true }]
-step = [{ at = "500ms", do = "users" }, { at = "5s", do = "quiesce" }]
-expect = [{ id = "it", at_end = "count(denied) in 3s..5s > 0 && count(lock_acquired) in 3s..5s == 0" }]
-"#,
-    );
-}
-
-#[test]
 fn an_event_that_no_client_can_cause_is_untested() {
     for (event, why) in
         [("denied", "a `user`"), ("session_lost", "`lock` or `election`"), ("watch_cancelled", "`watch`")]
@@ -550,19 +514,6 @@ fn an_event_that_no_client_can_cause_is_untested() {
             format!("run.for = '2s'\nclient = [{{ id = 'w' }}]\nexpect = [{{ id = 'it', never = '{event}' }}]");
         let (code, text) = played(&scenario, &["--seeds", "3", "--strict"]);
         assert!(code == 1 && text.contains(&format!("cannot occur, because no client group has {why}")), "{text}");
-    }
-}
-
-#[test]
-fn the_stall_of_watches_that_are_all_denied_is_untested() {
-    for (permissions, is_denied) in [("'write'", true), ("'readwrite'", false)] {
-        let scenario = format!(
-            "run.for = '8s'\nstep = [{{ at = '0s', do = 'users' }}]\n\
-             expect = [{{ id = 'it', at_end = 'watch_stall(w) >= 0s' }}]\n\
-             [[client]]\nid = 'w'\nuser = 'u'\npermissions = [{permissions}]\nops = ['5s n1 watch a for=1s', '5500ms n1 put a']"
-        );
-        let (_, text) = played(&scenario, &["--seeds", "2", "--strict"]);
-        assert_eq!(text.contains("no watch of these clients was ever created"), is_denied, "{text}");
     }
 }
 
@@ -671,35 +622,6 @@ step = [
 expect = [{ id = "it", at_end = "acks(w) in 7s..9s > 0" }]
 "#,
     );
-}
-
-/// Returns a scenario in which the client group `u` logs in as alice.
-fn with_user(keys: &str, steps: &str, expect: &str) -> String {
-    format!(
-        "client = [{{ id = 'u', user = 'alice', {keys} }}]\n\
-         step = [{{ at = '1s', do = 'users' }}, {{ at = '6s', do = 'quiesce' }}, {steps}]\n\
-         expect = [{{ id = 'it', {expect} }}]"
-    )
-}
-
-#[test]
-fn leases_do_not_show_that_a_user_may_write_or_lock() {
-    for mix in ["{ put = 1, get = 1, lease = 1 }", "{ txn_cas = 1, lease = 1 }", "{ lock = 1 }"] {
-        for (permissions, claim) in [("read", "at_end = '!served(u)'"), ("readwrite", "at_end = 'served(u)'")] {
-            holds(&with_user(&format!("balanced = true, mix = {mix}, permissions = '{permissions}'"), "", claim));
-        }
-    }
-}
-
-#[test]
-fn a_user_has_the_permissions_that_the_scenario_states() {
-    let shared = "permissions = 'read' }, { id = 'v', user = 'alice', permissions = 'write'";
-    holds(&with_user(shared, "", "at_end = 'served(u) && served(v)'"));
-    holds(&with_user("rate = 10", "", "never = 'denied in 3s..9s'"));
-    holds(&with_user("balanced = true, mix = { put = 99, get = 99, lock = 1 }", "", "at_end = 'served(u) in 3s..5s'"));
-    holds(&with_user("mix = { put = 1 }, permissions = 'read' }, { id = 'root'", "", "at_end = '!served(u)'"));
-    let revocation = "{ at = '4s', do = 'permit', user = 'alice', permissions = [] }";
-    holds(&with_user("permissions = 'readwrite' }, { id = 'root'", revocation, "at_end = 'acks(u) in 5s..9s == 0'"));
 }
 
 #[test]
