@@ -22,14 +22,28 @@ pub const NAME: &str = "headers";
 /// What a member's response headers have contained so far.
 #[derive(Clone, Debug, Default)]
 struct Member {
-    /// The member IDs it has reported, oldest first. It gets a new one each time its machine rejoins without data.
-    ids: Vec<u64>,
-    /// The highest term it has reported with the newest ID, in this process incarnation.
+    /// The member IDs it has reported. It gets a new one each time its machine rejoins without data.
+    ids: BTreeMap<u64, Incarnations>,
+    /// The ID of the current process incarnation if that is known, and otherwise the last one that was reported.
+    id: Option<u64>,
+    /// The highest term it has reported in this process incarnation.
     term: Term,
     /// The number of times its process has started.
     life: u64,
-    /// Whether its process has restarted since it last responded with the newest ID.
-    restarted: bool,
+}
+
+/// What is known about the process incarnations that had an ID. A response can come from any incarnation between its request
+/// and its arrival, so the order of arrival does not show which of two IDs is older.
+#[derive(Clone, Copy, Debug)]
+struct Incarnations {
+    first_at_most: u64,
+    last_at_least: u64,
+}
+
+impl Incarnations {
+    fn may_precede(self, other: Incarnations) -> bool {
+        self.last_at_least < other.first_at_most
+    }
 }
 
 /// The member's ID and term as known when a request was sent. The response must not have older ones.
@@ -61,7 +75,7 @@ impl Headers {
     /// Records that a member's process has started.
     pub fn booted(&mut self, member: MemberId) {
         let known = self.members.entry(member).or_default();
-        (known.restarted, known.term) = (true, Term(0));
+        known.term = Term(0);
         known.life += 1;
     }
 
@@ -69,7 +83,7 @@ impl Headers {
         let known = self.members.get(&member);
         Floor {
             member,
-            id: known.and_then(|known| known.ids.last().copied()),
+            id: known.and_then(|known| known.id),
             term: known.map_or(Term(0), |known| known.term),
             life: known.map_or(0, |known| known.life),
         }
@@ -148,35 +162,28 @@ impl Headers {
                 floor.term
             )));
         }
-        let place = |id: u64| known.ids.iter().position(|known| *known == id);
-        match place(id) {
-            Some(place_of) if floor.id.and_then(place).is_some_and(|newer| place_of < newer) => {
-                let newer = floor.id.unwrap_or_default();
-                Err(fail(format!(
-                    "{member} reports its former member ID {id:x}, but it had already reported the newer ID {newer:x}"
-                )))
+        let is_new = !known.ids.contains_key(&id);
+        let own = known.ids.entry(id).or_insert(Incarnations { first_at_most: known.life, last_at_least: 0 });
+        own.last_at_least = own.last_at_least.max(floor.life);
+        let own = *own;
+        for (&other, &its) in known.ids.iter().filter(|(other, _)| **other != id) {
+            // An ID that was reported before the request was sent cannot be the newer one.
+            if its.may_precede(own) || floor.id != Some(other) && own.may_precede(its) {
+                continue;
             }
-            Some(place_of) => {
-                // A response with an older ID may arrive late.
-                if this_life && place_of + 1 == known.ids.len() {
-                    known.term = known.term.max(term);
-                    known.restarted = false;
-                }
-                Ok(())
-            }
-            None => {
-                if let Some(before) = known.ids.last()
-                    && !known.restarted
-                {
-                    return Err(fail(format!(
-                        "{member} reports member ID {id:x}, but the same process reported {before:x} earlier"
-                    )));
-                }
-                known.ids.push(id);
-                known.restarted = false;
-                known.term = if this_life { term } else { Term(0) };
-                Ok(())
-            }
+            return Err(fail(if is_new {
+                format!("{member} reports member ID {id:x}, but the same process reported {other:x} earlier")
+            } else {
+                format!(
+                    "{member} reports its former member ID {id:x}, but it had already reported the newer ID {other:x}"
+                )
+            }));
         }
+        if this_life {
+            (known.id, known.term) = (Some(id), known.term.max(term));
+        } else if known.term == Term(0) {
+            known.id = Some(id);
+        }
+        Ok(())
     }
 }

@@ -139,3 +139,20 @@ fn a_stream_of_watches_is_signed_in_order() {
     streamed(&[2, 3, 3]).says("");
     streamed(&[3, 2]).says("n1 responded with term t2");
 }
+
+#[test]
+fn the_first_response_of_a_replaced_process_may_arrive_after_the_restart() {
+    for earlier in [&[][..], &[(1, (1, 12, 3))]] {
+        let story = || {
+            let mut story = Story::new();
+            story.call(1, 1);
+            story.boots(1);
+            let mut story = story.told(earlier);
+            story.give(1, (1, 11, 2));
+            story.told(&[(1, (1, 12, 3))])
+        };
+        story().says("");
+        story().told(&[(1, (1, 11, 3))]).says("n1 reports its former member ID b");
+        story().told(&[(1, (1, 13, 3))]).says("n1 reports member ID d, but the same process reported c");
+    }
+}
