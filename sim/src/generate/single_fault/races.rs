@@ -190,7 +190,7 @@ fn old_member_is_down(run: &mut Run, _: &mut Choices) {
     run.add(restart.text("down", "8s..10s"));
     run.draft
         .expects
-        .push(strict("the version waits for all members").text("always", "cluster_version <= min(release)"));
+        .push(strict("the version waits for all members").text("always", "all(release >= cluster_version)"));
 }
 
 /// The step requires that another client's large request is served.
