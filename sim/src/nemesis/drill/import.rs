@@ -189,7 +189,7 @@ pub async fn incomplete_migration(side: &SideCluster<'_>) -> Result<(), String> 
     for (cluster_id, member) in [(id ^ 1, cluster.id(first).0), (id, 1), (id, cluster.id(leader).0)] {
         cluster.etcd_peers(leader).note(cluster_id, member);
     }
-    require_equal("the notice after requests of strangers", cluster.etcd_peers(leader).notice(), None)?;
+    require_equal("the notice after requests of unknown peers", cluster.etcd_peers(leader).notice(), None)?;
     for (member, verdict) in [(first, "The members that run etcd have no quorum"), (second, "etcd has the quorum")] {
         cluster.power_off(member);
         cluster.etcd_peers(leader).note(id, cluster.id(member).0);
