@@ -15,6 +15,8 @@ use crate::observe::stats::Group;
 use crate::workload::client::Bound;
 use crate::workload::users::Users;
 
+/// The operations that include requests which need no permission, such as the grant of a lease.
+const UNRESTRICTED: &[Operation] = &[Operation::Lease, Operation::LeaseAny, Operation::Lock, Operation::Election];
 /// The operations that a permission to read is enough for.
 const READING: &[Operation] = &[Operation::Get, Operation::Range, Operation::Watch];
 /// The operations whose successful response shows that a user has a permission.
@@ -77,8 +79,10 @@ impl RunProbes {
             let Client { id, knobs, .. } = &self.clients[index];
             let Some(user) = &knobs.user else { return Value::Bool(group.is_served(from, to)) };
             if self.tolerates_denials {
-                let may_succeed =
-                    || self.users.may_access(&user.0, knobs.mix.includes(READING), knobs.mix.includes(WRITING));
+                let may_succeed = || {
+                    knobs.mix.includes(UNRESTRICTED)
+                        || self.users.may_access(&user.0, knobs.mix.includes(READING), knobs.mix.includes(WRITING))
+                };
                 return Value::Bool(group.is_partly_served(from, to) || denied.contains(id) && !may_succeed());
             }
             // Leases need no permission, so their requests succeed even if all others are denied.
