@@ -254,7 +254,8 @@ fn bad_disk(frame: &Frame, fault: &Fault, choices: &mut Choices) -> Table {
     let error = choices.weighted(&fault.at("error"), &[("eio", 3.0), ("enospc", 1.0)]);
     let node = members(frame, &fault.at("node"), choices);
     let step = fault.step("disk").text("node", node).text("error", error).with("for", ms(fault.lasts));
-    let share = share(choices.log(&fault.at("share"), 0.02, 1.0));
+    // A small run makes only a few calls to the disk during the fault.
+    let share = share(choices.log(&fault.at("share"), if frame.is_large { 0.02 } else { 0.1 }, 1.0));
     if error == "eio" { step.with("share", share) } else { step }
 }
 
@@ -365,10 +366,14 @@ fn part_of(point: &str) -> &str {
     point.split('.').next().unwrap_or(point)
 }
 
+/// The parts of the code that most requests pass through. A small run reaches the failpoints of the others only a few times.
+const PER_REQUEST: [&str; 6] = ["apply", "node", "propose", "read", "wal", "watch"];
+
 /// Returns a fault that is injected when a member reaches a failpoint.
 fn at_point(frame: &Frame, fault: &Fault, choices: &mut Choices) -> Table {
     let point = point(&fault.at("point"), choices);
-    let nth = choices.log_whole(&fault.at("nth"), 1, 150);
+    let is_frequent = frame.is_large || PER_REQUEST.contains(&part_of(point));
+    let nth = choices.log_whole(&fault.at("nth"), 1, if is_frequent { 150 } else { 6 });
     fault_at_failpoint(frame, fault, point, nth, choices)
 }
 

@@ -75,12 +75,13 @@ impl Frame {
     }
 }
 
-/// The settings of profiles that do not sample them. The values are small, as in a written scenario.
-const PLAIN: [(&str, &str); 4] = [
-    ("snapshot_count", "100"),
-    ("snapshot_catchup", "20"),
-    ("segment_bytes", "65536"),
-    ("lease_checkpoint", "\"500ms\""),
+/// The settings of profiles that do not sample them. The values are small, as in a written scenario. The first is for small runs, which
+/// often commit fewer than 100 entries, and the second for large ones.
+const PLAIN: [(&str, [&str; 2]); 4] = [
+    ("snapshot_count", ["20", "100"]),
+    ("snapshot_catchup", ["5", "20"]),
+    ("segment_bytes", ["16384", "65536"]),
+    ("lease_checkpoint", ["\"500ms\""; 2]),
 ];
 
 /// The intervals whose defaults exceed the length of most runs, each with the range to sample from. With the defaults,
@@ -131,7 +132,7 @@ pub(super) fn cluster(frame: &Frame, swarm: bool, choices: &mut Choices) -> Tabl
             table.set("snapshot_count", 1);
         }
     } else {
-        PLAIN.iter().for_each(|(key, value)| table.set(key, value));
+        PLAIN.iter().for_each(|(key, values)| table.set(key, values[usize::from(frame.is_large)]));
     }
     limits(&mut table, choices);
     if frame.has(Family::Releases) {

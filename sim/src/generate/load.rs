@@ -149,7 +149,7 @@ fn group(
     }
     let on = choices.weighted(&at("on"), &[("any", 6.0), ("leader", 1.0), ("n1", 0.5)]);
     table.set("on", format!("\"{on}\""));
-    if on == "any" && choices.chance(&at("balanced"), 0.2) {
+    if on == "any" && choices.chance(&at("balanced"), 0.3) {
         table.set("balanced", true);
     }
     table

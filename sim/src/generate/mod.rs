@@ -15,6 +15,7 @@
 //! - [`guide`] runs a coverage-guided search whose results do not depend on the degree of parallelism.
 //! - [`program`] generates the faults for a program under test.
 //! - `swarm` adds random faults to a written scenario, as its `[swarm]` section requests.
+//! - `sequences` adds the faults that follow a particular event.
 //! - `single_fault` generates runs with at most one fault and strict expectations.
 //! - `knobs`, `load`, `bandwidth`, `faults`, `corruption`, `operations`, `users`, `locks`, `quota` and `recovery` generate the
 //!   parts of a scenario.
@@ -39,6 +40,7 @@ mod proxy;
 mod quota;
 mod recovery;
 pub mod scenario;
+mod sequences;
 mod single_fault;
 mod swarm;
 mod users;

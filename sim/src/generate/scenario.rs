@@ -8,7 +8,7 @@ use super::draft::{Draft, Table};
 use super::knobs::{Frame, cluster};
 use super::profile::{Family, PARTIAL, PLAIN, Profile, SPECIAL};
 use super::single_fault;
-use super::{corruption, faults, load, locks, misbehavior, operations, proxy, quota, recovery, users};
+use super::{corruption, faults, load, locks, misbehavior, operations, proxy, quota, recovery, sequences, users};
 
 /// The ID, and failure signature, of the expectation that a run did a minimum amount of work.
 pub const IDLE: &str = "idle";
@@ -108,6 +108,7 @@ pub fn draft(profile: &Profile, seed: u64, planted: &MutantList) -> Draft {
         steps,
     };
     if has_features {
+        sequences::add(&mut draft, &frame, choices);
         users::add(&mut draft, &frame, choices);
         locks::add(&mut draft, &frame, choices);
         recovery::add(&mut draft, &frame, diverges, choices);
