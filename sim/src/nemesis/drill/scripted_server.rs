@@ -2,7 +2,6 @@
 
 use std::io;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use evenkeel_client::raw::{Call, Channel};
 use evenkeel_client::{Client, Connector, Duplex};
@@ -10,7 +9,7 @@ use futures_util::future::{BoxFuture, join};
 use tokio::io::AsyncReadExt;
 
 use super::cluster::{DrillCluster, PROMPT};
-use super::{MustSucceed, WATCH, require_equal, require_within};
+use super::{MustSucceed, WATCH, require_equal};
 use crate::nemesis::misbehave::frames::*;
 use crate::nemesis::recover::require;
 use crate::nemesis::side_cluster::SideCluster;
@@ -47,8 +46,8 @@ impl Connector for Socket {
     }
 }
 
-/// The library reports each reset, obeys the server's limit on headers, completes the calls that a GOAWAY allows, and stops reading
-/// from a server that does not read.
+/// The library reports each reset, obeys the server's limit on headers, completes the calls that a GOAWAY allows, and disconnects
+/// from a server that floods it with pings.
 pub async fn foreign_server(side: &SideCluster<'_>) -> Result<(), String> {
     let cluster = DrillCluster::bootstrap(side, 0, |_| {}).await?;
     let (near, mut far) = tokio::io::duplex(SOCKET_BYTES);
@@ -86,7 +85,7 @@ pub async fn foreign_server(side: &SideCluster<'_>) -> Result<(), String> {
         .ok_or(CLOSED)?;
     let response = cluster.promptly("a stream that a GOAWAY allows", responses.message_bytes()).await?;
     require_equal("its response", response.as_deref(), Some(&SERVING[5..]))?;
-    require_backpressure(&cluster, &mut server).await
+    require_ping_limit(&cluster, &mut server).await
 }
 
 /// Only a refused stream is certain to have had no effect.
@@ -106,15 +105,10 @@ async fn require_resets(client: &Client, server: &mut Peer) -> Result<(), String
     Ok(())
 }
 
-/// The acknowledgments of pings must not accumulate without a limit. The library may also close the connection.
-async fn require_backpressure(cluster: &DrillCluster<'_>, server: &mut Peer) -> Result<(), String> {
-    /// The library's limit of 1 MiB, and what the buffers in between hold.
-    const BYTES_MAX: usize = 5 << 18;
-    let (pings, mut sent) = (frame(PING, 0, 0, &[0; 8]).repeat(1_000), 0);
-    while sent < BYTES_MAX
-        && cluster.within(Duration::from_millis(50), server.send([pings.clone()])).await.flatten().is_some()
-    {
-        sent += pings.len();
-    }
-    require_within("the size of the pings that the library reads without being able to respond", sent, ..BYTES_MAX)
+/// The library tolerates about 1,000 pings, so their acknowledgments cannot accumulate if the server does not read them.
+async fn require_ping_limit(cluster: &DrillCluster<'_>, server: &mut Peer) -> Result<(), String> {
+    let pings = frame(PING, 0, 0, &[0; 8]).repeat(1_500);
+    server.send([pings]).await.ok_or(CLOSED)?;
+    let closed = cluster.within(PROMPT, server.read_until(|_| false)).await;
+    require(closed.is_some(), || "the library keeps its connection after a flood of pings".into())
 }
