@@ -97,6 +97,21 @@ pub struct Mix(pub Vec<(Operation, f64)>);
 impl Mix {
     /// The operations that open a session and wait in a queue.
     pub const LOCKING: &[Operation] = &[Operation::Lock, Operation::Election];
+    /// The operations that include requests which need no permission, such as the grant of a lease.
+    pub const UNRESTRICTED: &[Operation] =
+        &[Operation::Lease, Operation::LeaseAny, Operation::Lock, Operation::Election];
+    /// The operations that a permission to read is enough for.
+    pub const READING: &[Operation] = &[Operation::Get, Operation::Range, Operation::Watch];
+    /// The operations whose successful response shows that a user has a permission.
+    pub const PERMISSIONED: &[Operation] = {
+        use Operation::*;
+        &[Put, Get, Range, Txn, TxnCas, TxnAny, Delete, DeleteRange, Lock, Election]
+    };
+    /// The operations that can change a key.
+    pub const WRITING: &[Operation] = {
+        use Operation::*;
+        &[Put, Txn, TxnCas, TxnAny, Delete, DeleteRange, Lease, LeaseAny, Lock, Election]
+    };
 
     /// Returns whether any of these operations has a positive weight.
     pub fn includes(&self, operations: &[Operation]) -> bool {
@@ -226,7 +241,7 @@ section! {
         user: Option<Name> = unset(),
         /// The user's permissions, such as `["read", "write 0..8"]`: `read`, `write` or `readwrite`, for all keys or for
         /// a range of the group's key numbers. By default, the user may access all keys. If the `users` step has `for`,
-        /// or the scenario refers to the event `denied` without `never = "denied"`, the default is random permissions until
+        /// or the scenario refers to the event `denied` outside a `never` expectation, the default is random permissions until
         /// `quiesce`. A user that several groups share has the permissions of all of them.
         permissions: Option<Permissions> = unset(),
         /// Fraction of requests that use a rare option: `RangeStream`, `ignore_value`, `ignore_lease`, `physical`,

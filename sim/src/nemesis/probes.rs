@@ -15,21 +15,6 @@ use crate::observe::stats::Group;
 use crate::workload::client::Bound;
 use crate::workload::users::Users;
 
-/// The operations that include requests which need no permission, such as the grant of a lease.
-const UNRESTRICTED: &[Operation] = &[Operation::Lease, Operation::LeaseAny, Operation::Lock, Operation::Election];
-/// The operations that a permission to read is enough for.
-const READING: &[Operation] = &[Operation::Get, Operation::Range, Operation::Watch];
-/// The operations whose successful response shows that a user has a permission.
-const PERMISSIONED: &[Operation] = {
-    use Operation::*;
-    &[Put, Get, Range, Txn, TxnCas, TxnAny, Delete, DeleteRange, Lock, Election]
-};
-/// The operations that can change a key.
-const WRITING: &[Operation] = {
-    use Operation::*;
-    &[Put, Txn, TxnCas, TxnAny, Delete, DeleteRange, Lease, LeaseAny, Lock, Election]
-};
-
 /// Supplies the probe values and the events of a run to expressions.
 #[derive(Clone)]
 pub struct RunProbes {
@@ -80,13 +65,17 @@ impl RunProbes {
             let Some(user) = &knobs.user else { return Value::Bool(group.is_served(from, to)) };
             if self.tolerates_denials {
                 let may_succeed = || {
-                    knobs.mix.includes(UNRESTRICTED)
-                        || self.users.may_access(&user.0, knobs.mix.includes(READING), knobs.mix.includes(WRITING))
+                    knobs.mix.includes(Mix::UNRESTRICTED)
+                        || self.users.may_access(
+                            &user.0,
+                            knobs.mix.includes(Mix::READING),
+                            knobs.mix.includes(Mix::WRITING),
+                        )
                 };
                 return Value::Bool(group.is_partly_served(from, to) || denied.contains(id) && !may_succeed());
             }
             // Leases need no permission, so their requests succeed even if all others are denied.
-            let needs_keys = knobs.ops.0.is_empty() && knobs.mix.includes(PERMISSIONED);
+            let needs_keys = knobs.ops.0.is_empty() && knobs.mix.includes(Mix::PERMISSIONED);
             let has_access =
                 holders.contains(id) || !locked_out.contains(id) && (!needs_keys || group.has_accessed_keys(since, to));
             Value::Bool(has_access && !group.is_denied(since, to) && group.is_served_since(authenticated, from, to))
@@ -342,7 +331,7 @@ impl Probes for RunProbes {
         }
         let (wanted, end) = (call.client()?, call.window.map_or(Nanos::MAX, |window| window.to).min(self.now()));
         let mut groups = self.clients.iter().filter(|group| wanted.is_none_or(|wanted| wanted == group.id)).peekable();
-        let only_reads = |group: &Client| group.knobs.ops.0.is_empty() && !group.knobs.mix.includes(WRITING);
+        let only_reads = |group: &Client| group.knobs.ops.0.is_empty() && !group.knobs.mix.includes(Mix::WRITING);
         if call.name == "writes" && groups.peek().is_some() && groups.all(only_reads) {
             return Some("these clients have no write in their mix");
         }

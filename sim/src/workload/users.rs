@@ -97,6 +97,9 @@ pub(crate) fn password(user: &str, number: u64) -> String {
 /// Returns whether the scenario refers to the event `denied`, other than to forbid it. Scenarios of release 0.2.0 could not state
 /// permissions, and rely on random ones for their denials.
 fn expects_denials(resolved: &Resolved) -> bool {
+    if !resolved.mentions("denied") {
+        return false;
+    }
     let mut others = resolved.clone();
     others.expects.retain(|expect| !matches!(expect.kind, ExpectKind::Never(_)));
     others.mentions("denied")

@@ -82,3 +82,14 @@ fn a_user_has_the_permissions_that_the_scenario_states() {
     let revocation = "{ at = '4s', do = 'permit', user = 'alice', permissions = [] }";
     holds(&with_user("permissions = 'readwrite' }, { id = 'root'", revocation, "at_end = 'acks(u) in 5s..9s == 0'"));
 }
+
+#[test]
+fn a_denial_satisfies_heals_only_if_no_operation_of_the_mix_can_succeed() {
+    // The weight of leases is so low that no client requests one.
+    for (mix, expected) in [("put = 1", 0), ("put = 1, lease = 0.000001", 1)] {
+        let keys = format!("mix = {{ {mix} }}, permissions = 'read' }}, {{ id = 'root'");
+        let scenario = format!("run.for = '30s'\n{}", with_user(&keys, "", "at_end = 'acks(u) in 5s..30s == 0'"));
+        let (code, text) = played(&scenario, &["--seed", "0"]);
+        assert!(code == expected && text.contains("heals") == (code == 1), "{mix}: {text}");
+    }
+}
