@@ -15,8 +15,13 @@ impl Inner {
             let start = self.watchers.spec(id).map_or(0, |spec| spec.start_revision);
             let back = if start <= seen.0 { Revision(start) } else { Revision(store.revision().0 + 1) };
             let mutant = if start <= seen.0 { Mutant::WatchTimeTravel } else { Mutant::FutureWatch };
-            if start > 0 && mutants.bites(mutant, || self.watchers.rewind(id, back)) {
-                fell_behind.push(id);
+            let rewind = || {
+                let lag = self.watchers.lag(id);
+                fell_behind.extend(self.watchers.rewind(id, back).then_some(id));
+                back.0 < start || lag < self.watchers.lag(id)
+            };
+            if start > 0 {
+                mutants.bites(mutant, rewind);
             }
         }
         fell_behind

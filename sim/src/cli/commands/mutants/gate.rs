@@ -46,9 +46,12 @@ pub fn gate(parallel: usize, source: Source<'_>, world: &World, out: &mut dyn Wr
                 });
                 let is_expected = find.as_ref().is_some_and(|find| find.by == expected);
                 let by = if find.is_some() && !is_expected { format!("{by}, but expected {expected}") } else { by };
+                // `explain` does not blame a mutant that reports no change of behavior.
+                let is_silent = find.is_some() && score.diverged == 0;
+                let by = if is_silent { format!("{by}, but the mutant reports no change of behavior") } else { by };
                 // A run that also fails without the mutant shows a bug in the server or the simulator.
                 let by = score.own.first().unwrap_or(&by);
-                line(plant, "be found", is_expected && score.own.is_empty(), by, score.runs, *spent);
+                line(plant, "be found", is_expected && !is_silent && score.own.is_empty(), by, score.runs, *spent);
             }
             Origin::Benign => {
                 let (hits, runs, spent, by) = count(plant, QUIET_RUNS, parallel, source, world);
