@@ -292,3 +292,33 @@ fn of_two_overlapping_faults_only_the_one_that_still_lasts_is_blamed() {
         assert_explains(&scenario, &["Likely cause: step `long`"], &["`short`"]);
     }
 }
+
+#[test]
+fn a_wrong_watch_is_explained_by_the_mutant_and_the_last_snapshot_of_its_member() {
+    let scenario = r#"
+scn = 1
+name = "rewound"
+about = "A watch is rewound below the compacted revision, in a run with many unrelated steps."
+cluster = { nodes = 3, snapshot_count = 5, snapshot_catchup = 1, mutants = ["watch-time-travel"] }
+client = [
+    { id = "w", on = "n1", mix = { put = 1 }, rate = 10 },
+    { id = "watcher", on = "n3", ops = ["2s watch .. rev=1 for=8s"] },
+]
+step = [
+    { at = "1500ms", do = "transfer", to = "n1" },
+    { at = "2500ms", do = "compact", keep = 3 },
+    { id = "cable", at = "3s", do = "cut", link = "n3 -/- others", for = "3s" },
+    { at = "3100ms", do = "defrag", node = "n1", repeat = { every = "100ms", times = 12 } },
+    { at = "9s", do = "quiesce" },
+]
+"#;
+    let text = sim("explain", scenario, &[]);
+    for part in [
+        "n3 installs a snapshot",
+        "is cancelled: the history is compacted at revision",
+        "Likely cause: the mutant `watch-time-travel`",
+        "the last related disturbance is step `cable`",
+    ] {
+        assert!(text.contains(part), "no {part:?} in:\n{text}");
+    }
+}

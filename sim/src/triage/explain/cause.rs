@@ -131,7 +131,10 @@ pub(super) fn likely(
     let rank = suspects.iter().filter(is_active).map(|it| it.rank(focus)).max();
     let active: Vec<&Suspect<'_>> =
         suspects.iter().filter(is_active).filter(|it| Some(it.rank(focus)) == rank).collect();
-    let earlier = suspects.iter().max_by_key(|it| (it.is_direct, it.from_ns)).filter(|_| active.is_empty());
+    // The trace does not say which member a load-balancing client has used.
+    let is_anywhere = focus.is_contradiction && focus.members.is_empty();
+    let earlier =
+        suspects.iter().max_by_key(|it| (it.is_direct || is_anywhere, it.until_ns)).filter(|_| active.is_empty());
 
     let rejection = focus.rejection.iter().map(|reason| rejected(reason, alarm_ns));
     let late =

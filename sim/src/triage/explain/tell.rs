@@ -45,7 +45,29 @@ impl FactCollector<'_> {
         self.members(events);
         self.asking(events);
         self.script(events, steps, causes);
+        if self.focus.is_contradiction {
+            self.prefer_members_in_question(events, steps);
+        }
         self.facts
+    }
+
+    /// A wrong state often comes from the files or the Raft snapshot that a member loaded last. That event, and the steps that
+    /// selected only this member, therefore rank above the exits of other members.
+    fn prefer_members_in_question(&mut self, events: &[&Line], steps: &[Step<'_>]) {
+        let members = &self.focus.members;
+        let concerns = |event: &Line| members.is_empty() || members.contains(&event.number("node"));
+        let loads = |event: &&&Line| matches!(event.kind(), "booted" | "snapshot_installed") && concerns(event);
+        let own = steps.iter().filter(|step| !step.members.is_empty() && step.members.is_subset(members));
+        let raised = BTreeSet::from_iter(own.map(|step| step.line.n).chain(events.iter().rfind(loads).map(|it| it.n)));
+        let others = events.iter().filter(|event| event.kind() == "fatal" && !concerns(event));
+        let lowered = BTreeSet::from_iter(others.map(|event| event.n));
+        for fact in &mut self.facts {
+            if raised.contains(&fact.n) {
+                fact.weight = fact.weight.max(NAMED - 1);
+            } else if lowered.contains(&fact.n) {
+                fact.weight = fact.weight.min(TOUCHED);
+            }
+        }
     }
 
     fn tell(&mut self, event: &Line, weight: u32, text: String) -> &mut Fact {
@@ -183,8 +205,12 @@ impl FactCollector<'_> {
                 }
                 "watch_canceled" => {
                     let weight = if named { NAMED } else { 3 };
-                    let fact =
-                        self.tell(event, weight, format!("watch {watch} is cancelled: {}", event.text("reason")));
+                    let why = match (event.text("reason"), event.number("compacted")) {
+                        ("", 0) => String::new(),
+                        ("", revision) => format!(": the history is compacted at revision {revision}"),
+                        (reason, _) => format!(": {reason}"),
+                    };
+                    let fact = self.tell(event, weight, format!("watch {watch} is cancelled{why}"));
                     let many = "the server cancels {count} watches".to_owned();
                     fact.alike = Some(Group { key: "cancelled".to_owned(), many, noun: NONE });
                 }
