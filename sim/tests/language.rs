@@ -644,3 +644,15 @@ fn the_revision_does_not_fall_in_a_restore_that_bumps_it() {
          expect = [{ id = 'it', always = 'monotone(revision(n1))' }]",
     );
 }
+
+#[test]
+fn an_empty_list_of_errors_is_tested_only_if_a_request_succeeded() {
+    for (window, expected) in [("2s..4s", 0), ("5s..6s", 1)] {
+        let scenario = format!(
+            "run.for = '7s'\nclient = [{{ id = 'w', ops = ['3s put a'] }}]\n\
+             expect = [{{ id = 'it', at_end = \"(errors(w) in {window}) subset ['timeout']\" }}]"
+        );
+        let (code, text) = played(&scenario, &["--seed", "0", "--strict"]);
+        assert!(code == expected && text.contains("FAILED: --strict") == (code == 1), "{window}: {text}");
+    }
+}

@@ -5,7 +5,7 @@
 //!
 //! A low count is often the very result that an expectation asks for. A count therefore needs to reach only the whole
 //! part of a tenth of its bound, which is 0 for a bound below 10. A bound on the successful requests of clients is also
-//! tested if no request succeeded or some failed.
+//! tested if no request succeeded or some failed, and an empty list of errors is tested if a request succeeded.
 
 use std::cell::RefCell;
 
@@ -106,6 +106,7 @@ impl Part {
         Some(match &self.needs {
             _ if self.is_tested => return None,
             Needs::Near { value, most: Some(most), .. } if clients_were_hindered(value, *most, probes) => return None,
+            Needs::Element(list) if clients_had_only_successes(list, probes) => return None,
             Needs::Moment => format!("`{claim}`: the condition never applied"),
             Needs::Near { value, most: None, .. } => format!("`{claim}`: `{value}` never had a value"),
             Needs::Near { value, most: Some(most), .. } => {
@@ -116,20 +117,30 @@ impl Part {
     }
 }
 
+/// Returns whether the empty `list` holds the errors of clients that did get responses.
+fn clients_had_only_successes(list: &Expr, probes: &dyn Probes) -> bool {
+    client_calls(list, probes).into_iter().filter(|call| call.name == "errors").any(|call| {
+        match probes.value(&ProbeCall { name: "progress", ..call }) {
+            Ok(Value::List(groups)) => groups.iter().any(Value::is_true),
+            group => group.is_ok_and(|group| group.is_true()),
+        }
+    })
+}
+
 /// Returns whether `value` counts successful requests of clients, of which none succeeded or some failed.
 fn clients_were_hindered(value: &Expr, most: f64, probes: &dyn Probes) -> bool {
-    let mut hindered = false;
-    value.walk(&mut |part| {
-        if let ExprNode::Probe(call) = &part.node
-            && SUCCESSES.contains(&call.name)
-        {
-            let errors = probes.value(&ProbeCall { name: "errors", ..call.clone() });
-            // Errors are discarded only if there are very many.
-            let failed = errors.map_or_else(|error| matches!(error, EvalError::Forgotten(_)), |kinds| kinds.is_true());
-            hindered |= most == 0.0 || failed;
-        }
-    });
-    hindered
+    client_calls(value, probes).into_iter().filter(|call| SUCCESSES.contains(&call.name)).any(|call| {
+        let errors = probes.value(&ProbeCall { name: "errors", ..call });
+        // Errors are discarded only if there are very many.
+        most == 0.0 || errors.map_or_else(|error| matches!(error, EvalError::Forgotten(_)), |kinds| kinds.is_true())
+    })
+}
+
+/// Returns the probes of clients that `value` evaluates, each with its window.
+fn client_calls(value: &Expr, probes: &dyn Probes) -> Vec<ProbeCall> {
+    let recorded = ClientProbes { probes, calls: RefCell::default() };
+    _ = eval::value(value, &recorded, &mut Memory::default());
+    recorded.calls.into_inner()
 }
 
 /// Describes a member that `claim` is about and that the run never had.
@@ -172,10 +183,10 @@ fn absent_activity(claim: &Expr, probes: &dyn Probes) -> Option<String> {
     found
 }
 
-/// Records, for each probe of clients that is evaluated, why it has nothing to measure in its window.
+/// Records each probe of clients that is evaluated.
 struct ClientProbes<'a> {
     probes: &'a dyn Probes,
-    reasons: RefCell<Vec<Option<&'static str>>>,
+    calls: RefCell<Vec<ProbeCall>>,
 }
 
 impl Probes for ClientProbes<'_> {
@@ -184,7 +195,7 @@ impl Probes for ClientProbes<'_> {
     }
 
     fn value(&self, call: &ProbeCall) -> Result<Value, EvalError> {
-        self.reasons.borrow_mut().extend(call.client().map(|_| self.probes.why_unmeasured(call)));
+        self.calls.borrow_mut().extend(call.client().map(|_| call.clone()));
         self.probes.value(call)
     }
 
@@ -200,9 +211,10 @@ fn absent_load(part: &Part, probes: &dyn Probes) -> Option<String> {
     if !is_about_clients {
         return None;
     }
-    let recorded = ClientProbes { probes, reasons: RefCell::default() };
+    let recorded = ClientProbes { probes, calls: RefCell::default() };
     eval::condition(&part.claim, &recorded, &mut part.memory.clone(), None).ok()?;
-    let reasons: Option<Vec<&str>> = recorded.reasons.into_inner().into_iter().collect();
+    let reasons: Option<Vec<&str>> =
+        recorded.calls.into_inner().iter().map(|call| probes.why_unmeasured(call)).collect();
     reasons?.first().map(ToString::to_string)
 }
 

@@ -189,7 +189,13 @@ pub fn run(args: RunArgs, world: &World, out: &mut dyn Write) -> Result<bool, Er
         }
         (None, _) => {}
     }
-    Ok(results.iter().all(|result| result.holds() && !(strict && 0 < result.untested())))
+    let fails_strict = strict && results.iter().any(|result| 0 < result.untested());
+    if fails_strict {
+        note(format_args!(
+            "FAILED: --strict requires every expectation to be tested; add seeds or change the scenario"
+        ));
+    }
+    Ok(!fails_strict && results.iter().all(|result| result.holds()))
 }
 
 /// Runs one round of all files after another, until no file needs more seeds.
