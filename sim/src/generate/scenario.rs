@@ -108,7 +108,10 @@ pub fn draft(profile: &Profile, seed: u64, planted: &MutantList) -> Draft {
         steps,
     };
     if has_features {
-        sequences::add(&mut draft, &frame, choices);
+        // Most sequences need failpoints, which the profile `no-points` leaves out.
+        if 0.0 < profile.probability(Family::Points) {
+            sequences::add(&mut draft, &frame, choices);
+        }
         users::add(&mut draft, &frame, choices);
         locks::add(&mut draft, &frame, choices);
         recovery::add(&mut draft, &frame, diverges, choices);
