@@ -1,7 +1,7 @@
 //! Measures how well generated runs test the shipped code: `scripts/coverage` and `scripts/mutation-score`.
 //!
 //! Both commands build their own simulator and use only its command line. They run in the root of the repository.
-//! docs/testing/coverage.md describes the method.
+//! docs/testing/searching.md describes the method.
 #![allow(clippy::disallowed_methods, reason = "uses real files and threads, outside every simulated run")]
 
 mod coverage;
