@@ -1,4 +1,4 @@
-//! The known differences that `docs/answers.md` lists. Each one removes from a pair of responses only the part that it
+//! The known differences that `docs/etcd.md` lists. Each one removes from a pair of responses only the part that it
 //! explains.
 
 use serde_json::{Value, json};

@@ -1,5 +1,5 @@
 //! Differential tests: the same requests are sent to Evenkeel and to the reference etcd, and the responses are compared
-//! field by field. A quarter of the requests go through the JSON gateways. See `docs/answers.md`.
+//! field by field. A quarter of the requests go through the JSON gateways. See `docs/etcd.md`.
 
 mod cases;
 mod fields;
@@ -62,8 +62,8 @@ async fn a_planted_difference_is_found() {
 
 #[test]
 fn every_exemption_is_in_the_manual() {
-    let manual = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/answers.md")).unwrap();
+    let manual = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/etcd.md")).unwrap();
     for (name, ..) in listed::LISTED {
-        assert!(manual.contains(&format!("\n| `{name}` |")), "give {name} a row in docs/answers.md");
+        assert!(manual.contains(&format!("\n| `{name}` |")), "give {name} a row in docs/etcd.md");
     }
 }

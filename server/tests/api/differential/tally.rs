@@ -57,7 +57,7 @@ impl fmt::Display for Tally {
             writeln!(f, "{:7} {method}", outcomes.values().sum::<usize>())?;
             outcomes.iter().try_for_each(|(outcome, count)| writeln!(f, "{count:15} {outcome}"))?;
         }
-        writeln!(f, "Listed in docs/answers.md:")?;
+        writeln!(f, "Listed in docs/etcd.md:")?;
         self.listed.iter().try_for_each(|(name, count)| writeln!(f, "{count:7} {name}"))?;
         self.not_sent.iter().try_for_each(|(name, count)| writeln!(f, "{count:7} {name}: drawn, not sent"))?;
         writeln!(f, "{} calls went through the JSON gateway", self.through_gateway)?;
