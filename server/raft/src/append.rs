@@ -17,7 +17,7 @@ use crate::mutant;
 use crate::types::{Entry, Index, NodeId, Term};
 
 impl Raft {
-    pub(crate) fn append_requested(
+    pub(crate) fn handle_append_entries(
         &mut self,
         leader: NodeId,
         (mut prev_index, mut prev_term): (Index, Term),
@@ -41,7 +41,7 @@ impl Raft {
         if prev_index < self.log.base() {
             // Entries covered by a checkpoint are committed, so they match. Continue from the base.
             if last_new <= self.log.base() {
-                return self.accept(leader, self.committed);
+                return self.acknowledge(leader, self.committed);
             }
             let covered = entries.drain(..(self.log.base().0 - prev_index.0) as usize).next_back();
             (prev_index, prev_term) = covered.map_or((prev_index, prev_term), |entry| (entry.index, entry.term));
@@ -68,9 +68,9 @@ impl Raft {
                 self.log.push(entry);
             }
         }
-        self.commit_upto(commit.min(last_new));
+        self.commit_to(commit.min(last_new));
         if !quiet {
-            self.accept(leader, self.committed.max(last_new));
+            self.acknowledge(leader, self.committed.max(last_new));
         }
     }
 
@@ -78,7 +78,7 @@ impl Raft {
         if prev_index <= self.committed {
             return;
         }
-        let (found, found_term) = self.log.newest_of_term(prev_index.min(self.log.last()), prev_term);
+        let (found, found_term) = self.log.find_conflict_by_term(prev_index.min(self.log.last()), prev_term);
         let (hint_index, hint_term) = match self.log.term_at(self.committed) {
             Some(term) if found < self.committed => (self.committed, term),
             _ => (found, found_term),
@@ -87,7 +87,7 @@ impl Raft {
     }
 
     /// Raises the commit index to `index`, which the leader reports as committed.
-    fn commit_upto(&mut self, index: Index) {
+    fn commit_to(&mut self, index: Index) {
         if self.committed < index {
             self.committed = index;
             self.configurations.committed(index);
@@ -95,23 +95,23 @@ impl Raft {
     }
 
     /// Acknowledges the entries up to `matched` to the leader, once they are durable.
-    pub(crate) fn accept(&mut self, leader: NodeId, matched: Index) {
+    pub(crate) fn acknowledge(&mut self, leader: NodeId, matched: Index) {
         let body = Body::AppendAccepted { matched };
         mutant!(self.config.mutants, AckBeforeFsync,
             differs self.pending_writes.persisted() < matched => return self.send(leader, body));
         self.send_when_durable(leader, body);
     }
 
-    pub(crate) fn heartbeat(&mut self, leader: NodeId, commit: Index, round: Round) {
+    pub(crate) fn handle_heartbeat(&mut self, leader: NodeId, commit: Index, round: Round) {
         if self.log.last() < commit {
             // A heartbeat commits only entries that this member has acknowledged, so it has lost them.
-            self.loss_revealed(leader, commit);
+            self.record_loss(leader, commit);
             self.reject(leader, commit, self.hard_state.term);
         } else if self.log.term_at(commit) == Some(self.hard_state.term) {
             // After a loss, the log may hold a different entry at this index than the one that was acknowledged. Only
             // an entry of the leader's own term proves that the logs match. Appends deliver the commit index for older
             // entries.
-            self.commit_upto(commit);
+            self.commit_to(commit);
         }
         self.send(leader, Body::HeartbeatResponse { round });
     }

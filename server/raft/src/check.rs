@@ -2,9 +2,9 @@
 //!
 //! ```text
 //!   base <= applied <= delivered <= committed <= last
-//!                      delivered <= persisted <= handed over <= last
+//!                      delivered <= persisted <= submitted <= last
 //! ```
-//! "Handed over" is the last index that was submitted to the disk. A snapshot that is being installed counts as durable
+//! `submitted` is the last index that was passed to the disk. A snapshot that is being installed counts as durable
 //! up to the base, even before the disk has confirmed it.
 
 use crate::Raft;
@@ -27,23 +27,23 @@ impl Raft {
 
         let term = self.hard_state.term;
         assert!(self.log.last_term() <= term, "an entry of term {} in term {term}", self.log.last_term());
-        match &self.stand {
-            RoleState::Follower(following) => {
-                assert_ne!(following.leader, Some(self.config.id), "a follower has itself as its leader");
-                assert!(following.forwarded.len() <= self.config.max_waiting_reads);
+        match &self.state {
+            RoleState::Follower(follower_state) => {
+                assert_ne!(follower_state.leader, Some(self.config.id), "a follower has itself as its leader");
+                assert!(follower_state.forwarded.len() <= self.config.max_waiting_reads);
             }
             RoleState::PreCandidate(_) => {}
             RoleState::Candidate(_) => assert_eq!(self.hard_state.vote, Some(self.config.id)),
-            RoleState::Leader(leading) => {
+            RoleState::Leader(leader_state) => {
                 assert_eq!(self.hard_state.vote, Some(self.config.id));
                 assert_eq!(self.log.last_term(), term, "a leader's last entry must be from its own term");
-                assert!(leading.waiting.len() <= self.config.max_waiting_reads);
-                assert!(leading.own_term_start <= last);
-                let others = leading.progress.keys().filter(|&&member| self.configuration().contains(member));
-                assert_eq!(others.count(), leading.progress.len(), "the leader replicates to a non-member");
-                leading.progress.values().for_each(Progress::check);
+                assert!(leader_state.pending_reads.len() <= self.config.max_waiting_reads);
+                assert!(leader_state.own_term_start <= last);
+                let others = leader_state.progress.keys().filter(|&&member| self.configuration().contains(member));
+                assert_eq!(others.count(), leader_state.progress.len(), "the leader replicates to a non-member");
+                leader_state.progress.values().for_each(Progress::check);
                 if self.committed == last {
-                    assert_eq!(leading.uncommitted_bytes, 0, "uncommitted bytes remain in a fully committed log");
+                    assert_eq!(leader_state.uncommitted_bytes, 0, "uncommitted bytes remain in a fully committed log");
                 }
             }
         }

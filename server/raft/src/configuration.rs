@@ -144,8 +144,8 @@ impl Configurations {
         match self.previous().filter(|_| committed < *index) {
             Some(previous) => {
                 // A voter that the entry removes or demotes is not counted: it may be gone once the entry commits.
-                let stays = |voter| if newest.is_voter(voter) { matched(voter) } else { Index(0) };
-                by_newest.max(quorum::agreed(previous, stays).min(*index))
+                let matched_if_voter = |voter| if newest.is_voter(voter) { matched(voter) } else { Index(0) };
+                by_newest.max(quorum::agreed(previous, matched_if_voter).min(*index))
             }
             None => by_newest,
         }
@@ -155,11 +155,11 @@ impl Configurations {
     /// previous configuration also counts while the newest is uncommitted and from this leader's term. (Entries of
     /// earlier terms are never committed by counting replicas.) A single leader that adds a second member can therefore
     /// commit the change without hearing from it.
-    pub(crate) fn can_decide(&self, committed: Index, own_term_start: Index, is_in: impl Fn(NodeId) -> bool) -> bool {
+    pub(crate) fn can_commit(&self, committed: Index, own_term_start: Index, is_in: impl Fn(NodeId) -> bool) -> bool {
         let (index, newest) = self.newest();
         let by_previous = |previous| quorum::is_quorum(previous, |voter| newest.is_voter(voter) && is_in(voter));
-        let is_open = committed < *index && own_term_start <= *index;
-        quorum::is_quorum(newest, &is_in) || self.previous().filter(|_| is_open).is_some_and(by_previous)
+        let is_pending = committed < *index && own_term_start <= *index;
+        quorum::is_quorum(newest, &is_in) || self.previous().filter(|_| is_pending).is_some_and(by_previous)
     }
 
     /// Returns whether the newest configuration still has to be reported, and clears that flag.
@@ -168,8 +168,8 @@ impl Configurations {
     }
 
     pub(crate) fn committed(&mut self, upto: Index) {
-        let settled = self.stack.partition_point(|(index, _)| *index <= upto);
-        self.stack.drain(..settled.saturating_sub(1));
+        let committed_count = self.stack.partition_point(|(index, _)| *index <= upto);
+        self.stack.drain(..committed_count.saturating_sub(1));
     }
 }
 
@@ -190,14 +190,14 @@ impl Raft {
     /// The change takes effect immediately and is complete when the entry is committed. A joint change is complete when
     /// the final configuration, which the leader appends automatically, is committed too.
     pub fn propose_change(&mut self, changes: &[MemberChange], data: Data) -> Result<Index, ChangeError> {
-        let RoleState::Leader(leading) = &self.stand else {
+        let RoleState::Leader(leader_state) = &self.state else {
             return Err(ChangeError::NotLeader { hint: self.leader() });
         };
-        if leading.transfer.is_some() {
+        if leader_state.transfer.is_some() {
             return Err(ChangeError::Transferring);
         }
         let (index, newest) = self.configurations.newest();
-        let too_early = self.committed < leading.own_term_start;
+        let too_early = self.committed < leader_state.own_term_start;
         let in_progress = self.committed < *index || newest.is_joint();
         mutant!(self.config.mutants, ConfChangeUnapplied,
             differs too_early || in_progress => let (too_early, in_progress) = (false, false));
@@ -208,7 +208,7 @@ impl Raft {
             return Err(ChangeError::InProgress);
         }
         let configuration = newest.changed(changes)?;
-        self.append_own(Payload::Config(Arc::new(ConfigEntry { configuration, data })));
+        self.append_entry(Payload::Config(Arc::new(ConfigEntry { configuration, data })));
         Ok(self.log.last())
     }
 
@@ -223,10 +223,10 @@ impl Raft {
 
     /// Updates the leader's set of followers after the configuration may have changed.
     pub(crate) fn reconfigure(&mut self) {
-        let Raft { config, configurations, stand: RoleState::Leader(leading), log, .. } = self else { return };
+        let Raft { config, configurations, state: RoleState::Leader(leader_state), log, .. } = self else { return };
         let mut members = configurations.newest().1.members();
         members.remove(&config.id);
-        let mut progress: BTreeMap<NodeId, Progress> = core::mem::take(&mut leading.progress);
+        let mut progress: BTreeMap<NodeId, Progress> = core::mem::take(&mut leader_state.progress);
         progress.retain(|member, _| members.contains(member));
         for member in members {
             // A new member has had no time to respond, so it counts as active in the next quorum check.
@@ -234,44 +234,45 @@ impl Raft {
                 .entry(member)
                 .or_insert_with(|| Progress { active: true, ..Progress::new(log.last().next(), config.mutants) });
         }
-        leading.progress = progress;
-        if let Some(transfer) = &leading.transfer
+        leader_state.progress = progress;
+        if let Some(transfer) = &leader_state.transfer
             && !configurations.newest().1.voters.contains(&transfer.to)
         {
-            leading.transfer = None;
+            leader_state.transfer = None;
         }
         // The quorum may be smaller now.
         self.advance_commit();
-        self.answer_reads();
+        self.complete_confirmed_reads();
     }
 
     /// Handles a new commit index. The leader leaves a committed joint configuration, or steps down if the committed
     /// configuration does not have it as a voter.
     pub(crate) fn configuration_committed(&mut self) {
         self.configurations.committed(self.committed);
-        let RoleState::Leader(leading) = &self.stand else { return };
+        let RoleState::Leader(leader_state) = &self.state else { return };
         let (index, newest) = self.configurations.newest();
-        if self.committed < *index || self.committed < leading.own_term_start {
+        if self.committed < *index || self.committed < leader_state.own_term_start {
             return;
         }
         if newest.is_joint() {
-            mutant!(self.config.mutants, LeaveNotReproposed, differs *index < leading.own_term_start => return);
+            mutant!(self.config.mutants, LeaveNotReproposed, differs *index < leader_state.own_term_start => return);
             let configuration = newest.leave_joint();
-            self.append_own(Payload::Config(Arc::new(ConfigEntry { configuration, data: Data::default() })));
+            self.append_entry(Payload::Config(Arc::new(ConfigEntry { configuration, data: Data::default() })));
         } else if !newest.is_voter(self.config.id) {
-            self.retire();
+            self.transfer_and_step_down();
         }
     }
 
     /// Steps down, and tells the voter with the longest log to campaign immediately. Active voters are preferred.
-    fn retire(&mut self) {
-        let RoleState::Leader(leading) = &self.stand else { return };
+    fn transfer_and_step_down(&mut self) {
+        let RoleState::Leader(leader_state) = &self.state else { return };
         let voters = &self.configurations.newest().1.voters;
-        let followers = leading.progress.iter().filter(|(member, _)| voters.contains(member));
-        let heir = followers.max_by_key(|(_, progress)| (progress.active, progress.matched)).map(|(&member, _)| member);
-        if let Some(heir) = heir {
+        let followers = leader_state.progress.iter().filter(|(member, _)| voters.contains(member));
+        let transferee =
+            followers.max_by_key(|(_, progress)| (progress.active, progress.matched)).map(|(&member, _)| member);
+        if let Some(transferee) = transferee {
             self.broadcast(); // Send the missing entries and the commit index first.
-            self.send(heir, Body::TimeoutNow);
+            self.send(transferee, Body::TimeoutNow);
         }
         self.become_follower(self.hard_state.term);
     }

@@ -39,7 +39,7 @@ pub(crate) struct VoteRequestFields {
 /// The extra election timeouts that a leader waits before it campaigns, after it stepped down for lack of a quorum.
 const LOST_QUORUM_BACKOFF_TIMEOUTS: u32 = 2;
 /// The extra election timeouts that a reluctant member always waits, so that a willing member wins first.
-const RELUCTANT_TIMEOUTS: u32 = 2;
+const CANDIDACY_BACKOFF_TIMEOUTS: u32 = 2;
 
 /// Whether a member should try to become leader. It votes and accepts entries in every case.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -63,29 +63,29 @@ impl Raft {
 
     /// Returns the election back-off: the ticks that are added to each election timeout.
     pub(crate) fn backoff_ticks(&self) -> u32 {
-        if self.candidacy == Candidacy::Willing { 0 } else { RELUCTANT_TIMEOUTS * self.config.election_ticks }
+        if self.candidacy == Candidacy::Willing { 0 } else { CANDIDACY_BACKOFF_TIMEOUTS * self.config.election_ticks }
     }
 
     pub(crate) fn tick(&mut self) {
         self.ticks.elapsed = self.ticks.elapsed.saturating_add(1);
-        if let RoleState::Leader(leading) = &mut self.stand {
+        if let RoleState::Leader(leader_state) = &mut self.state {
             self.ticks.since_heartbeat += 1;
             if self.config.heartbeat_ticks <= self.ticks.since_heartbeat {
                 self.ticks.since_heartbeat = 0;
-                leading.round_wanted = true;
-                leading.progress.values_mut().for_each(Progress::interval_passed);
+                leader_state.heartbeat_pending = true;
+                leader_state.progress.values_mut().for_each(Progress::interval_passed);
             }
-            if let Some(transfer) = &mut leading.transfer {
+            if let Some(transfer) = &mut leader_state.transfer {
                 transfer.ticks += 1;
                 let timed_out = self.config.election_ticks <= transfer.ticks;
                 mutant!(self.config.mutants, TransferForEver => let timed_out = false);
                 if timed_out {
-                    leading.transfer = None;
+                    leader_state.transfer = None;
                 }
             }
             if self.config.election_ticks <= self.ticks.elapsed {
                 self.ticks.elapsed = 0;
-                self.count_quorum();
+                self.check_quorum();
             }
         } else {
             self.ticks.leaderless = self.ticks.leaderless.saturating_add(1);
@@ -96,13 +96,14 @@ impl Raft {
     }
 
     /// Check-quorum: steps down unless a quorum has been active since the previous check.
-    fn count_quorum(&mut self) {
-        let RoleState::Leader(leading) = &mut self.stand else { return };
+    fn check_quorum(&mut self) {
+        let RoleState::Leader(leader_state) = &mut self.state else { return };
         let id = self.config.id;
-        let is_active = |voter| voter == id || leading.progress.get(&voter).is_some_and(|progress| progress.active);
-        let alone = !self.configurations.can_decide(self.committed, leading.own_term_start, is_active);
-        leading.progress.values_mut().for_each(|progress| progress.active = false);
-        if alone && self.config.check_quorum {
+        let is_active =
+            |voter| voter == id || leader_state.progress.get(&voter).is_some_and(|progress| progress.active);
+        let lost_quorum = !self.configurations.can_commit(self.committed, leader_state.own_term_start, is_active);
+        leader_state.progress.values_mut().for_each(|progress| progress.active = false);
+        if lost_quorum && self.config.check_quorum {
             self.become_follower(self.hard_state.term);
             // A member that receives nothing cannot win, but its requests would delay other candidates. Let them go
             // first.
@@ -113,7 +114,7 @@ impl Raft {
 
     /// Starts an election if this member is eligible.
     pub(crate) fn campaign(&mut self) {
-        if matches!(self.stand, RoleState::Leader(_)) {
+        if matches!(self.state, RoleState::Leader(_)) {
             return;
         }
         if self.missing.is_some() && !self.may_campaign() {
@@ -121,21 +122,21 @@ impl Raft {
             return self.become_follower(self.hard_state.term);
         }
         if !self.may_campaign() {
-            return self.restart_election_clock();
+            return self.reset_election_timer();
         }
-        if self.config.pre_vote { self.ask_for_pre_votes() } else { self.ask_for_votes(false) }
+        if self.config.pre_vote { self.become_pre_candidate() } else { self.become_candidate(false) }
     }
 
-    fn ask_for_pre_votes(&mut self) {
+    fn become_pre_candidate(&mut self) {
         self.set_role(RoleState::PreCandidate(Votes::from([(self.config.id, true)])));
-        let question = Message { term: self.hard_state.term.next(), body: self.vote_request(true, false) };
+        let request = Message { term: self.hard_state.term.next(), body: self.vote_request(true, false) };
         for peer in self.other_voters() {
-            self.messages.push((peer, question.clone()));
+            self.messages.push((peer, request.clone()));
         }
         self.count_votes();
     }
 
-    pub(crate) fn ask_for_votes(&mut self, force: bool) {
+    pub(crate) fn become_candidate(&mut self, force: bool) {
         self.hard_state.term = self.hard_state.term.next();
         self.hard_state.vote = Some(self.config.id);
         self.set_role(RoleState::Candidate(Votes::new()));
@@ -156,7 +157,7 @@ impl Raft {
 
     /// Counts this member's vote for itself in `term`, which has become durable.
     pub(crate) fn own_vote_persisted(&mut self, term: Term) {
-        if let RoleState::Candidate(votes) = &mut self.stand
+        if let RoleState::Candidate(votes) = &mut self.state
             && term == self.hard_state.term
         {
             votes.insert(self.config.id, true);
@@ -165,11 +166,11 @@ impl Raft {
     }
 
     /// Records a vote response for the current campaign. Responses to other campaigns are ignored.
-    pub(crate) fn voted(&mut self, from: NodeId, pre_vote: bool, granted: bool) {
+    pub(crate) fn handle_vote_response(&mut self, from: NodeId, pre_vote: bool, granted: bool) {
         if !self.configuration().is_voter(from) {
             return;
         }
-        match &mut self.stand {
+        match &mut self.state {
             RoleState::PreCandidate(votes) if pre_vote => _ = votes.entry(from).or_insert(granted),
             RoleState::Candidate(votes) if !pre_vote => _ = votes.entry(from).or_insert(granted),
             _ => return,
@@ -178,7 +179,7 @@ impl Raft {
     }
 
     fn count_votes(&mut self) {
-        let (RoleState::PreCandidate(votes) | RoleState::Candidate(votes)) = &self.stand else { return };
+        let (RoleState::PreCandidate(votes) | RoleState::Candidate(votes)) = &self.state else { return };
         let vote_of = |voter| votes.get(&voter).copied();
         let tally = quorum::tally(self.configuration(), vote_of);
         mutant!(self.config.mutants, JointOneHalf =>
@@ -186,7 +187,7 @@ impl Raft {
         match tally {
             Tally::Open => {}
             Tally::Lost => self.become_follower(self.hard_state.term),
-            Tally::Won if matches!(self.stand, RoleState::PreCandidate(_)) => self.ask_for_votes(false),
+            Tally::Won if matches!(self.state, RoleState::PreCandidate(_)) => self.become_candidate(false),
             // The other votes may be a quorum, but a member must not lead in a term that a crash could make it forget.
             Tally::Won if !votes.contains_key(&self.config.id) => {}
             Tally::Won => self.become_leader(),
@@ -194,20 +195,20 @@ impl Raft {
     }
 
     /// Handles a vote or pre-vote request for `term`.
-    pub(crate) fn vote_requested(&mut self, from: NodeId, term: Term, ballot: &VoteRequestFields) {
-        let leased = self.config.check_quorum
+    pub(crate) fn handle_vote_request(&mut self, from: NodeId, term: Term, request: &VoteRequestFields) {
+        let in_lease = self.config.check_quorum
             && self.leader().is_some_and(|leader| leader != from)
             && self.ticks.elapsed < self.config.election_ticks
-            && !ballot.force;
-        let candidate = Position { term: ballot.last_term, index: ballot.last_index };
+            && !request.force;
+        let candidate = Position { term: request.last_term, index: request.last_index };
         let up_to_date = self.vote_floor().unwrap_or(self.last_position()) <= candidate;
         let own_term = self.hard_state.term;
 
-        if ballot.pre_vote {
+        if request.pre_vote {
             mutant!(self.config.mutants, PreVoteIgnoresLog, when !up_to_date => let up_to_date = true);
-            let granted = own_term < term && up_to_date && !leased;
-            let even = self.last_position() == candidate;
-            if granted && matches!(self.stand, RoleState::PreCandidate(_)) && (!even || self.config.id < from) {
+            let granted = own_term < term && up_to_date && !in_lease;
+            let logs_equal = self.last_position() == candidate;
+            if granted && matches!(self.state, RoleState::PreCandidate(_)) && (!logs_equal || self.config.id < from) {
                 self.become_follower(own_term);
             }
             let body = Body::VoteResponse { pre_vote: true, granted };
@@ -217,21 +218,21 @@ impl Raft {
             return;
         }
         if own_term < term {
-            if leased {
+            if in_lease {
                 return;
             }
-            let (before, led) = (self.ticks.clone(), matches!(self.stand, RoleState::Leader(_)));
+            let (before, was_leader) = (self.ticks.clone(), matches!(self.state, RoleState::Leader(_)));
             self.become_follower(term);
             // A candidate with an outdated log must not delay members that can win, so keep the election timer running.
-            if !up_to_date && !led {
+            if !up_to_date && !was_leader {
                 (self.ticks.elapsed, self.ticks.timeout) = (before.elapsed, before.timeout);
             }
         }
-        let free = match self.hard_state.vote {
+        let can_vote = match self.hard_state.vote {
             Some(vote) => vote == from,
             None => self.leader().is_none(),
         };
-        let granted = term == self.hard_state.term && free && up_to_date;
+        let granted = term == self.hard_state.term && can_vote && up_to_date;
         let body = Body::VoteResponse { pre_vote: false, granted };
         if !granted {
             // A rejection needs no durability. It also tells an outdated candidate the current term.
@@ -239,8 +240,8 @@ impl Raft {
             return;
         }
         self.hard_state.vote = Some(from);
-        self.ticks.suspicion = 0; // An election is already in progress.
-        self.restart_election_clock();
+        self.ticks.fast_timeouts_left = 0; // An election is already in progress.
+        self.reset_election_timer();
         mutant!(self.config.mutants, VoteNotDurable => return self.send(from, body));
         self.send_when_durable(from, body);
     }

@@ -12,14 +12,15 @@ use crate::role::{RoleState, Ticks};
 
 impl Hash for Raft {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        let Raft { config, configurations, hard_state, stand, ticks, random: _, log, pending_writes, .. } = self;
-        (configurations, hard_state, stand, log, pending_writes, self.missing, self.contradicted_by).hash(hasher);
-        let Raft { committed, delivered, applied, messages, read_states, snapshots_wanted, told: _, .. } = self;
+        let Raft { config, configurations, hard_state, state, ticks, random: _, log, pending_writes, .. } = self;
+        (configurations, hard_state, state, log, pending_writes, self.missing, self.contradicted_by).hash(hasher);
+        let Raft { committed, delivered, applied, messages, read_states, snapshots_wanted, prev_soft_state: _, .. } =
+            self;
         (committed, delivered, applied, messages, read_states, snapshots_wanted).hash(hasher);
-        let Ticks { elapsed, timeout: _, since_heartbeat, leaderless: _, suspicion } = ticks;
-        match stand {
+        let Ticks { elapsed, timeout: _, since_heartbeat, leaderless: _, fast_timeouts_left } = ticks;
+        match state {
             RoleState::Leader(_) => (elapsed, since_heartbeat).hash(hasher),
-            _ => (config.election_ticks <= *elapsed, suspicion).hash(hasher),
+            _ => (config.election_ticks <= *elapsed, fast_timeouts_left).hash(hasher),
         }
     }
 }

@@ -20,9 +20,9 @@ impl Raft {
     /// Returns the sizes of the queues.
     pub fn held(&self) -> Held {
         let mut held = Held { writes: self.pending_writes.count(), ..Held::default() };
-        if let RoleState::Leader(leading) = &self.stand {
-            held.reads = leading.waiting.len();
-            for progress in leading.progress.values() {
+        if let RoleState::Leader(leader_state) = &self.state {
+            held.reads = leader_state.pending_reads.len();
+            for progress in leader_state.progress.values() {
                 held.window_messages = held.window_messages.max(progress.window.messages.len());
                 held.window_bytes = held.window_bytes.max(progress.window.bytes);
             }

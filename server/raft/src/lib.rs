@@ -98,7 +98,7 @@ pub struct Raft {
     config: Config,
     configurations: Configurations,
     hard_state: HardState,
-    stand: RoleState,
+    state: RoleState,
     ticks: Ticks,
     random: Random,
     candidacy: Candidacy,
@@ -119,7 +119,7 @@ pub struct Raft {
     read_states: Vec<ReadState>,
     snapshots_wanted: Vec<NodeId>,
     /// The soft state that was last reported in a `Ready`.
-    told: SoftState,
+    prev_soft_state: SoftState,
 }
 
 impl Raft {
@@ -148,7 +148,7 @@ impl Raft {
             config,
             configurations,
             hard_state,
-            stand: RoleState::follower(None),
+            state: RoleState::follower(None),
             ticks: Ticks::default(),
             candidacy: Candidacy::default(),
             missing: None,
@@ -161,9 +161,9 @@ impl Raft {
             messages: Vec::new(),
             read_states: Vec::new(),
             snapshots_wanted: Vec::new(),
-            told: SoftState { term: hard_state.term, ..SoftState::default() },
+            prev_soft_state: SoftState { term: hard_state.term, ..SoftState::default() },
         };
-        raft.restart_election_clock();
+        raft.reset_election_timer();
         raft.check();
         raft
     }
@@ -187,13 +187,13 @@ impl Raft {
             }
             Input::Compact { upto } => self.compact(upto),
             Input::Unreachable { peer } => self.unreachable(peer),
-            Input::SnapshotDone { peer } => self.snapshot_done(peer),
+            Input::SnapshotDone { peer } => self.handle_snapshot_done(peer),
             Input::Campaign => self.campaign(),
-            Input::Suspect { peer } => self.suspect(peer),
+            Input::Suspect { peer } => self.handle_peer_down(peer),
             Input::Transfer { to } => self.transfer(to),
             Input::Resign { to } => self.resign(to),
         }
-        self.forget_regained_entries();
+        self.clear_recovered_loss();
         self.check();
     }
 
@@ -202,23 +202,23 @@ impl Raft {
         self.broadcast();
         let mut messages = mem::take(&mut self.messages);
         let write = self.pending_writes.take(self.config.id, self.hard_state, &self.log, &mut messages);
-        let committed = self.deliver();
-        let standing = self.soft_state();
-        let stands_anew = mem::replace(&mut self.told, standing) != standing;
+        let committed = self.next_committed_entries();
+        let soft_state = self.soft_state();
+        let soft_state_changed = mem::replace(&mut self.prev_soft_state, soft_state) != soft_state;
         let reconfigured = self.configurations.take_changed();
-        let owes = stands_anew
+        let has_ready = soft_state_changed
             || reconfigured
             || !messages.is_empty()
             || write.is_some()
             || !committed.is_empty()
             || !self.read_states.is_empty()
             || !self.snapshots_wanted.is_empty();
-        if !owes {
+        if !has_ready {
             return None;
         }
         self.check();
         Some(Ready {
-            standing: stands_anew.then_some(standing),
+            standing: soft_state_changed.then_some(soft_state),
             configuration: reconfigured.then(|| self.configuration().clone()),
             messages,
             write,
@@ -232,7 +232,7 @@ impl Raft {
     /// crash. Otherwise a checkpoint could cover entries that the log lacks, and a client could read data that this
     /// member then loses. The cost is that a slow disk delays the responses of its own member. The other members commit
     /// and apply without it.
-    fn deliver(&mut self) -> Vec<Entry> {
+    fn next_committed_entries(&mut self) -> Vec<Entry> {
         let durable = self.pending_writes.persisted();
         mutant!(self.config.mutants, enabled AckBeforeFsync | SingleNodeAck,
             when mutants::counts_unsynced(self) => let durable = self.log.last());
@@ -255,14 +255,14 @@ impl Raft {
     /// Advances only the election timer by `ticks`, so that a member that has just started need not wait a full
     /// timeout. Has no effect on a leader. A campaign starts at the next tick at the earliest.
     pub fn advance_election_clock(&mut self, ticks: u32) {
-        if !matches!(self.stand, RoleState::Leader(_)) {
+        if !matches!(self.state, RoleState::Leader(_)) {
             self.ticks.elapsed = self.ticks.elapsed.saturating_add(ticks);
         }
     }
 
     /// Returns the ticks since this member last heard from a leader, across failed campaigns. Returns 0 on a leader.
     pub fn elapsed_since_leader_ticks(&self) -> u32 {
-        if matches!(self.stand, RoleState::Leader(_)) { 0 } else { self.ticks.leaderless }
+        if matches!(self.state, RoleState::Leader(_)) { 0 } else { self.ticks.leaderless }
     }
 
     /// Returns the commit index.
@@ -277,7 +277,7 @@ impl Raft {
 
     /// Returns the last index that has been submitted in a write. It falls when the log is truncated.
     pub fn submitted(&self) -> Index {
-        self.pending_writes.handed()
+        self.pending_writes.submitted()
     }
 
     /// Returns the last index that the state machine has applied.
@@ -327,18 +327,20 @@ impl Raft {
 
     /// Returns the payload bytes of the leader's uncommitted entries, or 0 if this member is not the leader.
     pub fn uncommitted_bytes(&self) -> usize {
-        match &self.stand {
-            RoleState::Leader(leading) => leading.uncommitted_bytes,
+        match &self.state {
+            RoleState::Leader(leader_state) => leader_state.uncommitted_bytes,
             _ => 0,
         }
     }
 
     /// Returns the replication progress of each follower. Empty if this member is not the leader.
     pub fn progress(&self) -> impl Iterator<Item = (NodeId, ProgressView)> {
-        let leading = match &self.stand {
-            RoleState::Leader(leading) => Some(leading),
+        let leader_state = match &self.state {
+            RoleState::Leader(leader_state) => Some(leader_state),
             _ => None,
         };
-        leading.into_iter().flat_map(|leading| leading.progress.iter().map(|(&peer, progress)| (peer, progress.view())))
+        leader_state
+            .into_iter()
+            .flat_map(|leader_state| leader_state.progress.iter().map(|(&peer, progress)| (peer, progress.view())))
     }
 }

@@ -160,9 +160,9 @@ impl Log {
     /// data counts with its original size.
     pub(crate) fn slice(&self, from: Index, upto: Index, max_bytes: usize) -> (Vec<Entry>, usize) {
         let Some(start) = self.position(from).filter(|_| from <= upto) else { return (Vec::new(), 0) };
-        let most = ((upto.0 - from.0 + 1) as usize).min(SLICE_ENTRIES_MAX);
+        let max_count = ((upto.0 - from.0 + 1) as usize).min(SLICE_ENTRIES_MAX);
         let (mut count, mut bytes) = (0, 0);
-        for entry in self.entries.range(start..).take(most) {
+        for entry in self.entries.range(start..).take(max_count) {
             let size = entry.payload.size_bytes() + self.evicted_bytes(start + count);
             if count > 0 && bytes + size > max_bytes {
                 break;
@@ -188,7 +188,7 @@ impl Log {
 
     /// Returns the newest position at or before `index` whose term is at most `term`. A log that has an entry of `term`
     /// at `index` cannot match this log at any later position. The returned term is 0 if the position was compacted.
-    pub(crate) fn newest_of_term(&self, index: Index, term: Term) -> (Index, Term) {
+    pub(crate) fn find_conflict_by_term(&self, index: Index, term: Term) -> (Index, Term) {
         if index < self.base {
             return (index, Term(0));
         }
@@ -237,10 +237,10 @@ mod tests {
     }
 
     #[test]
-    fn newest_of_term_steps_over_whole_terms() {
+    fn conflict_search_skips_whole_terms() {
         let log = log(&[1, 2, 2, 5]);
         let check = |index, term, expected: (u64, u64)| {
-            assert_eq!(log.newest_of_term(Index(index), Term(term)), (Index(expected.0), Term(expected.1)));
+            assert_eq!(log.find_conflict_by_term(Index(index), Term(term)), (Index(expected.0), Term(expected.1)));
         };
         check(14, 5, (14, 5));
         check(14, 4, (13, 2));

@@ -35,7 +35,7 @@ impl Raft {
     /// loss.
     pub fn set_missing_entries(&mut self, missing: MissingEntries) {
         self.missing = Some(missing);
-        self.forget_regained_entries();
+        self.clear_recovered_loss();
     }
 
     /// Returns the last log position that this member reports to a peer that has also lost entries. It includes entries
@@ -49,18 +49,18 @@ impl Raft {
     /// acknowledged those, so they are not committed on its account. A leader can still commit any entry in its log.
     pub fn counted_position(&self) -> Position {
         let index = self.persisted();
-        let is_exact = !matches!(self.stand, RoleState::Leader(_)) && !self.missing.is_some_and(|it| it.is_certain);
+        let is_exact = !matches!(self.state, RoleState::Leader(_)) && !self.missing.is_some_and(|it| it.is_certain);
         self.log.term_at(index).filter(|_| is_exact).map_or(self.reported_position(), |term| Position { term, index })
     }
 
     /// Returns the followers in which this leader has detected lost entries since the last call, each with the index
     /// that it had acknowledged. The leader is already sending the entries again.
     pub fn take_followers_with_loss(&mut self) -> Vec<(NodeId, Index)> {
-        let RoleState::Leader(leading) = &mut self.stand else { return Vec::new() };
-        leading.progress.iter_mut().filter_map(|(peer, progress)| Some((*peer, progress.lost.take()?))).collect()
+        let RoleState::Leader(leader_state) = &mut self.state else { return Vec::new() };
+        leader_state.progress.iter_mut().filter_map(|(peer, progress)| Some((*peer, progress.lost.take()?))).collect()
     }
 
-    pub(crate) fn forget_regained_entries(&mut self) {
+    pub(crate) fn clear_recovered_loss(&mut self) {
         if self.missing.is_some_and(|missing| missing.last <= self.last_position()) {
             self.missing = None;
         }
@@ -72,7 +72,7 @@ impl Raft {
     }
 
     /// Records that the leader has this member's acknowledgement up to `acknowledged`, but the log ends earlier.
-    pub(crate) fn loss_revealed(&mut self, leader: NodeId, acknowledged: Index) {
+    pub(crate) fn record_loss(&mut self, leader: NodeId, acknowledged: Index) {
         // The entry's term is unknown, and the leader's term is an upper bound for it.
         let last = Position { term: self.hard_state.term, index: acknowledged };
         self.missing = MissingEntries::merge(self.missing, Some(MissingEntries { last, is_certain: false }));

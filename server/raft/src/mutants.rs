@@ -43,8 +43,8 @@ pub(crate) fn quorum_index(
 
 /// Commits the entries up to `index`, whatever their term.
 pub(crate) fn commit(raft: &mut Raft, index: Index) {
-    let RoleState::Leader(leading) = &mut raft.stand else { return };
-    leading.uncommitted_bytes -= raft.log.size_bytes(raft.committed.next(), index);
+    let RoleState::Leader(leader_state) = &mut raft.state else { return };
+    leader_state.uncommitted_bytes -= raft.log.size_bytes(raft.committed.next(), index);
     raft.committed = index;
     raft.configuration_committed();
 }

@@ -2,10 +2,10 @@
 //!
 //! Each [`Write`] advances the disk from one in-memory state to a later one, and the disk performs writes in order.
 //! Some messages require durability: an append acknowledgement, a granted vote, and a vote request, which implies the
-//! candidate's vote for itself. The code calls such a message a *promise*. It is attached to the next `Write`, so it is
+//! candidate's vote for itself. Such a message is *deferred*. It is attached to the next `Write`, so it is
 //! sent only when the state that produced it, or a later one, is durable. After a crash, the member's state is
-//! therefore at least as new as every promise it sent. To its peers, each step appears atomic and durable, and only the
-//! network appears slow.
+//! therefore at least as new as every deferred message it sent. To its peers, each step appears atomic and durable, and
+//! only the network appears slow.
 //!
 //! All other messages are sent immediately, even if the member's term is not durable yet: rejections, pre-votes,
 //! heartbeat responses, read requests, forwarded proposals, and the empty acknowledgement that tells an old leader
@@ -21,7 +21,7 @@
 //!
 //! At most [`WRITES_IN_FLIGHT_MAX`] writes are pending. Further work accumulates in memory and is submitted as one
 //! write. A new term or vote may exceed that limit, because the disk may have space for it when it has none for
-//! entries. At most one promise of each kind per peer waits for the next write. A newer one replaces the older one,
+//! entries. At most one message of each kind per peer waits for the next write. A newer one replaces the older one,
 //! which is equivalent to losing a message.
 
 use alloc::collections::VecDeque;
@@ -45,7 +45,7 @@ const VOTES_IN_FLIGHT_MAX: usize = 64;
 struct InFlight {
     seq: WriteSeq,
     /// When this write is durable, the log is durable up to this index.
-    covers: Index,
+    last_index: Index,
     /// The term in which this member has voted for itself, as of this write.
     own_vote: Option<Term>,
 }
@@ -54,22 +54,22 @@ struct InFlight {
 pub(crate) struct PendingWrites {
     last_seq: WriteSeq,
     /// The last index submitted to the disk.
-    handed: Index,
+    submitted: Index,
     /// The last durable index.
     persisted: Index,
     hard_state: HardState,
     snapshot: Option<SnapshotMeta>,
-    promises: Vec<(NodeId, Message)>,
+    deferred_messages: Vec<(NodeId, Message)>,
     in_flight: VecDeque<InFlight>,
 }
 
 /// Sequence numbers only identify writes, so the hash uses the age of each write instead of its number.
 impl Hash for PendingWrites {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        let PendingWrites { last_seq, handed, persisted, hard_state, snapshot, promises, in_flight } = self;
-        (handed, persisted, hard_state, snapshot, promises).hash(hasher);
-        for InFlight { seq, covers, own_vote } in in_flight {
-            (last_seq.0 - seq.0, covers, own_vote).hash(hasher);
+        let PendingWrites { last_seq, submitted, persisted, hard_state, snapshot, deferred_messages, in_flight } = self;
+        (submitted, persisted, hard_state, snapshot, deferred_messages).hash(hasher);
+        for InFlight { seq, last_index, own_vote } in in_flight {
+            (last_seq.0 - seq.0, last_index, own_vote).hash(hasher);
         }
         in_flight.len().hash(hasher);
     }
@@ -85,17 +85,17 @@ impl PendingWrites {
     pub(crate) fn new(last: Index, hard_state: HardState) -> PendingWrites {
         PendingWrites {
             last_seq: WriteSeq(0),
-            handed: last,
+            submitted: last,
             persisted: last,
             hard_state,
             snapshot: None,
-            promises: Vec::new(),
+            deferred_messages: Vec::new(),
             in_flight: VecDeque::new(),
         }
     }
 
-    pub(crate) fn handed(&self) -> Index {
-        self.handed
+    pub(crate) fn submitted(&self) -> Index {
+        self.submitted
     }
 
     pub(crate) fn persisted(&self) -> Index {
@@ -104,8 +104,8 @@ impl PendingWrites {
 
     /// Records that the log was truncated after `keep`.
     pub(crate) fn truncated(&mut self, keep: Index, mutants: Mutants) {
-        self.handed = self.handed.min(keep);
-        mutant!(mutants, AsyncAppendAba, differs self.in_flight.iter().any(|write| keep < write.covers) => {
+        self.submitted = self.submitted.min(keep);
+        mutant!(mutants, AsyncAppendAba, differs self.in_flight.iter().any(|write| keep < write.last_index) => {
             self.persisted = self.persisted.min(keep);
             return;
         });
@@ -120,54 +120,54 @@ impl PendingWrites {
     /// Records that a snapshot replaced the log. Old entries are known to be part of it only up to `common`.
     pub(crate) fn replaced(&mut self, common: Index, snapshot: SnapshotMeta) {
         self.clamp(common);
-        self.handed = snapshot.index;
+        self.submitted = snapshot.index;
         self.snapshot = Some(snapshot);
     }
 
     fn clamp(&mut self, keep: Index) {
         self.persisted = self.persisted.min(keep);
-        for hand_over in &mut self.in_flight {
-            hand_over.covers = hand_over.covers.min(keep);
+        for write in &mut self.in_flight {
+            write.last_index = write.last_index.min(keep);
         }
     }
 
     pub(crate) fn send_when_durable(&mut self, to: NodeId, message: Message) {
         let kind = mem::discriminant(&message.body);
         let same = |(peer, old): &&mut (NodeId, Message)| *peer == to && mem::discriminant(&old.body) == kind;
-        match self.promises.iter_mut().find(same) {
-            Some((_, old)) => *old = newer_promise(old, message),
-            None => self.promises.push((to, message)),
+        match self.deferred_messages.iter_mut().find(same) {
+            Some((_, old)) => *old = merge_deferred(old, message),
+            None => self.deferred_messages.push((to, message)),
         }
     }
 
-    /// Returns the next write for the disk, if any. Promises whose state is already durable are moved to `at_once`.
+    /// Returns the next write for the disk, if any. Deferred messages whose state is durable are moved to `immediate`.
     pub(crate) fn take(
         &mut self,
         id: NodeId,
         hard_state: HardState,
         log: &Log,
-        at_once: &mut Vec<(NodeId, Message)>,
+        immediate: &mut Vec<(NodeId, Message)>,
     ) -> Option<Write> {
-        let has_work = self.handed < log.last() || self.hard_state != hard_state || self.snapshot.is_some();
+        let has_work = self.submitted < log.last() || self.hard_state != hard_state || self.snapshot.is_some();
         if !has_work && self.in_flight.is_empty() {
-            at_once.append(&mut self.promises);
+            immediate.append(&mut self.deferred_messages);
             return None;
         }
         let max = WRITES_IN_FLIGHT_MAX + if self.hard_state == hard_state { 0 } else { VOTES_IN_FLIGHT_MAX };
-        if (!has_work && self.promises.is_empty()) || self.in_flight.len() >= max {
+        if (!has_work && self.deferred_messages.is_empty()) || self.in_flight.len() >= max {
             return None;
         }
-        let entries = if self.handed < log.last() { log.suffix(self.handed.next()) } else { Vec::new() };
-        self.handed = log.last();
+        let entries = if self.submitted < log.last() { log.suffix(self.submitted.next()) } else { Vec::new() };
+        self.submitted = log.last();
         self.last_seq.0 += 1;
         let own_vote = (hard_state.vote == Some(id)).then_some(hard_state.term);
-        self.in_flight.push_back(InFlight { seq: self.last_seq, covers: self.handed, own_vote });
+        self.in_flight.push_back(InFlight { seq: self.last_seq, last_index: self.submitted, own_vote });
         Some(Write {
             seq: self.last_seq,
             hard_state: (mem::replace(&mut self.hard_state, hard_state) != hard_state).then_some(hard_state),
             snapshot: self.snapshot.take(),
             entries,
-            messages: mem::take(&mut self.promises),
+            messages: mem::take(&mut self.deferred_messages),
         })
     }
 
@@ -176,22 +176,22 @@ impl PendingWrites {
     pub(crate) fn completed(&mut self, seq: WriteSeq) -> Option<Term> {
         assert!(seq <= self.last_seq, "completion {seq:?} is for a write that was never submitted");
         let mut own_vote = None;
-        while let Some(hand_over) = self.in_flight.pop_front_if(|hand_over| hand_over.seq <= seq) {
-            // `covers` exceeds `handed` only under a mutant.
-            self.persisted = self.persisted.max(hand_over.covers.min(self.handed));
-            own_vote = own_vote.max(hand_over.own_vote);
+        while let Some(write) = self.in_flight.pop_front_if(|write| write.seq <= seq) {
+            // `last_index` exceeds `submitted` only under a mutant.
+            self.persisted = self.persisted.max(write.last_index.min(self.submitted));
+            own_vote = own_vote.max(write.own_vote);
         }
         own_vote
     }
 
     pub(crate) fn check(&self, log: &Log) {
-        assert!(self.persisted <= self.handed, "persisted {} > handed over {}", self.persisted, self.handed);
-        assert!(self.handed <= log.last(), "handed over {} > last {}", self.handed, log.last());
+        assert!(self.persisted <= self.submitted, "persisted {} > submitted {}", self.persisted, self.submitted);
+        assert!(self.submitted <= log.last(), "submitted {} > last {}", self.submitted, log.last());
         assert!(self.in_flight.len() <= WRITES_IN_FLIGHT_MAX + VOTES_IN_FLIGHT_MAX);
     }
 }
 
-fn newer_promise(old: &Message, new: Message) -> Message {
+fn merge_deferred(old: &Message, new: Message) -> Message {
     match (&old.body, &new.body) {
         (Body::AppendAccepted { matched: before }, Body::AppendAccepted { matched }) if old.term == new.term => {
             Message { term: new.term, body: Body::AppendAccepted { matched: *before.max(matched) } }

@@ -59,21 +59,21 @@ pub(crate) struct Progress {
     /// The newest heartbeat round to which the follower has responded.
     pub(crate) round: Round,
     /// The highest commit index that the follower can have learned from the messages sent so far.
-    pub(crate) told_commit: Index,
+    pub(crate) sent_commit: Index,
     /// In the probe state: do not send another probe until the follower responds.
     pub(crate) paused: bool,
     /// In the probe state: a probe above [`REPEATED_PROBE_BYTES_MAX`] was sent, so further probes carry no entries.
     pub(crate) sent_large_probe: bool,
     /// A heartbeat interval has passed since the last heartbeat response. This limits retries, because the heartbeat
     /// rounds for reads can be much more frequent than the follower's disk confirms appends.
-    pub(crate) due: bool,
+    pub(crate) retry_due: bool,
     /// In the replicate state: an append may have been lost, so send an empty append to find out.
-    pub(crate) ping: bool,
+    pub(crate) needs_empty_append: bool,
     pub(crate) window: Window,
     /// The follower has rejected an acknowledged entry in the current heartbeat interval.
-    pub(crate) denied: bool,
+    pub(crate) rejected_matched: bool,
     /// The number of earlier intervals in which it did so, since it last confirmed `matched`.
-    pub(crate) denials: u8,
+    pub(crate) loss_intervals: u8,
     /// The follower has lost entries that it had acknowledged up to this index, and the loss is not reported yet.
     pub(crate) lost: Option<Index>,
 }
@@ -86,14 +86,14 @@ impl Progress {
             state: ReplicationState::Probe,
             active: false,
             round: Round(0),
-            told_commit: Index(0),
+            sent_commit: Index(0),
             paused: false,
             sent_large_probe: false,
-            due: false,
-            ping: false,
+            retry_due: false,
+            needs_empty_append: false,
             window: Window { mutants, ..Window::default() },
-            denied: false,
-            denials: 0,
+            rejected_matched: false,
+            loss_intervals: 0,
             lost: None,
         }
     }
@@ -108,86 +108,86 @@ impl Progress {
     }
 
     /// Enters the probe state, starting at `next`.
-    pub(crate) fn probe(&mut self, next: Index, paused: bool) {
-        self.change(ReplicationState::Probe);
+    pub(crate) fn become_probe(&mut self, next: Index, paused: bool) {
+        self.reset_state(ReplicationState::Probe);
         self.next = next.max(self.matched.next());
-        self.told_commit = self.told_commit.min(self.matched);
+        self.sent_commit = self.sent_commit.min(self.matched);
         self.paused = paused;
     }
 
-    pub(crate) fn await_snapshot(&mut self) {
-        self.change(ReplicationState::Snapshot);
+    pub(crate) fn become_snapshot(&mut self) {
+        self.reset_state(ReplicationState::Snapshot);
     }
 
-    fn change(&mut self, state: ReplicationState) {
+    fn reset_state(&mut self, state: ReplicationState) {
         self.state = state;
-        (self.paused, self.sent_large_probe, self.ping) = (false, false, false);
+        (self.paused, self.sent_large_probe, self.needs_empty_append) = (false, false, false);
         self.window.clear();
     }
 
     /// Records that the follower has the entries up to `matched`, and returns whether the match index advanced. `base`
     /// is the last compacted index of the leader's log.
-    pub(crate) fn accepted(&mut self, matched: Index, base: Index) -> bool {
-        let news = self.matched < matched;
+    pub(crate) fn maybe_update(&mut self, matched: Index, base: Index) -> bool {
+        let advanced = self.matched < matched;
         if self.matched <= matched {
-            (self.denied, self.denials) = (false, 0);
+            (self.rejected_matched, self.loss_intervals) = (false, 0);
         }
         self.matched = self.matched.max(matched);
         self.window.free(self.matched);
         match self.state {
             // A response to the probe acknowledges at least the probe's `prev_index`. A lower index is a stale
             // response, possibly to a message of an older term, so the probe is still outstanding.
-            ReplicationState::Probe if self.next.prev() <= matched => self.stream(),
-            ReplicationState::Snapshot if base <= self.matched => self.stream(),
+            ReplicationState::Probe if self.next.prev() <= matched => self.become_replicate(),
+            ReplicationState::Snapshot if base <= self.matched => self.become_replicate(),
             _ => self.next = self.next.max(self.matched.next()),
         }
-        news
+        advanced
     }
 
-    fn stream(&mut self) {
-        self.change(ReplicationState::Replicate);
+    fn become_replicate(&mut self) {
+        self.reset_state(ReplicationState::Replicate);
         self.next = self.matched.next();
     }
 
     /// Records that the follower rejected `prev_index` and that the logs may match at `hint`. Returns false if the
     /// response is stale.
-    pub(crate) fn rejected(&mut self, prev_index: Index, hint: Index) -> bool {
+    pub(crate) fn maybe_decrease_next(&mut self, prev_index: Index, hint: Index) -> bool {
         let current = match self.state {
             ReplicationState::Probe => prev_index.next() == self.next,
             ReplicationState::Replicate => self.matched < prev_index && prev_index < self.next,
             ReplicationState::Snapshot => false,
         };
         if current {
-            self.probe(prev_index.min(hint.next()), false);
+            self.become_probe(prev_index.min(hint.next()), false);
         }
         current
     }
 
     /// Records that the follower rejected an entry that it had acknowledged. The logs may match at `hint`.
-    pub(crate) fn denied(&mut self, hint: Index) {
-        self.denied = true;
-        if self.denials + 1 < LOSS_INTERVALS {
+    pub(crate) fn record_possible_loss(&mut self, hint: Index) {
+        self.rejected_matched = true;
+        if self.loss_intervals + 1 < LOSS_INTERVALS {
             return;
         }
-        (self.denied, self.denials) = (false, 0);
+        (self.rejected_matched, self.loss_intervals) = (false, 0);
         let acknowledged = mem::take(&mut self.matched);
         self.lost = Some(acknowledged);
         if self.state != ReplicationState::Snapshot {
-            self.probe(acknowledged.min(hint.next()), false);
+            self.become_probe(acknowledged.min(hint.next()), false);
         }
     }
 
     /// A heartbeat interval has passed.
     pub(crate) fn interval_passed(&mut self) {
-        self.due = true;
-        self.denials += u8::from(mem::take(&mut self.denied));
+        self.retry_due = true;
+        self.loss_intervals += u8::from(mem::take(&mut self.rejected_matched));
     }
 
     /// Handles a heartbeat response. Retries appends whose response may be lost, at most once per heartbeat interval.
-    pub(crate) fn alive(&mut self) {
-        if mem::take(&mut self.due) {
+    pub(crate) fn heartbeat_acknowledged(&mut self) {
+        if mem::take(&mut self.retry_due) {
             self.paused = false;
-            self.ping = self.state == ReplicationState::Replicate && self.matched.next() < self.next;
+            self.needs_empty_append = self.state == ReplicationState::Replicate && self.matched.next() < self.next;
         }
     }
 
@@ -195,7 +195,7 @@ impl Progress {
     pub(crate) fn unreachable(&mut self) {
         if self.state == ReplicationState::Replicate {
             // Pause until the follower responds, so that a dead link is not probed on every `take_ready`.
-            self.probe(self.matched.next(), true);
+            self.become_probe(self.matched.next(), true);
         }
     }
 }
@@ -244,7 +244,7 @@ mod tests {
     proptest! {
         /// Compares the window with a simple model: a list of (last, bytes) that is summed after each step.
         #[test]
-        fn window_counts_what_is_not_accepted(
+        fn window_counts_unacknowledged_appends(
             steps in prop::collection::vec((any::<bool>(), 1u64..20, 0usize..100), 0..60),
             max_messages in 1usize..8,
             max_bytes in 1usize..300,
@@ -271,16 +271,16 @@ mod tests {
         /// For any responses in any order, `matched` never decreases, `next` stays above it, and the window lies
         /// between them.
         #[test]
-        fn progress_never_goes_back(answers in prop::collection::vec((0u8..6, 0u64..30, 0u64..30), 0..80)) {
+        fn match_index_never_decreases(responses in prop::collection::vec((0u8..6, 0u64..30, 0u64..30), 0..80)) {
             let (mut progress, last, base) = (Progress::new(Index(30), Mutants::NONE), Index(40), Index(5));
             let mut before = Index(0);
-            for (kind, a, b) in answers {
+            for (kind, a, b) in responses {
                 match kind {
-                    0 | 1 => _ = progress.accepted(Index(a), base),
-                    2 => _ = progress.rejected(Index(a), Index(b)),
-                    3 => (progress.due, _) = (b % 2 == 0, progress.alive()),
+                    0 | 1 => _ = progress.maybe_update(Index(a), base),
+                    2 => _ = progress.maybe_decrease_next(Index(a), Index(b)),
+                    3 => (progress.retry_due, _) = (b % 2 == 0, progress.heartbeat_acknowledged()),
                     4 => progress.unreachable(),
-                    _ if progress.next <= base => progress.await_snapshot(),
+                    _ if progress.next <= base => progress.become_snapshot(),
                     _ if progress.state == ReplicationState::Replicate && progress.next < last => {
                         progress.window.add(progress.next, 1);
                         progress.next = progress.next.next();

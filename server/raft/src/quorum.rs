@@ -27,11 +27,11 @@ pub const fn majority(voters: usize) -> usize {
 
 /// Returns the greatest value that a quorum of the voters has reached, or the default value if there are no voters.
 pub fn agreed<T: Ord + Copy + Default>(configuration: &Configuration, value_of: impl Fn(NodeId) -> T) -> T {
-    let incoming = agreed_half(&configuration.voters, &value_of);
-    if configuration.is_joint() { incoming.min(agreed_half(&configuration.outgoing, &value_of)) } else { incoming }
+    let incoming = majority_value(&configuration.voters, &value_of);
+    if configuration.is_joint() { incoming.min(majority_value(&configuration.outgoing, &value_of)) } else { incoming }
 }
 
-fn agreed_half<T: Ord + Copy + Default>(voters: &BTreeSet<NodeId>, value_of: impl Fn(NodeId) -> T) -> T {
+fn majority_value<T: Ord + Copy + Default>(voters: &BTreeSet<NodeId>, value_of: impl Fn(NodeId) -> T) -> T {
     let mut values: Vec<T> = voters.iter().map(|&voter| value_of(voter)).collect();
     values.sort_unstable();
     match values.len().checked_sub(majority(values.len())) {
@@ -69,13 +69,13 @@ mod tests {
     }
 
     #[test]
-    fn no_voters_agree_on_nothing() {
+    fn empty_configuration_has_no_quorum() {
         check(&[], 0);
         assert!(!is_quorum(&Configuration::default(), |_| true));
         assert_eq!(tally(&Configuration::default(), |_| Some(true)), Tally::Lost);
     }
     #[test]
-    fn lone_voter_agrees_with_itself() {
+    fn single_voter_is_a_quorum() {
         check(&[7], 7);
     }
     #[test]
@@ -91,7 +91,7 @@ mod tests {
         check(&[9, 9, 3, 2], 3);
     }
     #[test]
-    fn joint_configuration_needs_both_halves() {
+    fn joint_configuration_needs_both_majorities() {
         let ids = |ids: &[u64]| ids.iter().copied().map(NodeId).collect();
         let joint = Configuration { voters: ids(&[1, 2, 3]), outgoing: ids(&[3, 4, 5]), ..Default::default() };
         assert_eq!(agreed(&joint, |voter| 10 - voter.0), 6, "the slower half decides");

@@ -28,7 +28,7 @@ use crate::types::{Index, NodeId};
 
 /// A batch of reads that waits on the leader for its read index.
 #[derive(Clone, Debug, Hash)]
-pub(crate) struct WaitingRead {
+pub(crate) struct PendingRead {
     context: ReadContext,
     /// The follower that sent the request, or `None` for the leader's own reads.
     origin: Option<NodeId>,
@@ -38,7 +38,7 @@ pub(crate) struct WaitingRead {
     index: Option<Index>,
 }
 
-impl WaitingRead {
+impl PendingRead {
     /// Returns the result of a local batch when the leader steps down. A follower drops its own batches.
     pub(crate) fn dropped(self) -> Option<ReadState> {
         self.origin.is_none().then_some(ReadState::Dropped { context: self.context })
@@ -47,7 +47,7 @@ impl WaitingRead {
 
 impl Raft {
     pub(crate) fn read(&mut self, context: ReadContext) {
-        match &mut self.stand {
+        match &mut self.state {
             RoleState::Leader(_) => self.queue_read(None, context),
             RoleState::Follower(FollowerState { leader: Some(leader), forwarded }) => {
                 if forwarded.len() >= self.config.max_waiting_reads
@@ -63,68 +63,70 @@ impl Raft {
         }
     }
 
-    pub(crate) fn read_requested(&mut self, from: NodeId, context: ReadContext) {
-        if matches!(self.stand, RoleState::Leader(_)) {
+    pub(crate) fn handle_read_request(&mut self, from: NodeId, context: ReadContext) {
+        if matches!(self.state, RoleState::Leader(_)) {
             self.queue_read(Some(from), context);
         }
     }
 
     fn queue_read(&mut self, origin: Option<NodeId>, context: ReadContext) {
-        mutant!(self.config.mutants, ReadWithoutConfirm => return self.answer_read(origin, context, self.committed));
-        let RoleState::Leader(leading) = &mut self.stand else { return };
-        if leading.waiting.len() >= self.config.max_waiting_reads {
+        mutant!(self.config.mutants, ReadWithoutConfirm => return self.complete_read(origin, context, self.committed));
+        let RoleState::Leader(leader_state) = &mut self.state else { return };
+        if leader_state.pending_reads.len() >= self.config.max_waiting_reads {
             if origin.is_none() {
                 self.read_states.push(ReadState::Dropped { context });
             }
             return;
         }
-        let term_begun = leading.own_term_start <= self.committed;
-        let index = term_begun.then_some(self.committed);
-        mutant!(self.config.mutants, ReadIndexNoTermCommit, differs !term_begun => let index = Some(self.committed));
-        let is_here = |voter| voter == self.config.id || Some(voter) == origin;
-        let round = if quorum::is_quorum(&self.configurations.newest().1, is_here) {
+        let committed_in_term = leader_state.own_term_start <= self.committed;
+        let index = committed_in_term.then_some(self.committed);
+        mutant!(self.config.mutants, ReadIndexNoTermCommit, differs !committed_in_term =>
+            let index = Some(self.committed));
+        let has_confirmed = |voter| voter == self.config.id || Some(voter) == origin;
+        let round = if quorum::is_quorum(&self.configurations.newest().1, has_confirmed) {
             Round(0)
         } else {
-            leading.round_wanted = true;
-            let next_round = Round(leading.round.0 + 1);
-            mutant!(self.config.mutants, ReadIndexReuse => let next_round = leading.round);
+            leader_state.heartbeat_pending = true;
+            let next_round = Round(leader_state.round.0 + 1);
+            mutant!(self.config.mutants, ReadIndexReuse => let next_round = leader_state.round);
             next_round
         };
-        leading.waiting.push_back(WaitingRead { context, origin, round, index });
-        self.answer_reads();
+        leader_state.pending_reads.push_back(PendingRead { context, origin, round, index });
+        self.complete_confirmed_reads();
     }
 
     /// Assigns the read index to reads that were waiting for the first commit in this term.
-    pub(crate) fn index_reads(&mut self) {
-        let RoleState::Leader(leading) = &mut self.stand else { return };
-        assert!(leading.own_term_start <= self.committed);
+    pub(crate) fn assign_read_indexes(&mut self) {
+        let RoleState::Leader(leader_state) = &mut self.state else { return };
+        assert!(leader_state.own_term_start <= self.committed);
         // Reads without an index are at the front, because they arrived before the term's first commit.
-        for read in leading.waiting.iter_mut().take_while(|read| read.index.is_none()) {
+        for read in leader_state.pending_reads.iter_mut().take_while(|read| read.index.is_none()) {
             read.index = Some(self.committed);
         }
-        self.answer_reads();
+        self.complete_confirmed_reads();
     }
 
     /// Completes the reads that a quorum has confirmed.
-    pub(crate) fn answer_reads(&mut self) {
-        let RoleState::Leader(leading) = &mut self.stand else { return };
-        if leading.waiting.is_empty() {
+    pub(crate) fn complete_confirmed_reads(&mut self) {
+        let RoleState::Leader(leader_state) = &mut self.state else { return };
+        if leader_state.pending_reads.is_empty() {
             return;
         }
-        let round_of = |voter: NodeId| match leading.progress.get(&voter) {
+        let round_of = |voter: NodeId| match leader_state.progress.get(&voter) {
             Some(progress) => progress.round,
             None => Round(u64::MAX), // ourselves
         };
         let confirmed = quorum::agreed(&self.configurations.newest().1, round_of);
-        let is_done = |read: &WaitingRead| read.round <= confirmed && read.index.is_some();
-        let (done, waiting): (VecDeque<_>, _) = mem::take(&mut leading.waiting).into_iter().partition(is_done);
-        leading.waiting = waiting;
-        for WaitingRead { context, origin, index, .. } in done {
-            self.answer_read(origin, context, index.expect("a completed read has a read index"));
+        let is_done = |read: &PendingRead| read.round <= confirmed && read.index.is_some();
+        let (done, pending_reads): (VecDeque<_>, _) =
+            mem::take(&mut leader_state.pending_reads).into_iter().partition(is_done);
+        leader_state.pending_reads = pending_reads;
+        for PendingRead { context, origin, index, .. } in done {
+            self.complete_read(origin, context, index.expect("a completed read has a read index"));
         }
     }
 
-    fn answer_read(&mut self, origin: Option<NodeId>, context: ReadContext, index: Index) {
+    fn complete_read(&mut self, origin: Option<NodeId>, context: ReadContext, index: Index) {
         match origin {
             None => self.read_states.push(ReadState::Confirmed { context, index }),
             Some(follower) => self.send(follower, Body::ReadResponse { context, index }),
@@ -132,10 +134,10 @@ impl Raft {
     }
 
     /// Handles the leader's response. Only the first response to an outstanding request counts.
-    pub(crate) fn read_answered(&mut self, from: NodeId, context: ReadContext, index: Index) {
-        let RoleState::Follower(FollowerState { leader, forwarded }) = &mut self.stand else { return };
+    pub(crate) fn handle_read_response(&mut self, from: NodeId, context: ReadContext, index: Index) {
+        let RoleState::Follower(FollowerState { leader, forwarded }) = &mut self.state else { return };
         if *leader == Some(from)
-            && let Some(at) = forwarded.iter().position(|(asked, _)| *asked == context)
+            && let Some(at) = forwarded.iter().position(|(requested, _)| *requested == context)
             && let Some((_, committed_before)) = forwarded.remove(at)
         {
             // A read index covers everything that was committed before the request, and is an entry of the leader's term.

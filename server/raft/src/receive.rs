@@ -15,19 +15,23 @@ const NUMBER_MAX: u64 = 1 << 62;
 
 impl Raft {
     pub(crate) fn receive(&mut self, from: NodeId, message: Message) {
-        if from == NodeId(0) || from == self.config.id || !is_possible(&message) || self.contradicted_by.is_some() {
+        if from == NodeId(0) || from == self.config.id || !is_well_formed(&message) || self.contradicted_by.is_some() {
             return;
         }
         let Message { term, body } = message;
         let own_term = self.hard_state.term;
         match body {
             Body::VoteRequest { pre_vote, last_index, last_term, force } => {
-                return self.vote_requested(from, term, &VoteRequestFields { pre_vote, last_index, last_term, force });
+                return self.handle_vote_request(
+                    from,
+                    term,
+                    &VoteRequestFields { pre_vote, last_index, last_term, force },
+                );
             }
             // A granted pre-vote has the term of the proposed election, so that term must not be adopted.
             Body::VoteResponse { pre_vote: true, granted: true } => {
                 if term == own_term.next() {
-                    self.voted(from, true, true);
+                    self.handle_vote_response(from, true, true);
                 }
                 return;
             }
@@ -41,7 +45,7 @@ impl Raft {
         }
         // After a voter was rolled back, a term can have a second leader. Its messages must not count for check-quorum.
         if !is_from_leader(&body) {
-            self.show_active(from);
+            self.mark_active(from);
         }
         self.handle(from, body);
     }
@@ -50,35 +54,35 @@ impl Raft {
     fn handle(&mut self, from: NodeId, body: Body) {
         match body {
             Body::VoteRequest { .. } => unreachable!("handled for any term"),
-            Body::VoteResponse { pre_vote, granted } => self.voted(from, pre_vote, granted),
+            Body::VoteResponse { pre_vote, granted } => self.handle_vote_response(from, pre_vote, granted),
             Body::AppendRequest { prev_index, prev_term, entries, commit, quiet } => {
                 if self.follow(from) {
-                    self.append_requested(from, (prev_index, prev_term), entries, commit, quiet);
+                    self.handle_append_entries(from, (prev_index, prev_term), entries, commit, quiet);
                 }
             }
             Body::Heartbeat { commit, round } => {
                 if self.follow(from) {
-                    self.heartbeat(from, commit, round);
+                    self.handle_heartbeat(from, commit, round);
                 }
             }
             Body::Snapshot { meta } => {
                 if self.follow(from) {
-                    self.snapshot_arrived(from, meta);
+                    self.handle_snapshot(from, meta);
                 }
             }
-            Body::AppendAccepted { matched } => self.append_accepted(from, matched),
-            Body::AppendRejected { needs_snapshot: true, .. } => self.snapshot_needed(from),
+            Body::AppendAccepted { matched } => self.handle_append_accepted(from, matched),
+            Body::AppendRejected { needs_snapshot: true, .. } => self.handle_snapshot_request(from),
             Body::AppendRejected { prev_index, hint_index, hint_term, needs_snapshot: false } => {
-                self.append_rejected(from, prev_index, hint_index, hint_term);
+                self.handle_append_rejected(from, prev_index, hint_index, hint_term);
             }
             Body::TimeoutNow => {
                 if self.follow(from) {
-                    self.told_to_campaign();
+                    self.handle_timeout_now();
                 }
             }
-            Body::HeartbeatResponse { round } => self.heartbeat_answered(from, round),
-            Body::ReadRequest { context } => self.read_requested(from, context),
-            Body::ReadResponse { context, index } => self.read_answered(from, context, index),
+            Body::HeartbeatResponse { round } => self.handle_heartbeat_response(from, round),
+            Body::ReadRequest { context } => self.handle_read_request(from, context),
+            Body::ReadResponse { context, index } => self.handle_read_response(from, context, index),
             Body::Propose { data } => {
                 // If the leader is busy or this member is not the leader, the proposal is dropped and its client times
                 // out.
@@ -101,16 +105,16 @@ fn is_from_leader(body: &Body) -> bool {
 }
 
 /// Whether a correct member could send this.
-fn is_possible(message: &Message) -> bool {
+fn is_well_formed(message: &Message) -> bool {
     let term = message.term;
     let is_position =
         |index: Index, of: Term| index.0 <= NUMBER_MAX && of.0 <= NUMBER_MAX && (index.0 == 0) == (of.0 == 0);
-    let body_is_possible = match &message.body {
+    let body_is_well_formed = match &message.body {
         Body::VoteRequest { last_index, last_term, .. } => is_position(*last_index, *last_term) && *last_term < term,
         Body::AppendRequest { prev_index, prev_term, entries, .. } => {
             is_position(*prev_index, *prev_term)
                 && *prev_term <= term
-                && continues(*prev_index, *prev_term, entries, term)
+                && are_contiguous(*prev_index, *prev_term, entries, term)
         }
         Body::AppendAccepted { matched } => matched.0 <= NUMBER_MAX,
         Body::AppendRejected { prev_index, hint_index, .. } => prev_index.0 <= NUMBER_MAX && hint_index.0 <= NUMBER_MAX,
@@ -125,15 +129,16 @@ fn is_possible(message: &Message) -> bool {
         | Body::TimeoutNow
         | Body::Propose { .. } => true,
     };
-    0 < term.0 && term.0 <= NUMBER_MAX && body_is_possible
+    0 < term.0 && term.0 <= NUMBER_MAX && body_is_well_formed
 }
 
-fn continues(prev_index: Index, prev_term: Term, entries: &[Entry], term: Term) -> bool {
+fn are_contiguous(prev_index: Index, prev_term: Term, entries: &[Entry], term: Term) -> bool {
     let (mut index, mut newest) = (prev_index, prev_term);
     entries.iter().all(|entry| {
-        let fits = entry.index == index.next() && newest <= entry.term && 0 < entry.term.0 && entry.term <= term;
-        let fits = fits && !matches!(&entry.payload, Payload::Config(config) if !config.configuration.is_valid());
+        let is_valid = entry.index == index.next() && newest <= entry.term && 0 < entry.term.0 && entry.term <= term;
+        let is_valid =
+            is_valid && !matches!(&entry.payload, Payload::Config(config) if !config.configuration.is_valid());
         (index, newest) = (entry.index, entry.term);
-        fits
+        is_valid
     })
 }

@@ -15,7 +15,7 @@ use crate::mutant;
 #[cfg(feature = "mutants")]
 use crate::mutants;
 use crate::progress::{Progress, REPEATED_PROBE_BYTES_MAX, ReplicationState};
-use crate::read::WaitingRead;
+use crate::read::PendingRead;
 use crate::ready::{Data, ProposeError};
 use crate::role::RoleState;
 use crate::transfer::Transfer;
@@ -32,8 +32,8 @@ pub(crate) struct LeaderState {
     /// The newest heartbeat round that was started.
     pub(crate) round: Round,
     /// The next broadcast must start a new heartbeat round.
-    pub(crate) round_wanted: bool,
-    pub(crate) waiting: VecDeque<WaitingRead>,
+    pub(crate) heartbeat_pending: bool,
+    pub(crate) pending_reads: VecDeque<PendingRead>,
     pub(crate) transfer: Option<Transfer>,
 }
 
@@ -48,25 +48,25 @@ impl Raft {
             own_term_start: next,
             uncommitted_bytes: self.log.size_bytes(self.committed.next(), self.log.last()),
             round: Round(0),
-            round_wanted: false,
-            waiting: VecDeque::new(),
+            heartbeat_pending: false,
+            pending_reads: VecDeque::new(),
             transfer: None,
         }));
-        (self.ticks.leaderless, self.ticks.suspicion) = (0, 0);
-        self.append_own(Payload::Empty);
+        (self.ticks.leaderless, self.ticks.fast_timeouts_left) = (0, 0);
+        self.append_entry(Payload::Empty);
     }
 
     /// Proposes a command. A leader appends it, and a follower forwards it if `forward` is true. An accepted proposal
     /// is not committed yet, and may be lost if the leader fails.
     pub fn propose(&mut self, data: Data, forward: bool) -> Result<(), ProposeError> {
-        match (&self.stand, self.leader()) {
+        match (&self.state, self.leader()) {
             (RoleState::Leader(LeaderState { transfer: Some(_), .. }), _) => Err(ProposeError::Transferring),
-            (RoleState::Leader(leading), _) => {
-                let before = leading.uncommitted_bytes;
+            (RoleState::Leader(leader_state), _) => {
+                let before = leader_state.uncommitted_bytes;
                 if 0 < before && self.config.max_uncommitted_bytes < before.saturating_add(data.len()) {
                     return Err(ProposeError::Busy);
                 }
-                self.append_own(Payload::Data(data));
+                self.append_entry(Payload::Data(data));
                 Ok(())
             }
             (_, Some(leader)) if forward => {
@@ -78,10 +78,10 @@ impl Raft {
         }
     }
 
-    pub(crate) fn append_own(&mut self, payload: Payload) {
-        let RoleState::Leader(leading) = &mut self.stand else { unreachable!("only a leader creates entries") };
-        leading.uncommitted_bytes += payload.size_bytes();
-        mutant!(self.config.mutants, BenignExtraHeartbeat => leading.round_wanted = true);
+    pub(crate) fn append_entry(&mut self, payload: Payload) {
+        let RoleState::Leader(leader_state) = &mut self.state else { unreachable!("only a leader creates entries") };
+        leader_state.uncommitted_bytes += payload.size_bytes();
+        mutant!(self.config.mutants, BenignExtraHeartbeat => leader_state.heartbeat_pending = true);
         let entry = Entry { term: self.hard_state.term, index: self.log.last().next(), payload };
         let reconfigures = matches!(entry.payload, Payload::Config(_));
         self.configurations.appended(&entry);
@@ -98,9 +98,9 @@ impl Raft {
         let durable = self.pending_writes.persisted();
         mutant!(self.config.mutants, enabled AckBeforeFsync | SingleNodeAck,
             when mutants::counts_unsynced(self) => let durable = self.log.last());
-        let RoleState::Leader(leading) = &mut self.stand else { return };
+        let RoleState::Leader(leader_state) = &mut self.state else { return };
         let id = self.config.id;
-        let matched = |voter: NodeId| match leading.progress.get(&voter) {
+        let matched = |voter: NodeId| match leader_state.progress.get(&voter) {
             Some(progress) => progress.matched,
             None if voter == id => durable,
             // This voter was removed, so its progress is no longer tracked.
@@ -113,61 +113,62 @@ impl Raft {
         if index <= self.committed {
             return;
         }
-        let is_of_older_term = index < leading.own_term_start;
+        let is_of_older_term = index < leader_state.own_term_start;
         mutant!(self.config.mutants, CommitOldTerm, when is_of_older_term => return mutants::commit(self, index));
         if is_of_older_term {
             return;
         }
-        leading.uncommitted_bytes -= self.log.size_bytes(self.committed.next(), index);
+        leader_state.uncommitted_bytes -= self.log.size_bytes(self.committed.next(), index);
         self.committed = index;
-        self.index_reads();
+        self.assign_read_indexes();
         self.configuration_committed();
     }
 
     /// Sends each follower the entries that it lacks, as far as its state and window allow.
     pub(crate) fn broadcast(&mut self) {
-        let Raft { config, hard_state, log, stand, committed, messages, snapshots_wanted, .. } = self;
-        let RoleState::Leader(leading) = stand else { return };
+        let Raft { config, hard_state, log, state, committed, messages, snapshots_wanted, .. } = self;
+        let RoleState::Leader(leader_state) = state else { return };
         let (term, committed) = (hard_state.term, *committed);
-        if leading.round_wanted {
-            leading.round_wanted = false;
-            leading.round.0 += 1;
-            for (&peer, progress) in &mut leading.progress {
+        if leader_state.heartbeat_pending {
+            leader_state.heartbeat_pending = false;
+            leader_state.round.0 += 1;
+            for (&peer, progress) in &mut leader_state.progress {
                 let commit = committed.min(progress.matched);
-                progress.told_commit = progress.told_commit.max(commit);
-                messages.push((peer, Message { term, body: Body::Heartbeat { commit, round: leading.round } }));
+                progress.sent_commit = progress.sent_commit.max(commit);
+                messages.push((peer, Message { term, body: Body::Heartbeat { commit, round: leader_state.round } }));
             }
         }
-        for (&peer, progress) in &mut leading.progress {
+        for (&peer, progress) in &mut leader_state.progress {
             loop {
-                let streams = progress.state == ReplicationState::Replicate;
+                let is_replicating = progress.state == ReplicationState::Replicate;
                 let is_full = progress.window.is_full(config.max_inflight_messages, config.max_inflight_bytes);
-                let more = progress.next <= log.last() && !(streams && is_full) && !progress.sent_large_probe;
+                let has_entries =
+                    progress.next <= log.last() && !(is_replicating && is_full) && !progress.sent_large_probe;
                 let prev_index = progress.next.prev();
-                let sends = match progress.state {
+                let should_send = match progress.state {
                     ReplicationState::Probe => !progress.paused,
                     ReplicationState::Replicate => {
-                        more || progress.ping || progress.told_commit < committed.min(prev_index)
+                        has_entries || progress.needs_empty_append || progress.sent_commit < committed.min(prev_index)
                     }
                     ReplicationState::Snapshot => false,
                 };
-                if !sends {
+                if !should_send {
                     break;
                 }
                 let Some(prev_term) = log.term_at(prev_index) else {
                     // The entry was compacted. The follower is reachable, because a silent one would be paused.
-                    progress.await_snapshot();
+                    progress.become_snapshot();
                     snapshots_wanted.push(peer);
                     break;
                 };
-                let (entries, bytes) = if more {
+                let (entries, bytes) = if has_entries {
                     log.slice(progress.next, log.last(), config.max_message_bytes)
                 } else {
                     Default::default()
                 };
                 let last = entries.last().map_or(prev_index, |entry| entry.index);
-                progress.told_commit = progress.told_commit.max(committed.min(last));
-                if !streams {
+                progress.sent_commit = progress.sent_commit.max(committed.min(last));
+                if !is_replicating {
                     progress.paused = true;
                     progress.sent_large_probe |= REPEATED_PROBE_BYTES_MAX < bytes;
                     mutant!(config.mutants, ProbeRepeatsEntries, when progress.sent_large_probe =>
@@ -176,72 +177,80 @@ impl Raft {
                     progress.next = last.next();
                     progress.window.add(last, bytes);
                 }
-                let quiet = streams && !more && !progress.ping;
-                progress.ping = false;
+                let quiet = is_replicating && !has_entries && !progress.needs_empty_append;
+                progress.needs_empty_append = false;
                 let body = Body::AppendRequest { prev_index, prev_term, entries, commit: committed, quiet };
                 messages.push((peer, Message { term, body }));
             }
         }
-        if let Some(transfer) = &mut leading.transfer
-            && !transfer.told
-            && leading.progress.get(&transfer.to).is_some_and(|progress| progress.matched == log.last())
+        if let Some(transfer) = &mut leader_state.transfer
+            && !transfer.sent_timeout_now
+            && leader_state.progress.get(&transfer.to).is_some_and(|progress| progress.matched == log.last())
         {
-            transfer.told = true;
+            transfer.sent_timeout_now = true;
             messages.push((transfer.to, Message { term, body: Body::TimeoutNow }));
         }
     }
 
     fn progress_of(&mut self, peer: NodeId) -> Option<&mut Progress> {
-        match &mut self.stand {
-            RoleState::Leader(leading) => leading.progress.get_mut(&peer),
+        match &mut self.state {
+            RoleState::Leader(leader_state) => leader_state.progress.get_mut(&peer),
             _ => None,
         }
     }
 
     /// Marks `peer` as active, after a message of the current term from it.
-    pub(crate) fn show_active(&mut self, peer: NodeId) {
+    pub(crate) fn mark_active(&mut self, peer: NodeId) {
         if let Some(progress) = self.progress_of(peer) {
             progress.active = true;
         }
     }
 
-    pub(crate) fn append_accepted(&mut self, from: NodeId, matched: Index) {
+    pub(crate) fn handle_append_accepted(&mut self, from: NodeId, matched: Index) {
         let (base, last) = (self.log.base(), self.log.last());
         let Some(progress) = self.progress_of(from).filter(|_| matched <= last) else { return };
-        if progress.accepted(matched, base) {
+        if progress.maybe_update(matched, base) {
             self.advance_commit();
         }
     }
 
-    pub(crate) fn append_rejected(&mut self, from: NodeId, prev_index: Index, hint_index: Index, hint_term: Term) {
+    pub(crate) fn handle_append_rejected(
+        &mut self,
+        from: NodeId,
+        prev_index: Index,
+        hint_index: Index,
+        hint_term: Term,
+    ) {
         // Both sides skip entries. The follower's hint is its newest entry whose term is at most the leader's term at
         // `prev_index`. The logs can match at the leader's newest entry whose term is at most the hint's term.
         let hint = match hint_term {
             Term(0) => hint_index,
-            _ => self.log.newest_of_term(hint_index, hint_term).0,
+            _ => self.log.find_conflict_by_term(hint_index, hint_term).0,
         };
         let mutants = self.config.mutants;
         let Some(progress) = self.progress_of(from) else { return };
         if Index(0) == prev_index || progress.matched < prev_index {
-            progress.rejected(prev_index, hint);
+            progress.maybe_decrease_next(prev_index, hint);
         } else {
             mutant!(mutants, LostEntriesIgnored => return);
-            progress.denied(hint);
+            progress.record_possible_loss(hint);
         }
     }
 
-    pub(crate) fn heartbeat_answered(&mut self, from: NodeId, round: Round) {
-        let RoleState::Leader(leading) = &mut self.stand else { return };
-        let Some(progress) = leading.progress.get_mut(&from).filter(|_| round <= leading.round) else { return };
-        progress.alive();
-        if let Some(transfer) = &mut leading.transfer
+    pub(crate) fn handle_heartbeat_response(&mut self, from: NodeId, round: Round) {
+        let RoleState::Leader(leader_state) = &mut self.state else { return };
+        let Some(progress) = leader_state.progress.get_mut(&from).filter(|_| round <= leader_state.round) else {
+            return;
+        };
+        progress.heartbeat_acknowledged();
+        if let Some(transfer) = &mut leader_state.transfer
             && transfer.to == from
         {
-            transfer.told = false; // `TimeoutNow` may have been lost.
+            transfer.sent_timeout_now = false; // `TimeoutNow` may have been lost.
         }
         if progress.round < round {
             progress.round = round;
-            self.answer_reads();
+            self.complete_confirmed_reads();
         }
     }
 

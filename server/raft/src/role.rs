@@ -15,10 +15,10 @@ use core::mem;
 
 use crate::Raft;
 use crate::message::ReadContext;
-use crate::read::WaitingRead;
+use crate::read::PendingRead;
 use crate::ready::{ReadState, Role, SoftState};
 use crate::replication::LeaderState;
-use crate::transfer::{SUSPICION_CAMPAIGNS, SUSPICION_TICKS};
+use crate::transfer::{FAST_FAILOVER_TICKS, FAST_FAILOVER_TIMEOUTS};
 use crate::types::{Index, NodeId, Term};
 
 #[derive(Clone, Debug, Hash)]
@@ -58,7 +58,7 @@ pub(crate) struct Ticks {
     /// Ticks since the last message from a leader, across any number of campaigns.
     pub(crate) leaderless: u32,
     /// The number of shortened election timeouts that remain after a leader-down hint.
-    pub(crate) suspicion: u32,
+    pub(crate) fast_timeouts_left: u32,
 }
 
 impl Raft {
@@ -74,7 +74,7 @@ impl Raft {
     }
 
     pub(crate) fn role(&self) -> Role {
-        match self.stand {
+        match self.state {
             RoleState::Follower(_) => Role::Follower,
             RoleState::PreCandidate(_) => Role::PreCandidate,
             RoleState::Candidate(_) => Role::Candidate,
@@ -83,37 +83,37 @@ impl Raft {
     }
 
     pub(crate) fn leader(&self) -> Option<NodeId> {
-        match &self.stand {
-            RoleState::Follower(following) => following.leader,
+        match &self.state {
+            RoleState::Follower(follower_state) => follower_state.leader,
             RoleState::PreCandidate(_) | RoleState::Candidate(_) => None,
             RoleState::Leader(_) => Some(self.config.id),
         }
     }
 
     /// Changes the role. Every role change goes through this function.
-    pub(crate) fn set_role(&mut self, stand: RoleState) {
-        match mem::replace(&mut self.stand, stand) {
-            RoleState::Follower(following) => {
-                let dropped = following.forwarded.into_iter().map(|(context, _)| ReadState::Dropped { context });
+    pub(crate) fn set_role(&mut self, state: RoleState) {
+        match mem::replace(&mut self.state, state) {
+            RoleState::Follower(follower_state) => {
+                let dropped = follower_state.forwarded.into_iter().map(|(context, _)| ReadState::Dropped { context });
                 self.read_states.extend(dropped);
             }
-            RoleState::Leader(leading) => {
-                let local = leading.waiting.into_iter().filter_map(WaitingRead::dropped);
+            RoleState::Leader(leader_state) => {
+                let local = leader_state.pending_reads.into_iter().filter_map(PendingRead::dropped);
                 self.read_states.extend(local);
             }
             RoleState::PreCandidate(_) | RoleState::Candidate(_) => {}
         }
-        self.restart_election_clock();
+        self.reset_election_timer();
         self.ticks.since_heartbeat = 0;
     }
 
-    pub(crate) fn restart_election_clock(&mut self) {
+    pub(crate) fn reset_election_timer(&mut self) {
         self.ticks.elapsed = 0;
-        self.ticks.timeout = match self.ticks.suspicion.checked_sub(1) {
+        self.ticks.timeout = match self.ticks.fast_timeouts_left.checked_sub(1) {
             Some(left) => {
-                self.ticks.suspicion = left;
-                let turn = SUSPICION_CAMPAIGNS - left;
-                1 + self.random.below((SUSPICION_TICKS * turn).min(self.config.election_ticks))
+                self.ticks.fast_timeouts_left = left;
+                let attempt = FAST_FAILOVER_TIMEOUTS - left;
+                1 + self.random.below((FAST_FAILOVER_TICKS * attempt).min(self.config.election_ticks))
             }
             None => self.config.election_ticks + self.random.below(self.config.election_ticks),
         };
@@ -133,10 +133,10 @@ impl Raft {
 
     /// Accepts `from` as the leader of the current term. Returns false if the term already has a different leader.
     pub(crate) fn follow(&mut self, from: NodeId) -> bool {
-        if !matches!(self.stand, RoleState::Leader(_)) {
-            self.ticks.suspicion = 0;
+        if !matches!(self.state, RoleState::Leader(_)) {
+            self.ticks.fast_timeouts_left = 0;
         }
-        match &self.stand {
+        match &self.state {
             RoleState::Leader(_) => return false,
             RoleState::Follower(FollowerState { leader: Some(leader), .. }) if *leader != from => return false,
             RoleState::Follower(FollowerState { leader: Some(_), .. }) => self.ticks.elapsed = 0,

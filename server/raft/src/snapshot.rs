@@ -18,17 +18,17 @@ use crate::role::RoleState;
 use crate::types::{Index, NodeId, SnapshotMeta};
 
 impl Raft {
-    pub(crate) fn snapshot_arrived(&mut self, leader: NodeId, meta: SnapshotMeta) {
-        let joins = self.configuration().voters.is_empty();
-        if !joins && self.contradicts_committed(meta.index, meta.term) {
+    pub(crate) fn handle_snapshot(&mut self, leader: NodeId, meta: SnapshotMeta) {
+        let is_joining = self.configuration().voters.is_empty();
+        if !is_joining && self.contradicts_committed(meta.index, meta.term) {
             self.contradicted_by = Some(leader);
             return;
         }
-        if meta.index <= self.committed && !joins {
-            return self.accept(leader, self.committed);
+        if meta.index <= self.committed && !is_joining {
+            return self.acknowledge(leader, self.committed);
         }
         let index = meta.index;
-        if self.log.term_at(index) == Some(meta.term) && !joins {
+        if self.log.term_at(index) == Some(meta.term) && !is_joining {
             self.committed = index;
             self.configurations.committed(index);
         } else {
@@ -37,15 +37,15 @@ impl Raft {
             self.pending_writes.replaced(self.committed, meta);
             (self.committed, self.delivered, self.applied) = (index, index, index);
         }
-        self.accept(leader, index);
+        self.acknowledge(leader, index);
     }
 
     /// Handles a joining follower's request for its initial state.
-    pub(crate) fn snapshot_needed(&mut self, peer: NodeId) {
-        let RoleState::Leader(leading) = &mut self.stand else { return };
-        let Some(progress) = leading.progress.get_mut(&peer) else { return };
+    pub(crate) fn handle_snapshot_request(&mut self, peer: NodeId) {
+        let RoleState::Leader(leader_state) = &mut self.state else { return };
+        let Some(progress) = leader_state.progress.get_mut(&peer) else { return };
         if progress.state != ReplicationState::Snapshot {
-            progress.await_snapshot();
+            progress.become_snapshot();
             self.snapshots_wanted.push(peer);
         }
     }
@@ -53,19 +53,19 @@ impl Raft {
     /// Probes the follower at the log's base, whether or not the transfer succeeded. The follower may have rejected the
     /// snapshot because it already has that entry. If it does not have the entry, its rejection triggers another
     /// snapshot. Probing at the compacted match index instead would cause an endless series of rejected snapshots.
-    pub(crate) fn snapshot_done(&mut self, peer: NodeId) {
+    pub(crate) fn handle_snapshot_done(&mut self, peer: NodeId) {
         let first = self.log.first();
-        let RoleState::Leader(leading) = &mut self.stand else { return };
-        let Some(progress) = leading.progress.get_mut(&peer) else { return };
+        let RoleState::Leader(leader_state) = &mut self.state else { return };
+        let Some(progress) = leader_state.progress.get_mut(&peer) else { return };
         if progress.state == ReplicationState::Snapshot {
             // Pause until the follower sends an acknowledgement or a heartbeat response.
-            progress.probe(first, true);
+            progress.become_probe(first, true);
         }
     }
 
     pub(crate) fn compact(&mut self, upto: Index) {
         // Entries that were not submitted to the disk yet must stay, even if they are applied.
-        self.log.compact(upto.min(self.applied).min(self.pending_writes.handed()));
+        self.log.compact(upto.min(self.applied).min(self.pending_writes.submitted()));
     }
 
     /// Frees the data of the commands up to `upto`, which the caller has stored elsewhere. They stay in the log. From now

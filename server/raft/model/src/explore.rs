@@ -81,10 +81,10 @@ pub fn explore(scope: &Scope, limits: Limits) -> Report {
         is_complete: false,
         violation: None,
     };
-    match caught(|| Ok(World::new(scope))) {
-        Ok(beginning) => {
-            seen.insert(beginning.fingerprint());
-            level.push((beginning, None));
+    match catch_panic(|| Ok(World::new(scope))) {
+        Ok(initial) => {
+            seen.insert(initial.fingerprint());
+            level.push((initial, None));
         }
         Err(claim) => report.violation = Some(Violation { claim, trace: Vec::new() }),
     }
@@ -114,11 +114,11 @@ pub fn explore(scope: &Scope, limits: Limits) -> Report {
                     let sampled = scope.recovers && fingerprint.is_multiple_of(RECOVERY_SAMPLE);
                     report.recoveries += u64::from(sampled);
                     sampled
-                        .then(|| caught(|| recover::try_from(&successor, scope, &mut Outcome::default())).err())
+                        .then(|| catch_panic(|| recover::try_from(&successor, scope, &mut Outcome::default())).err())
                         .flatten()
                 });
                 if let Some(claim) = violation {
-                    let trace = tell(scope, &path());
+                    let trace = format_trace(scope, &path());
                     report.violation = Some(Violation { claim, trace });
                     break 'levels;
                 }
@@ -133,7 +133,7 @@ pub fn explore(scope: &Scope, limits: Limits) -> Report {
 }
 
 fn step(world: &mut World, scope: &Scope, action: Action) -> Option<String> {
-    caught(|| {
+    catch_panic(|| {
         let mut outcome = Outcome::default();
         world.act(scope, action, &mut outcome);
         outcome.violation.map_or(Ok(()), Err)
@@ -142,7 +142,7 @@ fn step(world: &mut World, scope: &Scope, action: Action) -> Option<String> {
 }
 
 /// Runs `work`, and converts a panic into a violation.
-fn caught<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+fn catch_panic<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| text.to_string()));
@@ -151,7 +151,7 @@ fn caught<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
 }
 
 /// Replays a path and returns its trace.
-fn tell(scope: &Scope, path: &Arc<Path>) -> Vec<String> {
+fn format_trace(scope: &Scope, path: &Arc<Path>) -> Vec<String> {
     let mut actions = Vec::new();
     let mut at = Some(path);
     while let Some(path) = at {
@@ -162,7 +162,7 @@ fn tell(scope: &Scope, path: &Arc<Path>) -> Vec<String> {
     let mut trace = Vec::new();
     for (number, &action) in (1..).zip(actions.iter().rev()) {
         let mut outcome = Outcome::told();
-        let panicked = caught(|| {
+        let panicked = catch_panic(|| {
             world.act(scope, action, &mut outcome);
             Ok(())
         });
@@ -177,7 +177,7 @@ fn tell(scope: &Scope, path: &Arc<Path>) -> Vec<String> {
     }
     // If recovery fails from the final state, include it in the trace.
     let mut outcome = Outcome::told();
-    if caught(|| recover::try_from(&world, scope, &mut outcome)).is_err() {
+    if catch_panic(|| recover::try_from(&world, scope, &mut outcome)).is_err() {
         trace.push("--- all faults end ---".to_owned());
         let story = outcome.story.unwrap_or_default();
         trace.extend(story.into_iter().take(RECOVERY_LINES));

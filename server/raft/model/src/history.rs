@@ -33,9 +33,9 @@ pub struct History {
     reads: BTreeMap<(NodeId, ReadContext), Index>,
 }
 
-type Claim = Result<(), String>;
+type CheckResult = Result<(), String>;
 
-fn claim(holds: bool, otherwise: impl FnOnce() -> String) -> Claim {
+fn require(holds: bool, otherwise: impl FnOnce() -> String) -> CheckResult {
     if holds { Ok(()) } else { Err(otherwise()) }
 }
 
@@ -53,7 +53,7 @@ impl History {
         message: &Message,
         disk: &Disk,
         consequences_only: bool,
-    ) -> Claim {
+    ) -> CheckResult {
         let term = message.term;
         let vote = match message.body {
             Body::VoteRequest { pre_vote: false, .. } => Some(from),
@@ -62,18 +62,18 @@ impl History {
         };
         if let Some(vote) = vote {
             let first = *self.votes.entry((from, term)).or_insert(vote);
-            claim(first == vote, || format!("n{from} votes for n{first} and for n{vote} in term {term}"))?;
+            require(first == vote, || format!("n{from} votes for n{first} and for n{vote} in term {term}"))?;
         }
         if consequences_only {
             return Ok(());
         }
         let HardState { term: durable_term, vote: durable_vote } = disk.hard_state;
         let is_durable = term < durable_term || (term == durable_term && durable_vote == vote);
-        claim(vote.is_none() || is_durable, || format!("n{from}'s vote in term {term} is not on its disk"))?;
+        require(vote.is_none() || is_durable, || format!("n{from}'s vote in term {term} is not on its disk"))?;
         match message.body {
-            Body::AppendAccepted { matched } if term == durable_term => {
-                claim(matched <= disk.last(), || format!("n{from} accepts {matched}, its disk ends at {}", disk.last()))
-            }
+            Body::AppendAccepted { matched } if term == durable_term => require(matched <= disk.last(), || {
+                format!("n{from} accepts {matched}, its disk ends at {}", disk.last())
+            }),
             _ => Ok(()),
         }
     }
@@ -84,7 +84,7 @@ impl History {
     }
 
     /// Checks the result of a batch of reads.
-    pub fn read_ended(&mut self, id: NodeId, read: ReadState) -> Claim {
+    pub fn read_ended(&mut self, id: NodeId, read: ReadState) -> CheckResult {
         match read {
             ReadState::Dropped { context } => {
                 self.reads.remove(&(id, context));
@@ -92,7 +92,7 @@ impl History {
             }
             ReadState::Confirmed { context, index } => match self.reads.remove(&(id, context)) {
                 None => Err(format!("n{id} confirms read {} that is not pending", context.0)),
-                Some(floor) => claim(floor <= index, || {
+                Some(floor) => require(floor <= index, || {
                     format!("stale read {} at n{id}: index {index}, but {floor} was committed before", context.0)
                 }),
             },
@@ -105,22 +105,22 @@ impl History {
     }
 
     /// Checks the properties after a step has changed `members[at]`.
-    pub fn changed(&mut self, members: &[Arc<Member>], at: usize, consequences_only: bool) -> Claim {
+    pub fn changed(&mut self, members: &[Arc<Member>], at: usize, consequences_only: bool) -> CheckResult {
         let (id, member) = (NodeId(at as u64 + 1), &members[at]);
         self.commits(id, &member.raft)?;
         if member.role() == Role::Leader {
             let first = *self.leaders.entry(member.term()).or_insert(id);
-            claim(first == id, || format!("two leaders in term {}: n{first} and n{id}", member.term()))?;
+            require(first == id, || format!("two leaders in term {}: n{first} and n{id}", member.term()))?;
         }
         for (leader, member) in (1..).map(NodeId).zip(members).filter(|(_, member)| member.role() == Role::Leader) {
             self.is_complete(leader, &member.raft)?;
         }
         if !consequences_only {
-            trusts_its_disk(id, member)?;
-            members.iter().try_for_each(|leader| is_trusted_rightly(leader, members))?;
+            check_persisted_index(id, member)?;
+            members.iter().try_for_each(|leader| check_match_indexes(leader, members))?;
         }
-        counts_its_bytes(id, &member.raft)?;
-        obeys_its_log(id, member)?;
+        check_uncommitted_bytes(id, &member.raft)?;
+        check_configuration(id, member)?;
         for (other, peer) in (1..).map(NodeId).zip(members).filter(|(other, _)| *other != id) {
             logs_match((id, &member.raft), (other, &peer.raft))?;
         }
@@ -128,24 +128,26 @@ impl History {
         Ok(())
     }
 
-    fn commits(&mut self, id: NodeId, raft: &Raft) -> Claim {
+    fn commits(&mut self, id: NodeId, raft: &Raft) -> CheckResult {
         for index in raft.first_index().0..=raft.committed().0 {
             let entry = raft.entry(Index(index)).expect("first_index is in memory");
             match self.decided.get(index as usize - 1) {
-                Some((decided, _)) => claim(decided == entry, || {
+                Some((decided, _)) => require(decided == entry, || {
                     format!("n{id} commits {}, but {} was committed", show::entry(entry), show::entry(decided))
                 })?,
                 None => self.decided.push((entry.clone(), raft.hard_state().term)),
             }
         }
-        claim(raft.committed() <= self.decided(), || format!("n{id} commits {}, which no member had", raft.committed()))
+        require(raft.committed() <= self.decided(), || {
+            format!("n{id} commits {}, which no member had", raft.committed())
+        })
     }
 
-    fn is_complete(&self, id: NodeId, raft: &Raft) -> Claim {
+    fn is_complete(&self, id: NodeId, raft: &Raft) -> CheckResult {
         let term = raft.hard_state().term;
         let must = self.decided.iter().filter(|(entry, since)| *since < term && raft.first_index() <= entry.index);
         for (decided, _) in must {
-            claim(raft.entry(decided.index) == Some(decided), || {
+            require(raft.entry(decided.index) == Some(decided), || {
                 format!("leader n{id} of term {term} lacks {}, which is committed", show::entry(decided))
             })?;
         }
@@ -161,15 +163,15 @@ impl History {
     }
 }
 
-fn trusts_its_disk(id: NodeId, member: &Member) -> Claim {
+fn check_persisted_index(id: NodeId, member: &Member) -> CheckResult {
     let persisted = member.raft.persisted();
     let Some(entry) = member.raft.entry(persisted) else { return Ok(()) };
-    claim(member.disk.holds(entry), || {
+    require(member.disk.holds(entry), || {
         format!("n{id} considers {} durable, but it is not on its disk", show::entry(entry))
     })
 }
 
-fn is_trusted_rightly(leader: &Member, members: &[Arc<Member>]) -> Claim {
+fn check_match_indexes(leader: &Member, members: &[Arc<Member>]) -> CheckResult {
     for (peer, view) in leader.raft.progress() {
         let follower = &members[peer.0 as usize - 1];
         if leader.term() < follower.disk.hard_state.term {
@@ -177,20 +179,20 @@ fn is_trusted_rightly(leader: &Member, members: &[Arc<Member>]) -> Claim {
         }
         let Some(entry) = leader.raft.entry(view.matched) else { continue };
         let holds = follower.disk.holds(entry);
-        claim(holds, || format!("a leader counts {} at n{peer}, but it is not on that disk", show::entry(entry)))?;
+        require(holds, || format!("a leader counts {} at n{peer}, but it is not on that disk", show::entry(entry)))?;
     }
     Ok(())
 }
 
-fn counts_its_bytes(id: NodeId, raft: &Raft) -> Claim {
-    let leads = raft.soft_state().role == Role::Leader;
+fn check_uncommitted_bytes(id: NodeId, raft: &Raft) -> CheckResult {
+    let is_leader = raft.soft_state().role == Role::Leader;
     let entries = (raft.committed().0 + 1..=raft.last_index().0).filter_map(|index| raft.entry(Index(index)));
-    let expected = if leads { entries.map(|entry| entry.payload.size_bytes()).sum() } else { 0 };
+    let expected = if is_leader { entries.map(|entry| entry.payload.size_bytes()).sum() } else { 0 };
     let counted = raft.uncommitted_bytes();
-    claim(counted == expected, || format!("n{id} counts {counted} uncommitted bytes, there are {expected}"))
+    require(counted == expected, || format!("n{id} counts {counted} uncommitted bytes, there are {expected}"))
 }
 
-fn obeys_its_log(id: NodeId, member: &Member) -> Claim {
+fn check_configuration(id: NodeId, member: &Member) -> CheckResult {
     let raft = &member.raft;
     let entries = (raft.first_index().0..=raft.last_index().0).filter_map(|index| raft.entry(Index(index)));
     let mut configs = entries.filter_map(|entry| match &entry.payload {
@@ -201,20 +203,20 @@ fn obeys_its_log(id: NodeId, member: &Member) -> Claim {
     let older = member.writes.iter().filter_map(|write| write.snapshot.as_ref()).next_back();
     let older = &older.unwrap_or(&member.disk.snapshot).configuration;
     let newest = configs.next_back().unwrap_or(older);
-    claim(raft.configuration() == newest, || {
+    require(raft.configuration() == newest, || {
         let (ours, newest) = (show::configuration(raft.configuration()), show::configuration(newest));
         format!("n{id} uses configuration {ours}, but the newest in its log is {newest}")
     })
 }
 
-fn logs_match((a_id, a): (NodeId, &Raft), (b_id, b): (NodeId, &Raft)) -> Claim {
+fn logs_match((a_id, a): (NodeId, &Raft), (b_id, b): (NodeId, &Raft)) -> CheckResult {
     let (first, last) = (a.first_index().max(b.first_index()), a.last_index().min(b.last_index()));
     let mut agree = None;
     for index in (first.0..=last.0).rev().map(Index) {
         if a.term_at(index) == b.term_at(index) {
             agree = agree.or(Some(index));
         }
-        claim(agree.is_none() || a.entry(index) == b.entry(index), || {
+        require(agree.is_none() || a.entry(index) == b.entry(index), || {
             format!("the logs of n{a_id} and n{b_id} agree at {}, but not at {index}", agree.expect("some"))
         })?;
     }

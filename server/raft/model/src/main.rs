@@ -49,9 +49,9 @@ fn parse(arguments: &[String]) -> Option<(Vec<Scope>, Limits)> {
         match option.as_str() {
             "--config" => {
                 scopes.extend(scopes::all().into_iter().filter(|scope| value == "all" || scope.name == value));
-                scopes.extend(MUTANT_CASES.iter().filter(|prey| prey.name == value).map(MutantCase::scope));
+                scopes.extend(MUTANT_CASES.iter().filter(|case| case.name == value).map(MutantCase::scope));
             }
-            "--allow" => allowed.push(allowance(value)?),
+            "--allow" => allowed.push(parse_budget(value)?),
             "--depth" => limits.depth = value.parse().ok()?,
             "--states" => limits.states = value.parse().ok()?,
             "--seconds" => limits.time = Duration::from_secs(value.parse().ok()?),
@@ -59,16 +59,16 @@ fn parse(arguments: &[String]) -> Option<(Vec<Scope>, Limits)> {
         }
     }
     for scope in &mut scopes {
-        scope.budget = allowed.iter().fold(scope.budget, |budget, &(luck, count)| budget.with(luck, count));
+        scope.budget = allowed.iter().fold(scope.budget, |budget, &(kind, count)| budget.with(kind, count));
     }
     Some((scopes, limits))
 }
 
 /// Parses an `--allow` value such as `campaign=3`.
-fn allowance(text: &str) -> Option<(EventKind, u8)> {
+fn parse_budget(text: &str) -> Option<(EventKind, u8)> {
     let (name, count) = text.split_once('=')?;
-    let (_, luck) = EventKind::NAMES.iter().find(|(other, _)| *other == name)?;
-    Some((*luck, count.parse().ok()?))
+    let (_, kind) = EventKind::NAMES.iter().find(|(other, _)| *other == name)?;
+    Some((*kind, count.parse().ok()?))
 }
 
 fn usage() -> ExitCode {
@@ -81,7 +81,7 @@ fn usage() -> ExitCode {
     }
     let names = |names: Vec<&str>| names.join(" ");
     eprintln!("kinds: {}", names(EventKind::NAMES.iter().map(|(name, _)| *name).collect()));
-    eprintln!("mutants: {}", names(MUTANT_CASES.iter().map(|prey| prey.name).collect()));
+    eprintln!("mutants: {}", names(MUTANT_CASES.iter().map(|case| case.name).collect()));
     ExitCode::from(2)
 }
 
@@ -119,10 +119,10 @@ impl Job {
                 println!("{} {}", line(scope.name, &report), text.unwrap_or_default());
                 report.is_complete
             }
-            Job::Finds(prey) => {
-                let report = explore(&prey.scope(), EVERYTHING);
+            Job::Finds(case) => {
+                let report = explore(&case.scope(), EVERYTHING);
                 let found = report.violation.as_ref().map_or("NOT FOUND", |violation| &violation.claim);
-                println!("{} => {found}", line(prey.name, &report));
+                println!("{} => {found}", line(case.name, &report));
                 report.violation.is_some()
             }
         }

@@ -90,7 +90,7 @@ impl Network {
     }
 
     /// Delivers the message at `at`. Returns it with the messages that were lost as a result.
-    pub fn deliver(&mut self, at: usize, fate: Delivery) -> (Arc<Packet>, Vec<Arc<Packet>>) {
+    pub fn deliver(&mut self, at: usize, delivery: Delivery) -> (Arc<Packet>, Vec<Arc<Packet>>) {
         let packet = self.packets[at].1.clone();
         let mut lost = Vec::new();
         let mut position = 0;
@@ -98,7 +98,7 @@ impl Network {
             let is_chosen = position == at;
             let is_older = position < at && (other.from, other.to) == (packet.from, packet.to);
             position += 1;
-            match fate {
+            match delivery {
                 Delivery::Overtakes => !is_chosen,
                 Delivery::InOrder | Delivery::Repeats if is_older => {
                     lost.push(other.clone());
@@ -115,7 +115,7 @@ impl Network {
     pub fn forget_stale(&mut self, members: &[Arc<Member>]) {
         self.packets.retain(|(hash, packet)| {
             let receiver = &members[packet.to.0 as usize - 1];
-            let is_stale = is_answer(&packet.message.body) && packet.message.term < receiver.disk.hard_state.term;
+            let is_stale = is_response(&packet.message.body) && packet.message.term < receiver.disk.hard_state.term;
             // Check only a sample: the check costs a step, and each message occurs on many paths.
             if is_stale && hash.is_multiple_of(8) {
                 let mut member = Member::clone(receiver);
@@ -148,7 +148,7 @@ impl Network {
     }
 }
 
-fn is_answer(body: &Body) -> bool {
+fn is_response(body: &Body) -> bool {
     match body {
         Body::VoteResponse { .. }
         | Body::AppendAccepted { .. }

@@ -15,8 +15,8 @@ const TURNS_MAX: usize = 24;
 /// Checks that the cluster recovers from this state.
 pub fn try_from(world: &World, scope: &Scope, outcome: &mut Outcome) -> Result<(), String> {
     let mut world = world.clone();
-    let mut act = |world: &mut World, luck: EventKind, action: Action| {
-        world.set_budget(Budget::of(&[(luck, 1)]));
+    let mut act = |world: &mut World, kind: EventKind, action: Action| {
+        world.set_budget(Budget::of(&[(kind, 1)]));
         world.act(scope, action, outcome);
         if !world.settle(scope, outcome) {
             return Err("the members never stop sending messages".to_owned());
@@ -63,9 +63,9 @@ fn leader(world: &World) -> Option<NodeId> {
         let standing = world.member(id).raft.soft_state();
         standing.leader == Some(leader) && standing.term == world.member(leader).term()
     };
-    let leads = |&id: &NodeId| {
+    let is_leader = |&id: &NodeId| {
         let member = world.member(id);
         member.role() == Role::Leader && quorum::is_quorum(member.raft.configuration(), |voter| follows(voter, id))
     };
-    world.ids().find(leads)
+    world.ids().find(is_leader)
 }

@@ -62,25 +62,25 @@ impl Budget {
     /// Creates a budget with these counts, and zero for all other events.
     pub fn of(parts: &[(EventKind, u8)]) -> Budget {
         let mut budget = Budget::default();
-        parts.iter().for_each(|&(luck, count)| budget.0[luck as usize] = count);
+        parts.iter().for_each(|&(kind, count)| budget.0[kind as usize] = count);
         budget
     }
 
-    /// Returns this budget with the count for `luck` replaced.
+    /// Returns this budget with the count for `kind` replaced.
     #[must_use]
-    pub fn with(mut self, luck: EventKind, count: u8) -> Budget {
-        self.0[luck as usize] = count;
+    pub fn with(mut self, kind: EventKind, count: u8) -> Budget {
+        self.0[kind as usize] = count;
         self
     }
 
     /// Returns how often the event may still occur.
-    pub fn left(&self, luck: EventKind) -> u8 {
-        self.0[luck as usize]
+    pub fn left(&self, kind: EventKind) -> u8 {
+        self.0[kind as usize]
     }
 
     /// Uses up one occurrence of the event.
-    pub fn spend(&mut self, luck: EventKind) {
-        self.0[luck as usize] -= 1;
+    pub fn spend(&mut self, kind: EventKind) {
+        self.0[kind as usize] -= 1;
     }
 }
 

@@ -8,12 +8,12 @@ use crate::scope::{Budget, EventKind, Scope};
 
 /// Returns all scopes. Each can be fully explored in seconds, and `--allow` enlarges its budget.
 pub fn all() -> Vec<Scope> {
-    let led = |name, about, budget: &[(EventKind, u8)]| Scope {
+    let with_leader = |name, about, budget: &[(EventKind, u8)]| Scope {
         budget: Budget::of(budget),
         leader: Some(NodeId(1)),
         ..Scope::new(name, about)
     };
-    let unled = |name, about, budget| Scope { leader: None, ..led(name, about, budget) };
+    let without_leader = |name, about, budget| Scope { leader: None, ..with_leader(name, about, budget) };
     let votes: &[_] = &[(Campaign, 2), (Crash, 1)];
     let old_terms: &[_] = &[(Campaign, 2), (Propose, 1)];
     let appends: &[_] = &[(Campaign, 1), (Propose, 1), (Repeat, 1), (Overtake, 1)];
@@ -32,50 +32,54 @@ pub fn all() -> Vec<Scope> {
     let growth: &[_] = &[(Campaign, 1), (Change, 1), (Crash, 1)];
     let removal: &[_] = &[(Campaign, 1), (Change, 1), (Propose, 1)];
     vec![
-        Scope { slow_disks: &[1, 2, 3], link_max: 1, ..unled("votes", "candidates, a crash, slow disks", votes) },
+        Scope {
+            slow_disks: &[1, 2, 3],
+            link_max: 1,
+            ..without_leader("votes", "candidates, a crash, slow disks", votes)
+        },
         Scope {
             single_entries: true,
             link_max: 1,
-            ..led("old-terms", "entries of old terms, one in each append", old_terms)
+            ..with_leader("old-terms", "entries of old terms, one in each append", old_terms)
         },
-        led("appends", "duplicated and reordered appends", appends),
+        with_leader("appends", "duplicated and reordered appends", appends),
         Scope {
             slow_disks: &[1, 3],
             link_max: 1,
-            ..led("overwrite", "entries replaced while they are being written", overwrite)
+            ..with_leader("overwrite", "entries replaced while they are being written", overwrite)
         },
-        Scope { link_max: 1, ..led("reads", "reads while a leader is replaced", reads) },
-        Scope { link_max: 1, ..led("repeated-reads", "duplicated heartbeat responses", repeated_reads) },
+        Scope { link_max: 1, ..with_leader("reads", "reads while a leader is replaced", reads) },
+        Scope { link_max: 1, ..with_leader("repeated-reads", "duplicated heartbeat responses", repeated_reads) },
         Scope {
             changes: &[&[Remove(NodeId(2))], &[Remove(NodeId(3))]],
             link_max: 1,
-            ..led("changing-reads", "reads during a membership change", changing_reads)
+            ..with_leader("changing-reads", "reads during a membership change", changing_reads)
         },
-        led("snapshot", "a follower needs entries that the leader has compacted", snapshot),
+        with_leader("snapshot", "a follower needs entries that the leader has compacted", snapshot),
         Scope {
             pre_vote: true,
             check_quorum: true,
             link_max: 1,
-            ..unled("pre-votes", "pre-votes and expiring leader leases", pre_votes)
+            ..without_leader("pre-votes", "pre-votes and expiring leader leases", pre_votes)
         },
         Scope {
             pre_vote: true,
             check_quorum: true,
             link_max: 1,
-            ..led("suspicion", "true and false leader-down hints at any time", suspicion)
+            ..with_leader("suspicion", "true and false leader-down hints at any time", suspicion)
         },
         Scope {
             pre_vote: true,
             check_quorum: true,
-            ..led("routes", "a route change reorders and loses messages, and a step-down is reported", routes)
+            ..with_leader("routes", "a route change reorders and loses messages, and a step-down is reported", routes)
         },
-        led("transfer", "leadership transfer while other members campaign", transfer),
+        with_leader("transfer", "leadership transfer while other members campaign", transfer),
         Scope {
             voters: 2,
             joiners: 1,
             changes: &[&[AddVoter(NodeId(3))], &[Remove(NodeId(1))], &[Remove(NodeId(2))]],
             link_max: 1,
-            ..led("single-changes", "one of two members is removed, or a third is added", single)
+            ..with_leader("single-changes", "one of two members is removed, or a third is added", single)
         },
         Scope {
             voters: 2,
@@ -83,13 +87,13 @@ pub fn all() -> Vec<Scope> {
             changes: &[&[AddVoter(NodeId(3))], &[Remove(NodeId(1))]],
             slow_disks: &[1],
             link_max: 1,
-            ..led("promotion", "a learner becomes a voter, the leader's disk is slow", promotion)
+            ..with_leader("promotion", "a learner becomes a voter, the leader's disk is slow", promotion)
         },
         Scope {
             voters: 2,
             joiners: 1,
             changes: &[&[AddVoter(NodeId(3)), Remove(NodeId(1))], &[AddVoter(NodeId(3)), Remove(NodeId(2))]],
-            ..led("joint-change", "a member is replaced by joint consensus", joint)
+            ..with_leader("joint-change", "a member is replaced by joint consensus", joint)
         },
         Scope {
             voters: 1,
@@ -97,12 +101,12 @@ pub fn all() -> Vec<Scope> {
             changes: &[&[AddVoter(NodeId(2)), AddVoter(NodeId(3))]],
             slow_disks: &[1],
             link_max: 1,
-            ..led("growth", "one member becomes three at once, its disk is slow", growth)
+            ..with_leader("growth", "one member becomes three at once, its disk is slow", growth)
         },
         Scope {
             changes: &[&[Remove(NodeId(1))], &[Remove(NodeId(2))], &[Remove(NodeId(3))]],
             link_max: 1,
-            ..led("removal", "the leader or a follower is removed", removal)
+            ..with_leader("removal", "the leader or a follower is removed", removal)
         },
     ]
 }
@@ -125,22 +129,22 @@ pub struct MutantCase {
 
 /// The mutants that the model checker must detect.
 pub const MUTANT_CASES: &[MutantCase] = &[
-    prey("vote-not-durable", Mutant::VoteNotDurable, "votes", &[]).by_consequences(),
-    prey("ack-before-fsync", Mutant::AckBeforeFsync, "overwrite", &[(Crash, 2)]).by_consequences(),
-    prey("read-without-confirm", Mutant::ReadWithoutConfirm, "reads", &[]),
-    prey("commit-old-term", Mutant::CommitOldTerm, "old-terms", &[(Campaign, 3)]),
-    prey("readindex-reuse", Mutant::ReadIndexReuse, "repeated-reads", &[]),
-    prey("readindex-no-term-commit", Mutant::ReadIndexNoTermCommit, "reads", &[]),
-    prey("confchange-unapplied", Mutant::ConfChangeUnapplied, "removal", &[(Change, 2)]),
-    prey("joint-one-half", Mutant::JointOneHalf, "growth", &[(Campaign, 2)]),
-    prey("leave-not-reproposed", Mutant::LeaveNotReproposed, "joint-change", &[]).of_liveness(),
-    prey("trunc-on-stale-append", Mutant::TruncOnStaleAppend, "appends", &[(Propose, 2), (Campaign, 0)]),
-    prey("async-append-aba", Mutant::AsyncAppendAba, "overwrite", &[]),
-    prey("prevote-term-echo", Mutant::PreVoteTermEcho, "pre-votes", &[]).of_liveness(),
-    prey("relay-counts-as-sender", Mutant::RelayCountsAsSender, "routes", &[]),
+    case("vote-not-durable", Mutant::VoteNotDurable, "votes", &[]).consequences_only(),
+    case("ack-before-fsync", Mutant::AckBeforeFsync, "overwrite", &[(Crash, 2)]).consequences_only(),
+    case("read-without-confirm", Mutant::ReadWithoutConfirm, "reads", &[]),
+    case("commit-old-term", Mutant::CommitOldTerm, "old-terms", &[(Campaign, 3)]),
+    case("readindex-reuse", Mutant::ReadIndexReuse, "repeated-reads", &[]),
+    case("readindex-no-term-commit", Mutant::ReadIndexNoTermCommit, "reads", &[]),
+    case("confchange-unapplied", Mutant::ConfChangeUnapplied, "removal", &[(Change, 2)]),
+    case("joint-one-half", Mutant::JointOneHalf, "growth", &[(Campaign, 2)]),
+    case("leave-not-reproposed", Mutant::LeaveNotReproposed, "joint-change", &[]).liveness(),
+    case("trunc-on-stale-append", Mutant::TruncOnStaleAppend, "appends", &[(Propose, 2), (Campaign, 0)]),
+    case("async-append-aba", Mutant::AsyncAppendAba, "overwrite", &[]),
+    case("prevote-term-echo", Mutant::PreVoteTermEcho, "pre-votes", &[]).liveness(),
+    case("relay-counts-as-sender", Mutant::RelayCountsAsSender, "routes", &[]),
 ];
 
-const fn prey(
+const fn case(
     name: &'static str,
     mutant: Mutant,
     scope: &'static str,
@@ -150,18 +154,18 @@ const fn prey(
 }
 
 impl MutantCase {
-    const fn by_consequences(self) -> MutantCase {
+    const fn consequences_only(self) -> MutantCase {
         MutantCase { consequences_only: true, ..self }
     }
 
-    const fn of_liveness(self) -> MutantCase {
+    const fn liveness(self) -> MutantCase {
         MutantCase { is_liveness: true, ..self }
     }
 
     /// Returns the scope for this mutant, with the mutant enabled.
     pub fn scope(&self) -> Scope {
         let scope = all().into_iter().find(|scope| scope.name == self.scope).expect("a scope's name");
-        let budget = self.allow.iter().fold(scope.budget, |budget, &(luck, count)| budget.with(luck, count));
+        let budget = self.allow.iter().fold(scope.budget, |budget, &(kind, count)| budget.with(kind, count));
         let mutants = Mutants::NONE.with(self.mutant);
         Scope { budget, mutants, consequences_only: self.consequences_only, recovers: self.is_liveness, ..scope }
     }

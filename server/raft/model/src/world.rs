@@ -75,13 +75,13 @@ impl Outcome {
         Outcome { violation: None, story: Some(Vec::new()) }
     }
 
-    fn tell(&mut self, what: impl FnOnce() -> String) {
+    fn trace(&mut self, what: impl FnOnce() -> String) {
         if let Some(story) = &mut self.story {
             story.push(what());
         }
     }
 
-    fn judge(&mut self, claim: Result<(), String>) {
+    fn record_check(&mut self, claim: Result<(), String>) {
         if let Err(violation) = claim {
             self.violation.get_or_insert(violation);
         }
@@ -169,7 +169,7 @@ impl World {
     /// Returns the actions that are enabled in this state.
     pub fn actions(&self, scope: &Scope) -> Vec<Action> {
         let mut actions = Vec::new();
-        let may = |luck| self.budget.left(luck) > 0;
+        let may = |kind| self.budget.left(kind) > 0;
         for at in 0..self.network.len() {
             if self.network.has_equal_before(at) {
                 continue;
@@ -186,13 +186,13 @@ impl World {
         let is_untouched = scope.leader.is_none() && self.budget == scope.budget;
         for id in self.ids() {
             let member = self.member(id);
-            let leads = member.role() == Role::Leader;
-            let mut offer = |luck: EventKind, action: Action| {
-                if may(luck) {
+            let is_leader = member.role() == Role::Leader;
+            let mut offer = |kind: EventKind, action: Action| {
+                if may(kind) {
                     actions.push(action);
                 }
             };
-            if leads {
+            if is_leader {
                 offer(EventKind::Beat, Action::Beat(id));
                 offer(EventKind::Propose, Action::Propose(id));
                 for peer in self.ids().filter(|&peer| peer != id) {
@@ -244,13 +244,13 @@ impl World {
 
     /// Executes an action.
     pub fn act(&mut self, scope: &Scope, action: Action, outcome: &mut Outcome) {
-        outcome.tell(|| format!("{}", Titled(self, action)));
+        outcome.trace(|| format!("{}", ActionTitle(self, action)));
         self.is_symmetric &= !self.names(action, NodeId(2)) && !self.names(action, NodeId(3));
         let mut step = Step { scope, outcome, network: &mut self.network, history: Arc::make_mut(&mut self.history) };
         let id = match action {
-            Action::Deliver(position, fate) => {
-                let (packet, lost) = step.network.deliver(position.into(), fate);
-                match fate {
+            Action::Deliver(position, delivery) => {
+                let (packet, lost) = step.network.deliver(position.into(), delivery);
+                match delivery {
                     Delivery::InOrder => {}
                     Delivery::Overtakes => self.budget.spend(EventKind::Overtake),
                     Delivery::Repeats => self.budget.spend(EventKind::Repeat),
@@ -288,10 +288,10 @@ impl World {
             | Action::Suspect(id)
             | Action::Unreachable(id, _) => {
                 let member = Arc::make_mut(&mut self.members[at(id)]);
-                if let Some(luck) = luck_of(action) {
-                    self.budget.spend(luck);
+                if let Some(kind) = event_kind(action) {
+                    self.budget.spend(kind);
                 }
-                let nth = |luck| u64::from(scope.budget.left(luck) - self.budget.left(luck));
+                let nth = |kind| u64::from(scope.budget.left(kind) - self.budget.left(kind));
                 match action {
                     Action::Campaign(_) => step.input(id, member, Input::Campaign),
                     Action::Beat(_) => step.input(id, member, Input::Tick),
@@ -339,7 +339,7 @@ impl World {
             }
         };
         let Step { outcome, history, .. } = step;
-        outcome.judge(history.changed(&self.members, at(id), scope.consequences_only));
+        outcome.record_check(history.changed(&self.members, at(id), scope.consequences_only));
         self.network.forget_stale(&self.members);
     }
 }
@@ -352,7 +352,7 @@ fn is_snapshot(packet: &Packet) -> bool {
     matches!(packet.message.body, Body::Snapshot { .. })
 }
 
-fn luck_of(action: Action) -> Option<EventKind> {
+fn event_kind(action: Action) -> Option<EventKind> {
     match action {
         Action::Campaign(_) => Some(EventKind::Campaign),
         Action::Beat(_) => Some(EventKind::Beat),
@@ -386,17 +386,17 @@ impl Step<'_> {
     fn drain(&mut self, id: NodeId, member: &mut Member) {
         while let Some(ready) = member.raft.take_ready() {
             if let Some(standing) = ready.standing {
-                self.outcome.tell(|| format!("  n{id} {}", show::standing(&standing)));
+                self.outcome.trace(|| format!("  n{id} {}", show::standing(&standing)));
             }
             if let Some(configuration) = ready.configuration {
-                self.outcome.tell(|| format!("  n{id} uses configuration {}", show::configuration(&configuration)));
+                self.outcome.trace(|| format!("  n{id} uses configuration {}", show::configuration(&configuration)));
             }
             for (to, message) in ready.messages {
                 self.send(id, to, message, member);
             }
             if let Some(write) = ready.write {
                 let is_slow = self.scope.slow_disks.contains(&id.0);
-                self.outcome.tell(|| {
+                self.outcome.trace(|| {
                     format!("  n{id} {} {}", if is_slow { "begins to write" } else { "writes" }, show::write(&write))
                 });
                 member.writes.push_back(write);
@@ -405,12 +405,12 @@ impl Step<'_> {
                 }
             }
             if let Some(last) = ready.committed.last().map(|entry| entry.index) {
-                self.outcome.tell(|| format!("  n{id} applies {}", show::entries(&ready.committed)));
+                self.outcome.trace(|| format!("  n{id} applies {}", show::entries(&ready.committed)));
                 member.raft.step(Input::Applied { index: last });
             }
             for read in ready.reads {
-                self.outcome.tell(|| format!("  n{id} {}", show::read(&read)));
-                self.outcome.judge(self.history.read_ended(id, read));
+                self.outcome.trace(|| format!("  n{id} {}", show::read(&read)));
+                self.outcome.record_check(self.history.read_ended(id, read));
             }
             for peer in ready.snapshots_wanted {
                 let (term, meta) = (member.term(), member.snapshot());
@@ -431,9 +431,9 @@ impl Step<'_> {
 
     fn send(&mut self, from: NodeId, to: NodeId, message: Message, member: &Member) {
         let packet = Packet { from, to, message };
-        self.outcome.tell(|| format!("  {}", show::packet(&packet)));
+        self.outcome.trace(|| format!("  {}", show::packet(&packet)));
         let only = self.scope.consequences_only;
-        self.outcome.judge(self.history.sends(from, to, &packet.message, &member.disk, only));
+        self.outcome.record_check(self.history.sends(from, to, &packet.message, &member.disk, only));
         if at(to) < self.scope.members() as usize {
             self.network.send(packet, self.scope.link_max);
         }
@@ -441,11 +441,11 @@ impl Step<'_> {
 }
 
 /// Formats an action as a sentence.
-struct Titled<'a>(&'a World, Action);
+struct ActionTitle<'a>(&'a World, Action);
 
-impl fmt::Display for Titled<'_> {
+impl fmt::Display for ActionTitle<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Titled(world, action) = self;
+        let ActionTitle(world, action) = self;
         match action {
             Action::Campaign(id) => write!(f, "n{id} times out and campaigns"),
             Action::Beat(id) => write!(f, "n{id}'s clock ticks"),
@@ -462,8 +462,8 @@ impl fmt::Display for Titled<'_> {
             Action::Change(id, which) => write!(f, "n{id} is asked for change {which}"),
             Action::Transfer(id, to) => write!(f, "n{id} is asked to transfer leadership to n{to}"),
             Action::Suspect(id) => write!(f, "n{id} gets a leader-down hint"),
-            Action::Deliver(at, fate) => {
-                let how = match fate {
+            Action::Deliver(at, delivery) => {
+                let how = match delivery {
                     Delivery::InOrder => "arrives",
                     Delivery::Overtakes => "arrives before older ones",
                     Delivery::Repeats => "arrives and is duplicated",

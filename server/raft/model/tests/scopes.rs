@@ -5,7 +5,7 @@ use evenkeel_raft_model::explore::{EVERYTHING, Limits, explore};
 use evenkeel_raft_model::scopes::{self, MUTANT_CASES};
 
 #[test]
-fn nothing_is_wrong_near_the_beginning() {
+fn invariants_hold_in_a_shallow_search() {
     for scope in scopes::all() {
         let report = explore(&scope, Limits { states: 4000, ..EVERYTHING });
         let violation = report.violation.map(|violation| (violation.claim, violation.trace.join("\n")));
@@ -15,17 +15,17 @@ fn nothing_is_wrong_near_the_beginning() {
 }
 
 #[test]
-fn planted_bugs_are_found() {
+fn mutants_are_detected() {
     // The one that is left out takes half a minute of a release build.
-    for prey in MUTANT_CASES.iter().filter(|prey| prey.name != "commit-old-term") {
-        let report = explore(&prey.scope(), Limits { states: 40_000, ..EVERYTHING });
-        let found = report.violation.unwrap_or_else(|| panic!("{} survives {} states", prey.name, report.states));
-        assert!(!found.trace.is_empty(), "{}: {} without a trace", prey.name, found.claim);
+    for case in MUTANT_CASES.iter().filter(|case| case.name != "commit-old-term") {
+        let report = explore(&case.scope(), Limits { states: 40_000, ..EVERYTHING });
+        let found = report.violation.unwrap_or_else(|| panic!("{} survives {} states", case.name, report.states));
+        assert!(!found.trace.is_empty(), "{}: {} without a trace", case.name, found.claim);
     }
 }
 
 #[test]
-fn two_explorations_are_equal() {
+fn exploration_is_deterministic() {
     for scope in scopes::all().iter().take(3) {
         let count = || {
             let report = explore(scope, Limits { states: 2000, ..EVERYTHING });

@@ -39,17 +39,17 @@ fn append(raft: &mut Raft, term: u64, prev: (u64, u64), terms: &[u64], commit: u
     receive(raft, term, body);
 }
 
-/// Completes every write; returns what was said.
+/// Completes every write and returns the messages that were sent.
 fn settle(raft: &mut Raft) -> Vec<Body> {
-    let mut said = Vec::new();
+    let mut sent = Vec::new();
     while let Some(ready) = raft.take_ready() {
-        said.extend(ready.messages.into_iter().map(|(_, message)| message.body));
+        sent.extend(ready.messages.into_iter().map(|(_, message)| message.body));
         if let Some(write) = ready.write {
-            said.extend(write.messages.into_iter().map(|(_, message)| message.body));
+            sent.extend(write.messages.into_iter().map(|(_, message)| message.body));
             raft.step(Input::Persisted { write: write.seq });
         }
     }
-    said
+    sent
 }
 
 fn terms(raft: &Raft) -> Vec<u64> {
@@ -61,7 +61,7 @@ fn config() -> Config {
 }
 
 #[test]
-fn commit_never_passes_what_the_append_has_shown() {
+fn commit_index_never_passes_the_last_new_entry() {
     let mut raft = follower(config());
     append(&mut raft, 3, (0, 0), &[1, 1, 2, 2], 0);
     // The leader has committed four entries, but this append speaks of the first two only.
@@ -72,7 +72,7 @@ fn commit_never_passes_what_the_append_has_shown() {
 }
 
 #[test]
-fn committed_entries_are_never_cut() {
+fn committed_entries_are_never_truncated() {
     let mut raft = follower(config());
     append(&mut raft, 3, (0, 0), &[1, 1, 2], 3);
     settle(&mut raft);
@@ -139,7 +139,7 @@ fn read_index_that_contradicts_committed_entries_confirms_no_read() {
 }
 
 #[test]
-fn only_one_leader_is_heard_in_a_term() {
+fn follower_accepts_one_leader_per_term() {
     let mut raft = follower(config());
     let body = Body::Heartbeat { commit: Index(0), round: Round(9) };
     raft.step(Input::Message { from: NodeId(3), message: Message { term: Term(3), body } });
@@ -147,7 +147,7 @@ fn only_one_leader_is_heard_in_a_term() {
 }
 
 #[test]
-fn append_over_a_checkpoint_goes_on_from_its_end() {
+fn append_skips_entries_that_a_checkpoint_covers() {
     let mut raft = follower(config());
     append(&mut raft, 3, (0, 0), &[1, 1, 2], 3);
     settle(&mut raft);
@@ -161,7 +161,7 @@ fn append_over_a_checkpoint_goes_on_from_its_end() {
 }
 
 #[test]
-fn answer_that_needs_no_write_leaves_at_once_unless_one_is_in_flight() {
+fn response_without_a_write_waits_only_for_pending_writes() {
     let mut raft = follower(config());
     append(&mut raft, 3, (0, 0), &[3], 0);
     let first = raft.take_ready().and_then(|ready| ready.write).expect("an entry to write");
@@ -179,7 +179,7 @@ fn answer_that_needs_no_write_leaves_at_once_unless_one_is_in_flight() {
 }
 
 #[test]
-fn burst_of_appends_is_accepted_at_its_farthest() {
+fn burst_of_appends_is_acknowledged_at_its_highest_index() {
     let mut raft = follower(config());
     append(&mut raft, 3, (0, 0), &[3, 3], 0);
     append(&mut raft, 3, (2, 3), &[3], 0);
@@ -188,7 +188,7 @@ fn burst_of_appends_is_accepted_at_its_farthest() {
 }
 
 #[test]
-fn writes_in_flight_are_bounded_and_joined_beyond() {
+fn writes_beyond_the_in_flight_limit_are_merged() {
     let mut raft = follower(config());
     let mut seqs = Vec::new();
     let count = WRITES_IN_FLIGHT_MAX as u64 + 10;
@@ -221,7 +221,7 @@ fn committed_batches_are_bounded_but_never_empty() {
 }
 
 #[test]
-fn answer_to_a_round_never_begun_confirms_nothing() {
+fn response_to_a_future_round_confirms_no_read() {
     let mut raft = follower(config());
     raft.step(Input::Campaign);
     receive(&mut raft, 4, Body::VoteResponse { pre_vote: true, granted: true });
@@ -258,7 +258,7 @@ fn second_leader_of_the_same_term_does_not_count_for_check_quorum() {
 }
 
 #[test]
-fn learner_that_may_have_been_promoted_votes_when_asked() {
+fn learner_that_may_have_been_promoted_grants_its_vote() {
     let mut raft = follower(Config::new(NodeId(9), 7));
     let body = Body::VoteRequest { pre_vote: false, last_index: Index(9), last_term: Term(3), force: true };
     receive(&mut raft, 4, body);
@@ -267,7 +267,7 @@ fn learner_that_may_have_been_promoted_votes_when_asked() {
 }
 
 #[test]
-fn forced_request_passes_the_lease() {
+fn forced_vote_request_bypasses_the_lease() {
     for (force, granted) in [(false, false), (true, true)] {
         let mut raft = follower(config());
         let body = Body::VoteRequest { pre_vote: false, last_index: Index(9), last_term: Term(3), force };
@@ -278,7 +278,7 @@ fn forced_request_passes_the_lease() {
 
 #[test]
 #[should_panic(expected = "a gap between checkpoint 5 and log 7")]
-fn log_that_does_not_reach_its_checkpoint_is_refused() {
+fn gap_between_checkpoint_and_log_is_rejected() {
     let snapshot = SnapshotMeta { index: Index(5), term: Term(1), ..Default::default() };
     let entries = vec![Entry { term: Term(1), index: Index(7), payload: Payload::Empty }];
     let hard_state = HardState { term: Term(1), vote: None };
@@ -287,7 +287,7 @@ fn log_that_does_not_reach_its_checkpoint_is_refused() {
 }
 
 #[test]
-fn log_older_than_its_checkpoint_is_left_behind() {
+fn log_older_than_its_checkpoint_is_discarded() {
     let snapshot = SnapshotMeta { index: Index(5), term: Term(2), ..Default::default() };
     let entries = vec![Entry { term: Term(1), index: Index(1), payload: Payload::Empty }];
     let hard_state = HardState { term: Term(2), vote: None };

@@ -29,23 +29,23 @@ fn find(mutant: Mutant, consequences_only: bool) -> String {
 }
 
 #[test]
-fn ledger_finds_an_acceptance_before_sync() {
+fn durability_check_detects_an_ack_before_fsync() {
     assert!(find(Mutant::AckBeforeFsync, false).starts_with("ledger: "));
 }
 
 #[test]
-fn acceptance_before_sync_has_consequences() {
+fn ack_before_fsync_loses_committed_entries() {
     let violation = find(Mutant::AckBeforeFsync, true);
     assert!(violation.contains(" lacks "), "{violation}");
 }
 
 #[test]
-fn ledger_finds_a_vote_before_sync() {
+fn durability_check_detects_a_vote_before_fsync() {
     assert!(find(Mutant::VoteNotDurable, false).starts_with("ledger: "));
 }
 
 #[test]
-fn vote_before_sync_has_consequences() {
+fn vote_before_fsync_elects_two_leaders() {
     let violation = find(Mutant::VoteNotDurable, true);
     assert!(violation.starts_with("two leaders"), "{violation}");
 }

@@ -18,31 +18,35 @@ fn seeds() -> std::ops::Range<u64> {
 
 #[test]
 fn safety_holds_and_the_cluster_recovers_under_random_schedules() {
-    let (mut decided, mut terms, mut reads, mut snapshots) = (0, 0, 0, 0);
+    let (mut commit_index, mut terms, mut reads, mut snapshots) = (0, 0, 0, 0);
     for seed in seeds() {
         let outcome = schedule::run(Plan::new(seed));
         assert_eq!(outcome.violation, None, "replay with RAFT_SEEDS={seed}..{}", seed + 1);
-        decided += outcome.decided;
+        commit_index += outcome.commit_index;
         terms += outcome.terms_led;
         reads += outcome.reads_confirmed;
         snapshots += outcome.snapshots_installed;
     }
-    println!("{decided} entries decided in {terms} terms, {reads} reads confirmed, {snapshots} snapshots installed");
-    assert!(0 < decided && 0 < terms && 0 < reads, "schedules that do nothing prove nothing");
+    println!(
+        "{commit_index} entries decided in {terms} terms, {reads} reads confirmed, {snapshots} snapshots installed"
+    );
+    assert!(0 < commit_index && 0 < terms && 0 < reads, "schedules that do nothing prove nothing");
     assert!(0 < snapshots || seeds().count() < 100);
 }
 
 #[test]
-fn safety_holds_and_the_cluster_recovers_while_members_come_and_go() {
-    let (mut decided, mut configurations, mut snapshots) = (0, 0, 0);
+fn safety_holds_and_the_cluster_recovers_under_membership_changes() {
+    let (mut commit_index, mut configurations, mut snapshots) = (0, 0, 0);
     for seed in seeds() {
         let outcome = schedule::run(Plan { changes: true, steps: 4000, ..Plan::new(seed) });
         assert_eq!(outcome.violation, None, "replay with RAFT_SEEDS={seed}..{}", seed + 1);
-        decided += outcome.decided;
+        commit_index += outcome.commit_index;
         configurations += outcome.configurations;
         snapshots += outcome.snapshots_installed;
     }
-    println!("{decided} entries decided, {configurations} of them configurations, {snapshots} snapshots installed");
+    println!(
+        "{commit_index} entries decided, {configurations} of them configurations, {snapshots} snapshots installed"
+    );
     assert!(seeds().count() < 100 || (seeds().count() / 2 < configurations && 0 < snapshots));
 }
 
@@ -50,7 +54,7 @@ fn safety_holds_and_the_cluster_recovers_while_members_come_and_go() {
 fn equal_seeds_give_equal_runs() {
     let run = |seed| {
         let outcome = schedule::run(Plan::new(seed));
-        (outcome.decided, outcome.terms_led, outcome.reads_confirmed, outcome.snapshots_installed)
+        (outcome.commit_index, outcome.terms_led, outcome.reads_confirmed, outcome.snapshots_installed)
     };
     assert!((0..10).all(|seed| run(seed) == run(seed)));
 }
@@ -70,7 +74,7 @@ proptest! {
     }
 
     #[test]
-    fn two_quorums_always_meet(a in prop::collection::vec(any::<bool>(), 1..9), bits in any::<u16>()) {
+    fn two_quorums_always_intersect(a in prop::collection::vec(any::<bool>(), 1..9), bits in any::<u16>()) {
         let configuration = configuration(a.len());
         let in_a = |voter: NodeId| a[voter.0 as usize - 1];
         let in_b = |voter: NodeId| bits >> voter.0 & 1 == 1;
@@ -80,7 +84,7 @@ proptest! {
     }
 
     #[test]
-    fn a_vote_is_open_exactly_while_the_missing_answers_matter(
+    fn election_is_pending_exactly_while_missing_votes_can_decide_it(
         votes in prop::collection::vec(prop::option::of(any::<bool>()), 1..9),
     ) {
         let count = |wanted| votes.iter().filter(|&&vote| vote == wanted).count();
@@ -201,7 +205,7 @@ fn any_configuration() -> impl Strategy<Value = Configuration> {
 
 /// Anything, or a run of entries that continues `prev_index`.
 fn entries() -> impl Strategy<Value = (u64, Vec<Entry>)> {
-    let orderly = (0u64..6, prop::collection::vec((1u64..4, payload()), 0..5)).prop_map(|(prev, mut entries)| {
+    let contiguous = (0u64..6, prop::collection::vec((1u64..4, payload()), 0..5)).prop_map(|(prev, mut entries)| {
         entries.sort_by_key(|(term, _)| *term);
         let entry = |(at, (term, payload)): (usize, (u64, Payload))| Entry {
             term: Term(term),
@@ -210,7 +214,7 @@ fn entries() -> impl Strategy<Value = (u64, Vec<Entry>)> {
         };
         (prev, entries.into_iter().enumerate().map(entry).collect())
     });
-    prop_oneof![6 => orderly, 1 => (number(), prop::collection::vec(entry(), 0..4))]
+    prop_oneof![6 => contiguous, 1 => (number(), prop::collection::vec(entry(), 0..4))]
 }
 
 fn body() -> impl Strategy<Value = Body> {

@@ -183,7 +183,7 @@ impl Cluster {
         if let Some(standing) = ready.standing {
             self.event(id, describe(&standing));
             let raft = self.members[&id].raft.as_ref().expect("alive");
-            self.oracle.stands(id, standing, raft);
+            self.oracle.soft_state_changed(id, standing, raft);
         }
         for (to, message) in ready.messages {
             self.send(id, to, message);

@@ -23,57 +23,57 @@ pub struct Oracle {
     pub consequences_only: bool,
     leaders: BTreeMap<Term, NodeId>,
     /// Each delivered entry, and the term of the member that delivered it first.
-    decided: BTreeMap<Index, (Entry, Term)>,
+    commit_index: BTreeMap<Index, (Entry, Term)>,
     /// The newest entry delivered anywhere when the read began.
     reads: BTreeMap<(NodeId, ReadContext), Index>,
     pub reads_confirmed: usize,
 }
 
 impl Oracle {
-    fn claim(&mut self, holds: bool, otherwise: impl FnOnce() -> String) {
+    fn require(&mut self, holds: bool, otherwise: impl FnOnce() -> String) {
         if !holds && self.violation.is_none() {
             self.violation = Some(otherwise());
         }
     }
 
-    pub fn decided(&self) -> Index {
-        self.decided.keys().next_back().copied().unwrap_or_default()
+    pub fn commit_index(&self) -> Index {
+        self.commit_index.keys().next_back().copied().unwrap_or_default()
     }
 
     /// Configurations decided.
     pub fn configurations(&self) -> usize {
-        self.decided.values().filter(|(entry, _)| matches!(entry.payload, Payload::Config(_))).count()
+        self.commit_index.values().filter(|(entry, _)| matches!(entry.payload, Payload::Config(_))).count()
     }
 
     pub fn terms_led(&self) -> usize {
         self.leaders.len()
     }
 
-    pub fn stands(&mut self, id: NodeId, standing: SoftState, raft: &Raft) {
+    pub fn soft_state_changed(&mut self, id: NodeId, standing: SoftState, raft: &Raft) {
         let SoftState { term, leader, .. } = standing;
         if leader != Some(id) {
             return;
         }
         let first = *self.leaders.entry(term).or_insert(id);
-        self.claim(first == id, || format!("two leaders in term {term}: n{first} and n{id}"));
-        let lost = self.decided.iter().find(|(index, (entry, at))| {
+        self.require(first == id, || format!("two leaders in term {term}: n{first} and n{id}"));
+        let lost = self.commit_index.iter().find(|(index, (entry, at))| {
             *at < term && raft.first_index() <= **index && raft.term_at(**index) != Some(entry.term)
         });
         let lost = lost.map(|(_, (entry, _))| show_entry(entry));
-        self.claim(lost.is_none(), || format!("leader n{id} of term {term} lacks {}", lost.unwrap()));
+        self.require(lost.is_none(), || format!("leader n{id} of term {term} lacks {}", lost.unwrap()));
     }
 
     /// No disk is rolled back in these runs, so a contradiction is a false alarm or the result of a mutant.
     pub fn stepped(&mut self, id: NodeId, raft: &Raft) {
         let leader = raft.contradicting_leader();
-        self.claim(leader.is_none(), || format!("contradiction: n{id} stops because of leader n{}", leader.unwrap()));
+        self.require(leader.is_none(), || format!("contradiction: n{id} stops because of leader n{}", leader.unwrap()));
     }
 
     pub fn delivers(&mut self, id: NodeId, term: Term, entries: &[Entry]) {
         for entry in entries {
-            let (decided, _) = self.decided.entry(entry.index).or_insert_with(|| (entry.clone(), term));
-            let (decided, shown) = (decided == entry, show_entry(decided));
-            self.claim(decided, || format!("n{id} applies {}, but {shown} was decided", show_entry(entry)));
+            let (commit_index, _) = self.commit_index.entry(entry.index).or_insert_with(|| (entry.clone(), term));
+            let (commit_index, shown) = (commit_index == entry, show_entry(commit_index));
+            self.require(commit_index, || format!("n{id} applies {}, but {shown} was decided", show_entry(entry)));
         }
     }
 
@@ -85,11 +85,11 @@ impl Oracle {
         match message.body {
             Body::AppendAccepted { matched } if message.term == term => {
                 let last = disk.last();
-                self.claim(matched <= last, || format!("ledger: n{from} accepts {matched}, its disk ends at {last}"));
+                self.require(matched <= last, || format!("ledger: n{from} accepts {matched}, its disk ends at {last}"));
             }
             Body::VoteResponse { pre_vote: false, granted: true } => {
                 let durable = message.term < term || (message.term == term && vote == Some(to));
-                self.claim(durable, || {
+                self.require(durable, || {
                     format!("ledger: n{from} votes for n{to} in term {}, not durably", message.term)
                 });
             }
@@ -98,15 +98,15 @@ impl Oracle {
     }
 
     pub fn read_began(&mut self, id: NodeId, context: ReadContext) {
-        self.reads.insert((id, context), self.decided());
+        self.reads.insert((id, context), self.commit_index());
     }
 
     pub fn read_confirmed(&mut self, id: NodeId, context: ReadContext, index: Index) {
         self.reads_confirmed += 1;
         let floor = self.reads.remove(&(id, context));
-        self.claim(floor.is_some(), || format!("n{id} confirms read {} that nobody waits for", context.0));
+        self.require(floor.is_some(), || format!("n{id} confirms read {} that nobody waits for", context.0));
         let floor = floor.unwrap_or_default();
-        self.claim(floor <= index, || {
+        self.require(floor <= index, || {
             format!("stale read {} at n{id}: index {index}, but {floor} was applied before it began", context.0)
         });
     }
@@ -125,7 +125,7 @@ impl Oracle {
                 let Some(agree) = (first.0..=last.0).rev().find(same) else { continue };
                 for index in first.0..=agree {
                     let (ours, theirs) = (a.entry(Index(index)), b.entry(Index(index)));
-                    self.claim(ours == theirs, || {
+                    self.require(ours == theirs, || {
                         format!("logs agree at {agree}, but not at {index}: {ours:?} {theirs:?}")
                     });
                 }

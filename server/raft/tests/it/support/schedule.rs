@@ -15,9 +15,9 @@ use super::{Cluster, Packet, describe, show_configuration};
 const ROUNDS: usize = 600;
 
 /// SplitMix64.
-pub struct Chance(pub u64);
+pub struct Rng(pub u64);
 
-impl Chance {
+impl Rng {
     pub fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -56,7 +56,7 @@ impl Plan {
 #[derive(Default)]
 pub struct Outcome {
     pub violation: Option<String>,
-    pub decided: u64,
+    pub commit_index: u64,
     pub terms_led: usize,
     pub reads_confirmed: usize,
     pub snapshots_installed: usize,
@@ -66,7 +66,7 @@ pub struct Outcome {
 
 /// Runs a schedule; a failed assertion of the core is a violation too.
 pub fn run(plan: Plan) -> Outcome {
-    catch_unwind(AssertUnwindSafe(|| Run::new(plan).go())).unwrap_or_else(|panic| {
+    catch_unwind(AssertUnwindSafe(|| Run::new(plan).execute())).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| text.to_string()));
         Outcome { violation: Some(format!("panic: {}", text.unwrap_or_default())), ..Default::default() }
@@ -75,7 +75,7 @@ pub fn run(plan: Plan) -> Outcome {
 
 struct Run {
     plan: Plan,
-    chance: Chance,
+    rng: Rng,
     cluster: Cluster,
     cut_off: BTreeSet<NodeId>,
     /// Those cut off are all but stopped, and their clocks stand still: they do not notice.
@@ -90,12 +90,12 @@ struct Run {
 
 impl Run {
     fn new(plan: Plan) -> Run {
-        let mut chance = Chance(plan.seed);
-        let voters = if plan.changes { chance.pick(&[1, 2, 3, 3, 4, 5]) } else { chance.pick(&[1, 3, 3, 3, 3, 5]) };
-        let learners = chance.pick(&[0, 0, 1]);
-        let members = if plan.changes { (voters + learners + chance.below(3)).clamp(3, 7) } else { voters + learners };
-        let (pre_vote, check_quorum) = (!chance.one_in(3), !chance.one_in(3));
-        let small = chance.one_in(2);
+        let mut rng = Rng(plan.seed);
+        let voters = if plan.changes { rng.pick(&[1, 2, 3, 3, 4, 5]) } else { rng.pick(&[1, 3, 3, 3, 3, 5]) };
+        let learners = rng.pick(&[0, 0, 1]);
+        let members = if plan.changes { (voters + learners + rng.below(3)).clamp(3, 7) } else { voters + learners };
+        let (pre_vote, check_quorum) = (!rng.one_in(3), !rng.one_in(3));
+        let small = rng.one_in(2);
         let mut cluster = Cluster::new(voters, learners, |id| Config {
             pre_vote,
             check_quorum,
@@ -115,7 +115,7 @@ impl Run {
         }
         Run {
             plan,
-            chance,
+            rng,
             cluster,
             cut_off: BTreeSet::new(),
             pauses: false,
@@ -126,7 +126,7 @@ impl Run {
         }
     }
 
-    fn go(mut self) -> Outcome {
+    fn execute(mut self) -> Outcome {
         let mut outcome = Outcome::default();
         for step in 0..self.plan.steps {
             self.act();
@@ -143,7 +143,7 @@ impl Run {
         }
         let oracle = &mut self.cluster.oracle;
         outcome.violation = oracle.violation.take();
-        outcome.decided = oracle.decided().0;
+        outcome.commit_index = oracle.commit_index().0;
         outcome.terms_led = oracle.terms_led();
         outcome.configurations = oracle.configurations();
         outcome.reads_confirmed = oracle.reads_confirmed;
@@ -158,29 +158,29 @@ impl Run {
     }
 
     fn act(&mut self) {
-        let id = NodeId(1 + self.chance.below(self.members));
-        if self.pauses && self.cut_off.contains(&id) && !self.chance.one_in(20) {
+        let id = NodeId(1 + self.rng.below(self.members));
+        if self.pauses && self.cut_off.contains(&id) && !self.rng.one_in(20) {
             return;
         }
-        if self.plan.changes && self.chance.one_in(12) {
-            return self.reorganise(id);
+        if self.plan.changes && self.rng.one_in(12) {
+            return self.change_members_or_leader(id);
         }
-        match self.chance.below(200) {
+        match self.rng.below(200) {
             0..100 => self.deliver_any(),
             100..135 => {
-                let count = 1 + self.chance.below(3) as usize;
+                let count = 1 + self.rng.below(3) as usize;
                 self.cluster.persist(id, count);
             }
             135..150 => {
                 // Sometimes the same member again and again: time is not equal everywhere.
                 let paused = self.pauses && self.cut_off.contains(&id);
-                for _ in 0..if paused { 0 } else { self.chance.pick(&[1, 1, 1, 2, 25]) } {
+                for _ in 0..if paused { 0 } else { self.rng.pick(&[1, 1, 1, 2, 25]) } {
                     self.cluster.step_only(id, Input::Tick);
                 }
                 self.cluster.drain(id);
             }
             150..170 => {
-                for _ in 0..self.chance.pick(&[1, 1, 3]) {
+                for _ in 0..self.rng.pick(&[1, 1, 3]) {
                     self.next_value += 1;
                     let value = format!("v{}", self.next_value);
                     let _ = self.cluster.propose(id, value.as_bytes(), true);
@@ -192,52 +192,52 @@ impl Run {
                 self.cluster.step(id, Input::Read { context: ReadContext(self.next_context) });
             }
             182..185 => {
-                let keep = self.chance.below(3);
+                let keep = self.rng.below(3);
                 self.cluster.compact(id, None, keep);
             }
             185..187 => {
-                let survive = self.chance.below(3) as usize;
+                let survive = self.rng.below(3) as usize;
                 self.cluster.crash(id, survive);
             }
             187..193 => self.cluster.restart(id),
             193..195 => {
-                let leads =
+                let is_leader =
                     |id: &NodeId| self.cluster.raft(*id).is_some_and(|raft| raft.soft_state().role == Role::Leader);
-                let leader = self.cluster.ids().into_iter().find(leads).filter(|_| self.chance.one_in(2));
-                let others = (0..self.members / 2).map(|_| NodeId(1 + self.chance.below(self.members)));
+                let leader = self.cluster.ids().into_iter().find(is_leader).filter(|_| self.rng.one_in(2));
+                let others = (0..self.members / 2).map(|_| NodeId(1 + self.rng.below(self.members)));
                 self.cut_off = leader.map_or_else(|| others.collect(), |leader| BTreeSet::from([leader]));
-                self.pauses = self.chance.one_in(2);
+                self.pauses = self.rng.one_in(2);
             }
             195 => self.cut_off.clear(),
             196..198 => {
                 if !self.late.is_empty() {
-                    let at = self.chance.below(self.late.len() as u64);
+                    let at = self.rng.below(self.late.len() as u64);
                     let packet = self.late.swap_remove(at as usize);
                     self.cluster.deliver(packet);
                 }
             }
             198 => {
-                let peer = NodeId(1 + self.chance.below(self.members));
+                let peer = NodeId(1 + self.rng.below(self.members));
                 self.cluster.step(id, Input::Unreachable { peer });
             }
             _ => self.cluster.step(id, Input::Campaign),
         }
     }
 
-    /// Who takes part, and who leads.
-    fn reorganise(&mut self, id: NodeId) {
-        let leads = |id: &NodeId| self.cluster.raft(*id).is_some_and(|raft| raft.soft_state().role == Role::Leader);
-        let leader = self.cluster.ids().into_iter().find(leads);
-        let peer = NodeId(1 + self.chance.below(self.members));
-        match self.chance.below(8) {
+    /// Changes the membership or the leadership at random.
+    fn change_members_or_leader(&mut self, id: NodeId) {
+        let is_leader = |id: &NodeId| self.cluster.raft(*id).is_some_and(|raft| raft.soft_state().role == Role::Leader);
+        let leader = self.cluster.ids().into_iter().find(is_leader);
+        let peer = NodeId(1 + self.rng.below(self.members));
+        match self.rng.below(8) {
             0..4 => {
                 let mut change = || {
-                    let member = NodeId(1 + self.chance.below(self.members));
+                    let member = NodeId(1 + self.rng.below(self.members));
                     let kinds = [MemberChange::AddVoter, MemberChange::AddVoter, MemberChange::AddLearner];
-                    if self.chance.one_in(3) { MemberChange::Remove(member) } else { self.chance.pick(&kinds)(member) }
+                    if self.rng.one_in(3) { MemberChange::Remove(member) } else { self.rng.pick(&kinds)(member) }
                 };
                 let (first, more) = (change(), [change(), change()]);
-                let more = &more[..self.chance.pick(&[0, 0, 1, 2])];
+                let more = &more[..self.rng.pick(&[0, 0, 1, 2])];
                 let changes = [&[first], more].concat();
                 let leader = leader.unwrap_or(id);
                 if let Some(raft) = &mut self.cluster.member(leader).raft {
@@ -260,20 +260,20 @@ impl Run {
             return;
         }
         // Mostly in order, sometimes any; an old packet may stay back for long.
-        let reorders = self.chance.one_in(4);
-        let at = if reorders { self.chance.below(waiting) } else { self.chance.below(waiting.min(3)) };
+        let reorders = self.rng.one_in(4);
+        let at = if reorders { self.rng.below(waiting) } else { self.rng.below(waiting.min(3)) };
         let packet = self.cluster.packets.remove(at as usize).expect("in range");
         let is_cut = self.cut_off.contains(&packet.from) != self.cut_off.contains(&packet.to);
-        if is_cut || self.chance.one_in(20) {
+        if is_cut || self.rng.one_in(20) {
             return self.cluster.lose(packet);
         }
-        if self.chance.one_in(20) {
+        if self.rng.one_in(20) {
             self.cluster.packets.push_back(packet.clone());
         }
-        if self.chance.one_in(30) {
+        if self.rng.one_in(30) {
             return self.late.push(packet);
         }
-        if self.chance.one_in(3) && !matches!(packet.message.body, Body::Snapshot { .. }) {
+        if self.rng.one_in(3) && !matches!(packet.message.body, Body::Snapshot { .. }) {
             // More inputs before the effects are taken.
             self.cluster.step_only(packet.to, Input::Message { from: packet.from, message: packet.message });
         } else {
