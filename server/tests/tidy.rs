@@ -216,7 +216,8 @@ fn files_are_reached_through_the_seam() {
 fn mutants_outside_the_macro(source: &Source, report: &mut dyn FnMut(usize, &str)) {
     let path = source.path.as_str();
     let is_product = path.starts_with("client/") || path.starts_with("server/") && !path.contains("/model/");
-    if source.is_test || !is_product || path.ends_with("/mutants.rs") || path == "server/raft/src/mutant.rs" {
+    let declares_mutants = path.starts_with("server/mutants/") || path == "server/raft/src/mutant.rs";
+    if source.is_test || !is_product || path.ends_with("/mutants.rs") || declares_mutants {
         return;
     }
     // The number of parentheses that are open in the current `mutant!` statement.

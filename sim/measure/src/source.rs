@@ -103,7 +103,8 @@ pub fn load(root: &Path) -> Result<Vec<Source>> {
     Ok(sources)
 }
 
-/// The directories of the server, the client and the workspace's crates that are linked into them.
+/// The directories of the server, the client and the workspace's crates that are linked into them. The catalog of
+/// mutants does not count, because a release build runs none of its code.
 fn shipped_packages(root: &Path) -> Result<BTreeSet<String>> {
     let manifest = |package: &str| -> Result<toml::Value> {
         let path = root.join(package).join("Cargo.toml");
@@ -116,7 +117,7 @@ fn shipped_packages(root: &Path) -> Result<BTreeSet<String>> {
     while let Some(package) = pending.pop() {
         let manifest = manifest(package)?;
         let is_macro = manifest.get("lib").is_some_and(|lib| lib.get("proc-macro").is_some());
-        if !is_macro && packages.insert(package.to_owned()) {
+        if !is_macro && package != "server/mutants" && packages.insert(package.to_owned()) {
             let targets = manifest.get("target").and_then(toml::Value::as_table);
             let sections = targets.into_iter().flat_map(toml::Table::values).chain([&manifest]);
             let dependencies = sections.filter_map(|section| section.get("dependencies")?.as_table());

@@ -1,0 +1,495 @@
+//! The table of mutants. A row and a `mutant!` statement are all that a mutant of the server needs.
+//!
+//! A row has the variant, its number, its name in scenarios, its origin, a description, and its tests:
+//!
+//! - `gate(seed, check)`: a generated run at or shortly after `seed` must fail `check` in `sim mutants --gate`.
+//! - `scenario(file, check)`: the scenario must fail `check` with the mutant, and pass without it.
+//!
+//! Reports list the mutants in the order of the rows, so the known bugs come first. Numbers are part of the public API
+//! and never change. After an edit, `UPDATE_EXPECT=1 cargo test -p evenkeel-mutants` rewrites `scenarios/MUTANTS.md`.
+
+use crate::row::Origin::{Benign, Canary, Own};
+use crate::row::{MutantInfo, adapted, known, mutant_table, scenario};
+
+mutant_table! {
+    CiAhead = 44, "ci-ahead", adapted("etcd 13766",
+            "index and state are pinned together and compared on load, so the mutant relabels the state too"),
+        "a checkpoint is labeled with the index of an entry that it does not contain yet",
+        gate(123, "state-hash"), scenario("outages/index-ahead-of-the-data", "state-hash").seed(10);
+    VoteNotDurable = 1, "vote-not-durable", known("redpanda 14"),
+        "a member sends its vote before the vote is durable",
+        gate(0, "ledger"), scenario("everything-at-once", "ledger"), scenario("everything-and-membership", "ledger");
+    AckBeforeFsync = 0, "ack-before-fsync", known("etcd 14143"),
+        "entries are acknowledged, counted toward a commit and applied before they are durable",
+        gate(0, "ledger"), scenario("power-loss-at-points", "ledger").cell("point=wal-before"),
+        scenario("leader-loses-unsynced-tail", "ledger"), scenario("power-loss-of-all", "ledger"),
+        scenario("everything-at-once", "ledger"), scenario("steady-load", "ledger"), scenario("failing-disk", "ledger"),
+        scenario("everything-else", "ledger"), scenario("outages/power-blip", "ledger");
+    CommitOldTerm = 3, "commit-old-term", known("Raft, figure 8"),
+        "a leader commits entries of earlier terms by counting replicas",
+        gate(3, "raft"), scenario("leaders-come-and-go", "raft"), scenario("everything-at-once", "raft").seed(2);
+    ReadIndexReuse = 4, "readindex-reuse", adapted("etcd 20418",
+            "numbered rounds confirm reads, not request contexts, so the mutant counts an earlier round"),
+        "responses to a heartbeat round that started before a read are used to confirm that read",
+        gate(5, "linearizable"), scenario("old-rounds-confirm-nothing", "linearizable");
+    ReadIndexNoTermCommit = 5, "readindex-no-term-commit", known("etcd 7331"),
+        "a leader serves reads before it has committed an entry of its own term",
+        gate(121, "linearizable"), scenario("everything-at-once", "linearizable").seed(6).controls(10..20);
+    ConfChangeUnapplied = 6, "confchange-unapplied", adapted("etcd 12133, Ongaro 2015",
+            "a change takes effect when it is appended, so campaigning with an unapplied change is harmless"),
+        "a leader changes the membership before a commit in its own term, or while another change is in progress",
+        gate(65, "raft"), scenario("changes-at-elections", "raft");
+    WatchTimeTravel = 30, "watch-time-travel", adapted("etcd 15271",
+            "cursors of synced watchers are not updated per event, so the mutant resets them to their start"),
+        "after a Raft snapshot, watchers receive events that they have already seen",
+        gate(320, "watch"), scenario("watchers-behind-a-snapshot", "watch");
+    WatchStarvedLoss = 45, "watch-starved-loss", adapted("etcd 17529",
+            "a cancellation is pulled instead of queued and cannot be lost, so the mutant omits it"),
+        "a watcher whose next revision was compacted continues with the remaining history",
+        gate(11, "watch");
+    ProgressUnsynced = 46, "progress-unsynced", known("etcd 15220"),
+        "a requested progress notification overtakes pending events",
+        gate(1344, "watch");
+    CompactDropsTombstone = 47, "compact-drops-tombstone", known("etcd 18089"),
+        "compaction at a revision drops the tombstones of that revision",
+        gate(11, "state-hash");
+    RevDecrease = 48, "rev-decrease", adapted("etcd 17780",
+            "the revision is stored and the newest tombstone survives compaction, so the mutant skips tombstones"),
+        "a restart ignores tombstones when it recovers the current revision",
+        gate(6, "state-hash"), scenario("outages/everything-rebooted", "state-hash").seed(1);
+    SingleNodeAck = 10, "single-node-ack", known("etcd 14370"),
+        "the only voter of a cluster responds before the entry is durable",
+        gate(24, "ledger");
+    TxnStrip = 49, "txn-strip", known("etcd 18667"),
+        "members on which no client is waiting skip the reads in a transaction, and miss their errors",
+        gate(6, "state-hash");
+    DefragSkipsCi = 50, "defrag-skips-ci", adapted("etcd 14685",
+            "there is nothing to defragment, so the mutant writes the current state to the newest checkpoint"),
+        "defragmentation stores the state without its log index",
+        gate(33, "state-hash");
+    OldLeaderRevokes = 27, "old-leader-revokes", known("etcd 15247"),
+        "a deposed leader forwards its lease revocations to the new leader",
+        gate(260, "lease"), scenario("old-leader-wakes", "lease");
+    RenewAfterRevoke = 29, "renew-after-revoke", known("etcd 20615"),
+        "a delayed keep-alive does not check that the lease still exists",
+        gate(0, "lease"), scenario("keep-alive-against-expiry", "lease");
+    FutureWatch = 31, "future-watch", known("etcd 20221"),
+        "a Raft snapshot lowers the start revision of a watch on a future revision",
+        gate(320, "watch"), scenario("watchers-behind-a-snapshot", "watch");
+    TruncOnStaleAppend = 7, "trunc-on-stale-append", known("textbook"),
+        "a stale append message truncates entries that match it",
+        gate(0, "raft"), scenario("everything-at-once", "ledger");
+    AsyncAppendAba = 8, "async-append-aba", known("etcd raft 897e1cf"),
+        "a completed disk write marks entries as durable although they were truncated in the meantime",
+        gate(65, "panic"), scenario("everything-at-once", "panic").seed(128).controls(120..130);
+    PreVoteTermEcho = 9, "prevote-term-echo", known("etcd raft d4471b2"),
+        "a granted pre-vote contains the voter's own term",
+        gate(1, "availability"), scenario("everything-at-once", "availability");
+    FsyncRetry = 51, "fsync-retry", known("PostgreSQL 2018"),
+        "a failed fsync is retried, and the successful retry is trusted",
+        gate(6, "ledger"), scenario("handovers-among-faults", "ledger").seed(7),
+        scenario("space-runs-out-among-faults", "ledger").seed(1);
+    MidlogAsTorn = 52, "midlog-as-torn", known("FAST 2018"),
+        "corruption in the middle of the WAL is truncated like a torn write",
+        gate(36, "ledger");
+    SnapWalOrder = 53, "snap-wal-order", adapted("etcd 10219",
+            "renaming the checkpoint installs the snapshot, so the mutant writes the WAL marker first"),
+        "the WAL records a Raft snapshot as installed before its checkpoint exists",
+        gate(0, "ledger"), scenario("power-loss-after-failed-sync", "ledger");
+    AuthCacheStale = 68, "auth-cache-stale", adapted("etcd 14571",
+            "entries are authorized by the state itself, so the mutant keeps the copy that the services use"),
+        "after a Raft snapshot, requests are authorized with the previous users and roles",
+        gate(320, "access"), scenario("users-among-faults", "access");
+    ClientStaysOnPartitioned = 69, "client-stays-on-partitioned", known("etcd client 3.2"),
+        "a client keeps using a member that is partitioned from its peers",
+        gate(79, "single fault: watches move"),
+        scenario("client-leaves-partitioned-member", "no call fails once that could be known").seed(1);
+    ClientKeepsBlackHole = 70, "client-keeps-black-hole", known("etcd client 3.3"),
+        "a client keeps sending requests to an address that never responds",
+        gate(229, "single fault: watches move"),
+        scenario("client-leaves-black-hole", "no call fails once that could be known");
+    ClientWatchHangs = 71, "client-watch-hangs", known("etcd client 3.4"),
+        "a client keeps its watch on a member that has no leader",
+        gate(79, "single fault: watches move"),
+        scenario("watch-leaves-leaderless-member", "no watch waits for the cut to heal");
+    ClientRepeatsWrite = 72, "client-repeats-write", known("textbook"),
+        "a client retries a write that may already have been applied",
+        gate(45, "linearizable"), scenario("connections-break-under-load", "linearizable");
+    AuthNotAtApply = 64, "auth-not-at-apply", Own,
+        "a write is not authorized again when it is applied",
+        scenario("users-among-faults", "access");
+    WatchOutlivesRight = 65, "watch-outlives-permission", Own,
+        "a watch continues after its user has lost read permission",
+        scenario("users-among-faults", "access");
+    WaiterWinsWithoutKey = 117, "waiter-wins-without-key", Own,
+        "the Lock and Election services report success to a waiter whose key is gone",
+        gate(63, "locks"), scenario("lock-services", "locks");
+    ProxyReadsLocally = 118, "proxy-reads-locally", Own,
+        "the gRPC proxy forwards a linearizable read as a serializable one",
+        gate(58, "linearizable"), scenario("proxy-among-faults", "linearizable");
+    ProxyResumeSkipsRevision = 119, "proxy-resume-skips-revision", Own,
+        "the gRPC proxy skips a revision when it moves a watcher to another member",
+        gate(24, "watch"), scenario("proxy-among-faults", "watch");
+    ProxyProgressOvertakes = 120, "proxy-progress-overtakes", Own,
+        "the gRPC proxy sends a progress notification before every watcher has reached its revision",
+        gate(121, "watch"), scenario("proxy-among-faults", "watch");
+    ImportDropsTail = 121, "import-drops-tail", Own,
+        "an import from etcd drops the entries that are not known to be committed",
+        gate(30, "ledger"), scenario("move-among-faults", "ledger");
+    ImportForgetsVote = 122, "import-forgets-vote", Own,
+        "an import from etcd forgets the member's vote",
+        gate(30, "ledger"), scenario("move-among-faults", "ledger");
+    ImportNotSynced = 123, "import-not-synced", Own,
+        "a member sends messages before the retirement of etcd's directory is durable",
+        gate(30, "ledger"), scenario("move-among-faults", "ledger");
+    ImportAppliesTail = 124, "import-applies-tail", Own,
+        "an import from etcd applies entries beyond the commit index",
+        gate(30, "recovery"), scenario("move-among-faults", "recovery");
+    ImportIgnoresChange = 125, "import-ignores-change", Own,
+        "an import from etcd proceeds despite a pending membership change",
+        gate(105, "recovery"), scenario("move-among-faults", "recovery");
+    ImportDatesLeases = 126, "import-dates-leases", Own,
+        "an imported lease counts as granted at the index of etcd's database file",
+        gate(105, "state-hash"), scenario("move-among-faults", "state-hash");
+    RelayAlsoSendsDirectly = 127, "relay-also-sends-directly", Own,
+        "a relayed message is also sent on the direct link",
+        gate(10, "linearizable");
+    RelayCountsAsSender = 128, "relay-counts-as-sender", Own,
+        "a relayed message counts as a message from the last relay",
+        gate(70, "single fault: n2 serves its clients"),
+        scenario("hub-with-an-outdated-log", "writes resume").cell("indirect_paths=true");
+    RelayReversesLinks = 129, "relay-reverses-links", Own,
+        "routes use each link in the opposite of the direction in which it works",
+        gate(10, "single fault: n1 serves its clients"),
+        scenario("topologies-of-three", "n1 serves its clients").cell("cuts=12-23-31");
+    RelayRouteStays = 130, "relay-route-stays", Own,
+        "a route stays in use after the direct link has recovered",
+        gate(10, "resources"), scenario("topologies-of-five", "resources").cell("cuts=12");
+    RelayWithoutAgreement = 131, "relay-without-agreement", Own,
+        "routes are used although a member does not support relaying",
+        gate(190, "single fault: no message is relayed");
+    RelayHidesStepDown = 132, "relay-hides-step-down", Own,
+        "followers ignore a leader's report that it has stepped down",
+        gate(130, "single fault: an election follows the step-down at once");
+    RelayIsRemoved = 133, "relay-is-removed", Own,
+        "a member can be removed although the quorum needs it as a relay",
+        gate(160, "single fault: the removal is rejected");
+    TopOutlivesRole = 134, "top-outlives-role", Own,
+        "`top` responds to a user who has lost the root role during its interval",
+        gate(49, "recovery");
+    ImportDropsStartRecords = 135, "import-drops-start-records", Own,
+        "an import from etcd forgets which members have started",
+        gate(4, "recovery");
+    ProxyJoinsFutureWatch = 136, "proxy-joins-future-watch", Own,
+        "the gRPC proxy moves a watcher to a watch whose start revision does not exist yet",
+        gate(94, "recovery");
+    SnapshotEndsWithTerm = 137, "snapshot-ends-with-term", Own,
+        "a Raft snapshot transfer is abandoned as soon as there is no leader",
+        gate(94, "recovery");
+    BackupPassedByCompaction = 66, "backup-ignores-compaction", Own,
+        "a backup continues with a state that was compacted in the meantime",
+        gate(125, "panic"), scenario("backup-among-faults", "panic");
+    BackupWithoutDeletions = 67, "backup-without-deletions", Own,
+        "a backup omits tombstones",
+        scenario("backup-among-faults", "backup");
+    ReadWithoutConfirm = 2, "read-without-confirm", Own,
+        "a leader serves reads without confirming its leadership",
+        scenario("stale-leader-reads", "linearizable").seed(22).controls(20..30),
+        scenario("everything-at-once", "linearizable").seed(3),
+        scenario("outages/forty-three-seconds", "linearizable").seed(3);
+    LearnerCounts = 37, "learner-counts", Own,
+        "a learner counts as a voter when entries are committed",
+        gate(237, "single fault: no valid request fails"),
+        scenario("learner-does-not-vote", "writes go on").cell("gone=learner-and-voter");
+    LearnerAnswers = 63, "learner-ack-in-quorum", Own,
+        "a learner's response counts toward a quorum whose size is computed from the voters alone",
+        scenario("learner-does-not-vote", "ledger").cell("gone=learner-and-voter");
+    JointOneHalf = 38, "joint-one-half", Own,
+        "a joint configuration requires a majority of the new voters only",
+        scenario("changes-during-joint", "ledger").cell("change=join");
+    CheckpointHalfJoint = 62, "checkpoint-half-joint", Own,
+        "a checkpoint omits the old voters of a joint configuration, and a member restarts from it",
+        gate(605, "state-hash");
+    LeaveNotReproposed = 39, "leave-not-reproposed", Own,
+        "only the leader that entered a joint configuration leaves it",
+        gate(20, "single fault: the next change succeeds"),
+        scenario("joint-change-interrupted", "the change is over").cell("lost=killed");
+    PromoteUnready = 40, "promote-unready", Own,
+        "a learner is promoted regardless of how far behind it is",
+        scenario("promoted-too-early", "rejections");
+    TransferForEver = 42, "transfer-never-times-out", Own,
+        "a leadership transfer that does not complete never times out",
+        gate(17, "single fault: the failure is reported"),
+        scenario("transfer-during-partition", "it is given up within an election timeout, and nobody else leads")
+            .cell("cut=target-before");
+    WipedDiskAccepted = 43, "wiped-disk-accepted", Own,
+        "a member with an empty disk rejoins under its old ID",
+        gate(323, "recovery"), scenario("wiped-disk-under-old-id", "ledger"),
+        scenario("outages/wrong-disk-removed", "ledger");
+    DowngradeUnchecked = 41, "downgrade-unchecked", Own,
+        "the target version of a downgrade is not validated",
+        scenario("downgrade-cancelled", "two levels at once are refused"),
+        scenario("downgrade-refused", "refused, and why");
+    WindowKeepsBytes = 61, "window-keeps-bytes", Own,
+        "the count of bytes in flight to a follower is not reset when its window is cleared",
+        gate(1, "resources");
+    SyncInDriver = 11, "sync-in-driver", Own,
+        "the Raft driver blocks until its own disk write has completed",
+        gate(32, "single fault: the leader stays"), scenario("slow-disk-on-leader", "the leader stays");
+    NoSnapshots = 12, "no-snapshots", Own,
+        "a member that is too far behind is never sent a Raft snapshot",
+        scenario("lagging-member-snapshot", "converged"), scenario("replaced-under-load", "converged");
+    SnapshotRestart = 13, "snapshot-restart", Own,
+        "a Raft snapshot transfer starts over when one chunk is lost",
+        gate(262, "single fault: the snapshot arrives"),
+        scenario("snapshot-over-flapping-link", "the snapshot arrives while the link flaps");
+    SnapshotNoTakeover = 14, "snapshot-no-takeover", Own,
+        "a follower keeps waiting for a partly received Raft snapshot after the leader has changed",
+        scenario("snapshot-outlives-its-leader", "converged");
+    SnapshotNoHold = 15, "snapshot-no-hold", Own,
+        "segments are freed while a Raft snapshot is still being read from them",
+        gate(125, "trust"), scenario("snapshot-under-compaction", "trust");
+    SnapshotNoRetention = 16, "snapshot-no-retention", Own,
+        "the leader discards entries that the receiver of a Raft snapshot will need",
+        gate(152, "single fault: one snapshot is enough"), scenario("snapshot-under-compaction", "availability");
+    SnapshotStoredAnew = 17, "snapshot-values-stored-twice", Own,
+        "values from an interrupted Raft snapshot are stored again when the next snapshot contains them",
+        scenario("half-snapshots-are-stored-once", "disk use is bounded");
+    VersionWithoutAll = 18, "version-without-all", Own,
+        "the cluster version rises although some members have not responded",
+        gate(170, "single fault: the version waits for all members"),
+        scenario("snapshot-crosses-versions", "no version without all").seed(1);
+    GateByRelease = 19, "gate-by-release", Own,
+        "the effect of an entry depends on the release of the member that applies it",
+        scenario("power-loss-in-migration", "panic").cell("place=before_checkpoint"),
+        scenario("snapshot-crosses-versions", "panic");
+    SnapshotAtOwnLevel = 20, "snapshot-at-sender-version", Own,
+        "a Raft snapshot uses the sender's version instead of the cluster version",
+        gate(170, "trust"), scenario("rolling-upgrade-downgrade-crash", "trust").seed(1),
+        scenario("snapshot-crosses-versions", "trust");
+    NoCollection = 21, "no-garbage-collection", Own,
+        "WAL segments that are mostly garbage are never collected",
+        gate(3, "resources"), scenario("half-dead-segments", "disk use is bounded");
+    CollectWithoutCheckpoint = 22, "collect-without-checkpoint", Own,
+        "garbage collection frees segments before a checkpoint records the new locations of their values",
+        scenario("half-dead-segments", "trust").seed(2).controls(0..10);
+    ReadThroughLog = 23, "read-through-log", Own,
+        "linearizable reads are written to the Raft log",
+        gate(57, "single fault: nothing is appended"), scenario("reads-write-nothing", "nothing is appended");
+    WatchFromNow = 24, "watch-from-now", Own,
+        "a watch ignores its start revision and starts at the current one",
+        scenario("watch-survives-leader-change", "watch");
+    NoPeriodicProgress = 36, "no-periodic-progress", Own,
+        "idle watches receive no periodic progress notifications",
+        scenario("quiet-watches-are-told", "watch");
+    LeaseNoGrace = 25, "lease-no-grace", Own,
+        "a new leader treats existing leases as expired",
+        gate(140, "lease"), scenario("lease-over-leader-change", "lease").cell("how=kill"),
+        scenario("lease-storm", "lease"), scenario("outages/network-gone-everywhere", "lease");
+    LeaseByWallClock = 26, "lease-by-wall-clock", Own,
+        "lease deadlines use the wall clock",
+        scenario("clock-drift-and-jumps", "lease"), scenario("outages/leap-second", "lease");
+    RenewalKeepsRemaining = 58, "renewal-keeps-remaining", Own,
+        "a keep-alive does not clear the checkpointed remaining TTL, so the next leader expires the lease too early",
+        scenario("lease-time-survives-leaders", "lease");
+    LeasesAllAtOnce = 28, "leases-all-at-once", Own,
+        "expired leases are revoked without a rate limit, and a new leader does not spread out their deadlines",
+        gate(368, "single fault: revocations are spread"), scenario("lease-storm", "it is spread over seconds"),
+        scenario("outages/coordinator-overrun", "not all at once");
+    NoHandover = 32, "no-leadership-transfer", Own,
+        "a leader shuts down without transferring its leadership",
+        gate(112, "single fault: the outage is brief"), scenario("clean-restart-hands-over", "writing goes on at once"),
+        scenario("rolling-restart", "reads are answered throughout");
+    NoSuspicion = 33, "no-fast-failover", Own,
+        "followers wait for the full election timeout after the leader's process has died",
+        gate(212, "single fault: a failover is fast"),
+        scenario("killed-leader-is-suspected", "five times without an election timeout");
+    ProbeRepeatsEntries = 59, "probe-repeats-entries", Own,
+        "a leader sends the entries of an unanswered probe again in every heartbeat interval, however large they are",
+        scenario("large-values-on-thin-links", "the value is sent once");
+    HeartbeatsBehindEntries = 60, "heartbeats-behind-entries", Own,
+        "heartbeats use the same stream as entries",
+        scenario("large-values-on-thin-links", "the leader stays");
+    RetryInDoubt = 34, "retry-in-doubt", Own,
+        "a proposal that was sent to an earlier leader is proposed again, even if it was not lost",
+        scenario("killed-leader-loses-no-request", "linearizable");
+    ParkedForgetsTerm = 35, "parked-forgets-term", Own,
+        "a proposal that is valid in only one term waits for a leadership transfer and is sent to the next leader",
+        gate(260, "lease"), scenario("revocation-waits-for-transfer", "lease").seed(3).controls(0..10);
+    StaleAuthServes = 73, "stale-auth-serves", Own,
+        "a member that cannot apply entries authorizes requests with outdated users and roles",
+        scenario("full-disk-misses-auth-enable", "access");
+    TailCorruptionAsTorn = 74, "tail-corruption-as-torn", Own,
+        "corruption at the end of the WAL is treated as a torn write",
+        scenario("corrupt-tail-on-single-member", "ledger");
+    VotesAfterLoss = 75, "votes-after-loss", Own,
+        "a member that may have lost acknowledged entries votes as if it had lost none",
+        scenario("corrupt-tail-on-bare-majority", "raft").seed(2);
+    LostEntriesIgnored = 76, "lost-entries-ignored", Own,
+        "a leader ignores that a follower has lost acknowledged entries",
+        scenario("follower-disk-rolled-back", "converged").seed(3);
+    StaysAfterDroppedAdd = 77, "stays-after-dropped-add", Own,
+        "a new member keeps running although the entry that added it was dropped",
+        gate(50, "converged"), scenario("addition-is-dropped", "converged").seed(1);
+    RetriedAddKeepsId = 78, "retried-add-keeps-id", Own,
+        "the retry of a lost member addition uses the same member ID",
+        gate(185, "converged"), scenario("addition-is-retried", "converged").seed(9);
+    ReplacedLearnerVotes = 79, "replaced-learner-votes", Own,
+        "the replacement for a learner is promoted to voter",
+        gate(80, "roles"), scenario("learner-is-replaced", "roles");
+    StartNotRecorded = 80, "start-not-recorded", Own,
+        "an empty disk can take the ID of a member whose name is not committed yet",
+        gate(80, "ledger"), scenario("disk-lost-before-the-name", "ledger");
+    AddNeedsAllVoters = 81, "add-needs-all-voters", Own,
+        "a member can be added only while every voter is connected",
+        gate(110, "admission"), scenario("added-while-a-voter-is-down", "admission");
+    ElectionResetsContact = 82, "election-resets-contact", Own,
+        "a new leader counts its followers as connected only from their first responses",
+        gate(110, "admission"), scenario("added-while-a-voter-is-down", "admission");
+    TokenOutlivesPassword = 83, "token-outlives-password", Own,
+        "a simple token stays valid after its user's password has changed",
+        gate(119, "access");
+    AlarmAllowsGrants = 84, "alarm-allows-grants", Own,
+        "leases are granted although the NOSPACE alarm is active",
+        gate(264, "rejections");
+    BacklogTooEarly = 85, "backlog-too-early", Own,
+        "writes are rejected with `too many requests` although the backlog is small",
+        gate(32, "rejections");
+    QuotaReachedEarly = 86, "quota-reached-early", Own,
+        "the NOSPACE alarm is raised when half of the quota is used",
+        gate(24, "rejections");
+    RestoreForgetsTtl = 87, "restore-forgets-ttl", Own,
+        "every restored lease gets the same TTL",
+        scenario("restore-under-load", "backup");
+    ForceNewDropsLog = 96, "force-new-drops-log", Own,
+        "--force-new-cluster drops the entries after the checkpoint",
+        scenario("recovery-from-a-copied-disk", "recovery");
+    RejoinKeepsMarker = 97, "rejoin-keeps-marker", Own,
+        "a member that has rejoined keeps the marker file of the rejoin",
+        scenario("corrupt-member-rejoins", "resources");
+    StalledUploadStays = 98, "stalled-upload-stays", Own,
+        "an unfinished request keeps its memory while other requests wait for it",
+        gate(200, "protocol"), scenario("misbehaving-clients", "protocol");
+    RestoreDisablesAuth = 88, "restore-disables-auth", Own,
+        "a restored cluster has the users and roles, but authentication is off",
+        scenario("restore-under-load", "backup");
+    LeaderTrustsOwnHash = 89, "leader-trusts-own-hash", Own,
+        "a leader ignores that the majority has a different state hash",
+        scenario("corruption-is-detected", "detection").cell("what=write");
+    ScrubSkipsPeriodic = 90, "scrub-skips-periodic", Own,
+        "the periodic corruption check does not read the values back",
+        scenario("corruption-is-detected", "detection").seed(1).cell("what=value");
+    RepairNotDurable = 91, "repair-not-durable", Own,
+        "a member reports a repair as complete without writing a checkpoint",
+        scenario("corruption-is-detected", "converged").cell("what=value");
+    LockSkipsRecheck = 92, "lock-skips-recheck", Own,
+        "a client takes a lock as soon as the waiter ahead of it has left the queue",
+        scenario("locks-with-paused-clients", "locks");
+    SessionIgnoresPause = 93, "session-ignores-pause", Own,
+        "a client that was paused trusts its session until the keep-alive task has run",
+        scenario("locks-with-paused-clients", "locks");
+    AbandonedProposalStays = 94, "abandoned-proposal-stays", Own,
+        "a proposal whose caller has gone stays in the table of waiters",
+        gate(1, "resources");
+    FailedSnapshotKeepsHold = 95, "failed-snapshot-keeps-hold", Own,
+        "a Raft snapshot transfer that fails never releases its hold on the WAL segments",
+        gate(246, "resources");
+    LaggingLeaderStays = 99, "lagging-leader-stays", Own,
+        "a leader whose disk falls further and further behind keeps its leadership",
+        gate(587, "single fault: the number of elections");
+    LeaderIgnoresBacklog = 100, "leader-ignores-backlog", Own,
+        "a leader accepts writes however many are waiting for its own disk",
+        gate(482, "single fault: the leader's backlog is bounded");
+    UnreadResponseStays = 101, "unread-response-stays", Own,
+        "an unread response keeps its memory while other responses wait for it",
+        gate(158, "protocol"), scenario("slow-readers", "protocol");
+    StatusInsideMessage = 102, "status-inside-message", Own,
+        "an unread call ends with a status in the middle of a message",
+        gate(158, "protocol"), scenario("slow-readers", "protocol");
+    ContradictionForgotten = 103, "contradiction-forgotten", Own,
+        "a member whose committed entries the leader lacks starts again as usual",
+        gate(248, "recovery"), scenario("recovery-drills", "recovery");
+    SplitRaisesNoAlarm = 104, "split-raises-no-alarm", Own,
+        "writes continue although no majority has the same data",
+        gate(53, "recovery"), scenario("recovery-drills", "recovery");
+    FixedElectionTimeout = 105, "fixed-election-timeout", Own,
+        "the election timeout is not randomized",
+        gate(72, "single fault: election timeouts are random");
+    AnyExitIsSuspected = 106, "any-exit-is-suspected", Own,
+        "a follower starts an election when any peer exits, not only the leader",
+        gate(382, "single fault: no member campaigns");
+    ForwardedProposalDropped = 107, "forwarded-proposal-dropped", Own,
+        "a forwarded proposal is dropped if a leadership transfer is aborted",
+        gate(17, "single fault: no valid request fails");
+    CallsRunSerially = 108, "calls-run-serially", Own,
+        "a connection runs only one call at a time",
+        gate(102, "single fault: all requests succeed");
+    LeaderLossCounted = 109, "leader-loss-counted", Own,
+        "the metric for leader changes also counts the loss of a leader",
+        gate(12, "resources");
+    AlarmRaisedAgain = 110, "alarm-raised-again", Own,
+        "every rejected write proposes the active NOSPACE alarm again",
+        gate(49, "recovery");
+    PutsFillTheWal = 111, "puts-fill-the-wal", Own,
+        "a member with a full disk accepts puts until no compaction fits into its WAL",
+        gate(94, "recovery");
+    LongReadsUnlimited = 112, "long-reads-unlimited", Own,
+        "long reads do not wait for each other",
+        gate(49, "recovery");
+    HotValuesOverLimit = 138, "hot-values-over-limit", Own,
+        "the cache of large values grows to twice its limit",
+        gate(49, "recovery");
+    NoSpool = 139, "no-spool", Own,
+        "the entries for the receiver of a Raft snapshot are kept only in memory",
+        gate(4, "recovery");
+    SpooledDataNotRestored = 140, "spooled-data-not-restored", Own,
+        "spooled entries are sent without their data",
+        gate(4, "recovery");
+    SpoolUnlimited = 141, "spool-unlimited", Own,
+        "the spool grows beyond its limit",
+        gate(94, "recovery");
+    ApplyQueueUncounted = 142, "apply-queue-uncounted", Own,
+        "the entries in the apply queue do not count against the limit on unapplied bytes",
+        gate(4, "recovery");
+    NoGroupCommit = 143, "no-group-commit", Own,
+        "each write to the WAL has its own fsync",
+        gate(49, "recovery");
+    PreVoteIgnoresLog = 144, "prevote-ignores-log", Own,
+        "a pre-vote is granted to a candidate with an outdated log",
+        gate(4, "recovery");
+    SweepStaysPaused = 145, "sweep-stays-paused", Own,
+        "the removal of compacted versions does not resume after a pause",
+        gate(188, "resources");
+    CachedEventsSentWhole = 146, "cached-events-sent-whole", Own,
+        "a watcher that needs some events of a cached buffer receives all of them",
+        gate(9, "watch");
+    SnapshotDropsTerm = 147, "snapshot-drops-term", Own,
+        "a term or a vote that is written together with a Raft snapshot is lost",
+        gate(440, "ledger");
+    ResponseNotPinned = 113, "response-not-pinned", Own,
+        "the values of a write's response can be freed before they are sent",
+        gate(94, "recovery");
+    CheckpointNotDeferred = 114, "checkpoint-not-deferred", Own,
+        "checkpoints follow each other without a pause under heavy load",
+        gate(4, "recovery");
+    ParkedRequestStays = 115, "parked-request-stays", Own,
+        "a request that waits for a leader is kept after its timeout",
+        gate(94, "recovery");
+    ApplySkipsRepair = 116, "apply-skips-repair", Own,
+        "a member exits instead of waiting for the repair of a value that an entry needs",
+        gate(4, "recovery");
+    ApplyWaitsForWalQueue = 148, "apply-waits-for-wal-queue", Own,
+        "committed entries are not passed to the apply task while the WAL queue is full",
+        gate(94, "recovery");
+    ReplaceNeedsConfirmedList = 149, "replace-needs-confirmed-list", Own,
+        "a replacement corrects an outdated member list only if the cluster has a leader",
+        gate(4, "recovery");
+    BenignSmallBatches = 54, "benign-small-batches", Benign,
+        "a group commit omits the one pending write that is queued behind it";
+    BenignExtraHeartbeat = 55, "benign-extra-heartbeat", Benign,
+        "every proposal starts a heartbeat round";
+    BenignYield = 56, "benign-yield", Benign,
+        "the apply task yields to other tasks";
+    Canary = 57, "canary", Canary,
+        "every put response reports the revision before its own";
+}

@@ -1,0 +1,70 @@
+//! Checks the rows of the table of mutants, and generates `scenarios/MUTANTS.md` from them.
+
+use std::collections::BTreeSet;
+
+use evenkeel_mutants::{CATALOG, Mutant, MutantInfo, Origin};
+
+fn is_known(info: &MutantInfo) -> bool {
+    matches!(info.origin, Origin::Known { .. })
+}
+
+#[test]
+fn every_mutant_is_listed_once_with_a_name_and_a_description() {
+    let mut listed: Vec<Mutant> = CATALOG.iter().map(|info| info.mutant).collect();
+    listed.sort_unstable();
+    assert_eq!(listed, Mutant::ALL);
+    assert_eq!(CATALOG.iter().map(|info| info.name).collect::<BTreeSet<_>>().len(), CATALOG.len());
+    assert!(CATALOG.iter().all(|info| !info.about.is_empty()));
+}
+
+#[test]
+fn the_twenty_nine_known_bugs_come_first() {
+    let (known, others) = CATALOG.split_at(29);
+    assert!(known.iter().all(is_known) && !others.iter().any(is_known));
+}
+
+#[test]
+fn every_mutant_has_a_test() {
+    for MutantInfo { name, origin, gate, scenarios, .. } in CATALOG {
+        match origin {
+            Origin::Known { .. } => assert!(gate.is_some(), "add `gate` to the row of {name}"),
+            Origin::Own => {
+                assert!(gate.is_some() || !scenarios.is_empty(), "add `gate` or `scenario` to the row of {name}");
+            }
+            Origin::Benign | Origin::Canary => assert!(gate.is_none(), "the gate runs {name} without a seed"),
+        }
+    }
+}
+
+fn detected_by(info: &MutantInfo) -> String {
+    match info.origin {
+        Origin::Benign => "no run, because it is harmless".to_owned(),
+        Origin::Canary => "every run".to_owned(),
+        Origin::Known { .. } | Origin::Own => {
+            let scenarios = info.scenarios.iter().map(|test| format!("`{}`", test.scenario));
+            scenarios.chain(info.gate.map(|_| "fuzzing".to_owned())).collect::<Vec<_>>().join(", ")
+        }
+    }
+}
+
+#[test]
+fn the_page_of_mutants_is_up_to_date() {
+    let mut page = format!(
+        "# Mutants
+
+This page is generated from the [table of mutants](../server/mutants/src/table.rs) by `UPDATE_EXPECT=1 cargo test -p evenkeel-mutants`.
+
+A mutant is a bug that a scenario can enable on purpose, to verify that the tests detect it. There are {} of them, numbered from 0.
+The last column lists the tests that must detect each one. \"Fuzzing\" means the generated runs of `cargo sim mutants --gate`.
+
+| Mutant | What is wrong | Detected by |
+|---|---|---|
+",
+        CATALOG.len()
+    );
+    for info in CATALOG {
+        let (first, rest) = info.about.split_at(1);
+        page += &format!("| `{}` | {}{rest} | {} |\n", info.name, first.to_uppercase(), detected_by(info));
+    }
+    expect_test::expect_file![concat!(env!("CARGO_MANIFEST_DIR"), "/../../scenarios/MUTANTS.md")].assert_eq(&page);
+}
