@@ -32,10 +32,10 @@ impl Kind {
         let is_foreign = |byte: &u8| !byte.is_ascii_graphic() | byte.is_ascii_uppercase() | (*byte == b':');
         let bad_name = name.strip_prefix(b":").unwrap_or(name).iter().fold(false, |bad, byte| bad | is_foreign(byte));
         let bad_value = value.iter().fold(false, |bad, byte| bad | (byte.is_ascii_control() & (*byte != b'\t')));
-        if bad_name || bad_value { Self::Malformed } else { Self::of_well_spelt(name, value) }
+        if bad_name || bad_value { Self::Malformed } else { Self::of_validated(name, value) }
     }
 
-    pub fn of_well_spelt(name: &[u8], value: &[u8]) -> Self {
+    pub fn of_validated(name: &[u8], value: &[u8]) -> Self {
         match name {
             b":method" => Self::Method,
             b":scheme" => Self::Scheme,

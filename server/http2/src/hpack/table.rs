@@ -105,7 +105,7 @@ impl Table {
 
     pub fn get(&self, index: usize) -> Option<(&[u8], &[u8], Kind)> {
         if let Some(&(name, value)) = FIXED.get(index.checked_sub(1)?) {
-            return Some((name, value, Kind::of_well_spelt(name, value)));
+            return Some((name, value, Kind::of_validated(name, value)));
         }
         let entry = &self.entries[self.entries.len().checked_sub(index - FIXED.len())?];
         let (name, value) = self.field(entry);
