@@ -25,7 +25,6 @@ pub mod peers;
 pub mod pipeline;
 pub mod ports;
 pub mod proxy;
-pub mod release;
 pub mod restore;
 pub mod service;
 pub mod state;
@@ -62,6 +61,7 @@ use crate::state::shared::Shared;
 use crate::watch::hub::Hub;
 
 pub use error::ServeError;
+pub use evenkeel_types::release;
 
 /// How long clients have to read their remaining responses after a member has stopped.
 const CLIENT_READ_GRACE: Duration = Duration::from_secs(1);

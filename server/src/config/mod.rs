@@ -6,10 +6,11 @@
 pub mod auth;
 pub mod capacity;
 pub mod checks;
-pub mod encoding;
-pub mod limits;
 mod old_paths;
 pub mod tls;
+
+pub use evenkeel_types::limits::MAX_REQUEST_BYTES;
+pub use evenkeel_types::{encoding, limits};
 
 pub use old_paths::*;
 
@@ -205,8 +206,6 @@ pub enum ClusterState {
 
 /// The default peer URL.
 pub const DEFAULT_PEER_URL: &str = "http://localhost:2380";
-/// etcd's default maximum request size.
-pub const MAX_REQUEST_BYTES: usize = 1_572_864;
 /// The allowance for transport overhead that etcd adds to the maximum request size.
 pub const REQUEST_OVERHEAD_BYTES: usize = 512 * 1024;
 /// etcd's interval between checkpoints of the remaining lease TTLs.

@@ -5,6 +5,7 @@ use std::future::Future;
 use std::pin::Pin;
 
 use evenkeel_raft::{Index, NodeId, SoftState, Term};
+pub use evenkeel_types::env::InjectedFault;
 
 use crate::release::{Release, Version};
 
@@ -52,23 +53,6 @@ pub struct StateView<'a> {
     pub alarms: &'a BTreeSet<(u64, i32)>,
     /// Whether the member is a learner, or `None` if the state does not list it.
     pub is_learner: Option<bool>,
-}
-
-/// A fault of the hardware that the member's corruption checks must detect.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum InjectedFault {
-    /// A put is applied with a different value.
-    WrongValue,
-    /// A put is not applied.
-    LostWrite,
-    /// A lease is granted with a different TTL.
-    WrongTtl,
-    /// A role appears that no entry has added.
-    ExtraRole,
-    /// A byte of a Raft snapshot changes on the way to this member.
-    SnapshotInTransit,
-    /// A byte of a Raft snapshot changes after its chunk has passed the checksum.
-    SnapshotInMemory,
 }
 
 /// An event that is reported to an observer.

@@ -9,44 +9,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use evenkeel_client::{Connector, Duplex};
 use evenkeel_raft::NodeId;
+pub use evenkeel_types::env::MessageKind;
 use tokio::sync::{mpsc, oneshot};
 
 use super::queue::{Sender, Weigh};
-
-/// The category of a peer message. It lets the network keep heartbeats from queuing behind bulk data, and lets a
-/// scenario target one category.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum MessageKind {
-    /// Votes, pre-votes and their responses.
-    Vote,
-    /// Heartbeats, their responses, and the probes that test links.
-    Heartbeat,
-    /// Appended entries and their responses.
-    Append,
-    /// Read index requests and responses.
-    Read,
-    /// Proposals forwarded to the leader.
-    Propose,
-    /// Chunks of a Raft snapshot and their responses.
-    Snapshot,
-    /// Peer RPCs outside Raft, such as forwarded lease keep-alives.
-    Ask,
-}
-
-impl MessageKind {
-    /// The name used in scenarios, logs and metrics.
-    pub const fn name(self) -> &'static str {
-        match self {
-            MessageKind::Vote => "raft.vote",
-            MessageKind::Heartbeat => "raft.heartbeat",
-            MessageKind::Append => "raft.append",
-            MessageKind::Read => "raft.read",
-            MessageKind::Propose => "raft.propose",
-            MessageKind::Snapshot => "raft.snapshot",
-            MessageKind::Ask => "peer.ask",
-        }
-    }
-}
 
 /// A member to talk to.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -11,6 +11,9 @@
 
 use std::time::Duration;
 
+/// etcd's default maximum request size.
+pub const MAX_REQUEST_BYTES: usize = 1_572_864;
+
 /// The description of one limit, for display in a table. Durations are in milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limit {
