@@ -30,7 +30,10 @@ const TOY: World = World {
     // Generated scenarios use the second one.
     switches: || vec!["toy-switch", "no-fast-failover"],
     limits: evenkeel_sim::catalog::limits::all,
-    points: evenkeel::member::failpoints::POINTS,
+    points: evenkeel_types::failpoints::POINTS,
+    api: evenkeel_sim::observe::api::all,
+    test_programs: drop,
+    run_real: None,
 };
 
 /// The place of the message that must not be late.

@@ -20,7 +20,10 @@ const TOY: World = World {
     // Generated scenarios use this switch.
     switches: || vec!["no-fast-failover"],
     limits: evenkeel_sim::catalog::limits::all,
-    points: evenkeel::member::failpoints::POINTS,
+    points: evenkeel_types::failpoints::POINTS,
+    api: evenkeel_sim::observe::api::all,
+    test_programs: drop,
+    run_real: None,
 };
 
 /// In the environment of a toy: it makes this directory.

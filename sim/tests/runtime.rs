@@ -11,6 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use evenkeel::config::Config;
+use evenkeel::config::capacity::Capacity;
 use evenkeel::env::{Clock, Inbound, MessageKind, Peer};
 use evenkeel_client::Duplex;
 use evenkeel_disk_model::{Crash, Keep, Pace};
@@ -306,4 +308,18 @@ fn a_cut_link_holds_back_only_the_clients_that_are_located_behind_it() {
             assert_eq!(heard(&mut member).await, expected[1]);
         }
     });
+}
+
+#[test]
+fn every_limit_for_clients_can_be_set() {
+    let mut config = Config::default();
+    for limit in evenkeel_sim::catalog::limits::all() {
+        evenkeel_sim::cluster::simulated::limits::set_one(limit.name, limit.least, &mut config);
+    }
+    // Only real sockets are counted as connections. `server/tests/api/transport` tests that limit.
+    let Capacity { client_connections, .. } = Capacity::DEFAULT;
+    let lowered = format!("{:#?}", Capacity { client_connections: client_connections - 1, ..config.capacity });
+    let defaults = format!("{:#?}", Capacity::DEFAULT);
+    let unchanged: Vec<&str> = defaults.lines().filter(|line| line.contains(':') && lowered.contains(line)).collect();
+    assert_eq!(unchanged, [""; 0], "add these to `ELSEWHERE`, so that generated scenarios lower them");
 }

@@ -278,6 +278,19 @@ pub fn counters() -> BTreeMap<String, u64> {
     counters
 }
 
+/// Whether a mutant belongs to the client library, so that restricting it to one member would disable it.
+pub fn is_in_library(mutant: Mutant) -> bool {
+    matches!(
+        mutant,
+        Mutant::ClientStaysOnPartitioned
+            | Mutant::ClientKeepsBlackHole
+            | Mutant::ClientWatchHangs
+            | Mutant::ClientRepeatsWrite
+            | Mutant::LockSkipsRecheck
+            | Mutant::SessionIgnoresPause
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;

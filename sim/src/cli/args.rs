@@ -6,8 +6,8 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use evenkeel::release::EVENKEEL;
 use evenkeel_scenario::Nanos;
+use evenkeel_types::release::EVENKEEL;
 
 use super::commands::bench::BenchArgs;
 use super::commands::determinism::CheckArgs;

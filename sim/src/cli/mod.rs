@@ -28,7 +28,8 @@ pub const EXIT_USAGE: u8 = 2;
 /// Runs the program with this process's arguments and standard streams.
 pub fn main(world: &World) -> ExitCode {
     crate::os::fork::displace_heap();
-    crate::observe::api::prepare();
+    // This parses the descriptors of the API once, so that the forked runs need not.
+    (world.api)();
     let args: Vec<String> = std::env::args().skip(1).collect();
     ExitCode::from(execute(&args, world, &mut io::stdout().lock()))
 }

@@ -11,13 +11,13 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use evenkeel::error::RequestError;
 use evenkeel_check::history::*;
 use evenkeel_check::rejections::ClientError;
 use evenkeel_check::{LeaseId, MemberId, Observation};
 use evenkeel_client::raw::{Call, Channel, Receiver, Sender};
 use evenkeel_client::{Client, ConnectOptions, Error, SnapshotStreaming};
 use evenkeel_proto::{etcdserverpb as pb, health};
+use evenkeel_types::error::RequestError;
 use prost::Message;
 use tonic::Status;
 

@@ -1,13 +1,13 @@
 //! Conversions between the history's requests and responses and etcd's protobuf messages.
 
 use bytes::Bytes;
-use evenkeel::error::RequestError;
 use evenkeel_check::access::PermissionType;
 use evenkeel_check::history::*;
 use evenkeel_check::{LeaseId, MemberId, Revision, Term};
 use evenkeel_proto::authpb::permission::Type;
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_proto::mvccpb;
+use evenkeel_types::error::RequestError;
 
 /// Converts a range request to protobuf.
 pub fn range(range: &Range) -> pb::RangeRequest {

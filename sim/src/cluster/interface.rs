@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
-use evenkeel::release::Release;
 use evenkeel_check::rejections;
 use evenkeel_check::suite::Config as OracleConfig;
 use evenkeel_client::ConnectOptions;
 use evenkeel_disk_model::Crash;
 use evenkeel_raft::ready::Role;
 use evenkeel_scenario::cluster::Cluster as Settings;
+use evenkeel_types::release::Release;
 use tokio::task::JoinHandle;
 
 use super::machine::{Host, Machine};

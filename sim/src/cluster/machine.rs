@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use evenkeel::release::Release;
 use evenkeel_scenario::cluster::Cluster as Settings;
+use evenkeel_types::release::Release;
 
 use crate::observe::names::release;
 use crate::observe::status::StatusReporter;

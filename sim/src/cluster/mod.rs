@@ -10,6 +10,7 @@ pub mod connection;
 pub mod convert;
 mod interface;
 mod machine;
+pub mod mutant_config;
 #[cfg(not(madsim))]
 pub mod process;
 #[cfg(madsim)]

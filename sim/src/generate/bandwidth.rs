@@ -4,8 +4,8 @@
 //! total size is known. The bandwidth of the healthy cluster is derived from everything that the run can write, and
 //! lower limits come only from steps, which end.
 
-use evenkeel::config::MAX_REQUEST_BYTES;
 use evenkeel_scenario::quote;
+use evenkeel_types::limits::MAX_REQUEST_BYTES;
 
 use super::choice::{Choices, ms};
 use super::draft::{Draft, Table};

@@ -347,7 +347,7 @@ fn stall(frame: &Frame, fault: &Fault, choices: &mut Choices) -> Table {
 /// Picks a failpoint. Every part of the code is equally likely, regardless of how many failpoints it has.
 fn point(label: &str, choices: &mut Choices) -> &'static str {
     let chosen = part(label, choices);
-    let inside: Vec<&str> = evenkeel::member::failpoints::POINTS
+    let inside: Vec<&str> = evenkeel_types::failpoints::POINTS
         .iter()
         .map(|(name, _)| *name)
         .filter(|name| part_of(name) == chosen)
@@ -357,7 +357,7 @@ fn point(label: &str, choices: &mut Choices) -> &'static str {
 
 /// Picks a part of the code that has failpoints.
 fn part(label: &str, choices: &mut Choices) -> String {
-    let mut parts: Vec<&str> = evenkeel::member::failpoints::POINTS.iter().map(|(name, _)| part_of(name)).collect();
+    let mut parts: Vec<&str> = evenkeel_types::failpoints::POINTS.iter().map(|(name, _)| part_of(name)).collect();
     parts.dedup();
     choices.pick(&format!("{label}/part"), &parts).to_owned()
 }

@@ -1,7 +1,7 @@
 //! Generates the `[cluster]` section. Most sizes and thresholds are far below production values, so that rare code
 //! paths run often.
 
-use evenkeel::config::limits::Limit;
+use evenkeel_types::limits::Limit;
 
 use super::choice::{Choices, ms_range, share};
 use super::draft::Table;

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use evenkeel::release::Release;
 use evenkeel_client::{AlarmMember, Member};
 use evenkeel_disk_model::Crash;
 use evenkeel_proto::etcdserverpb as pb;
@@ -19,6 +18,7 @@ use evenkeel_raft::quorum::{is_quorum, majority};
 use evenkeel_scenario::step::Step;
 use evenkeel_scenario::verb::{self, Action, DowngradeAction, MemberChange, Order, Wait};
 use evenkeel_scenario::{Event, Value, Word};
+use evenkeel_types::release::Release;
 use pb::alarm_request::AlarmAction;
 use pb::downgrade_request::DowngradeAction as RequestAction;
 use tokio::sync::MutexGuard;
@@ -547,7 +547,7 @@ impl Nemesis {
     }
 
     /// Restarts a member gracefully with another release.
-    async fn swap(&self, number: u64, to: evenkeel::release::Release) {
+    async fn swap(&self, number: u64, to: evenkeel_types::release::Release) {
         self.fault_started();
         self.stop(number).await;
         self.cluster.set_release(number, to);

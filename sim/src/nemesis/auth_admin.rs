@@ -7,12 +7,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use evenkeel::error::RequestError;
 use evenkeel_check::access::Fact;
 use evenkeel_check::history::KeyRange;
 use evenkeel_proto::authpb::permission::Type;
 use evenkeel_proto::{authpb, etcdserverpb as pb};
 use evenkeel_scenario::verb;
+use evenkeel_types::error::RequestError;
 use futures_util::future::join_all;
 
 use super::steps::Nemesis;

@@ -11,12 +11,12 @@ mod valid;
 
 use std::time::Duration;
 
-use evenkeel::error::RequestError;
 use evenkeel_check::rejections::Condition;
 use evenkeel_check::suite::PROTOCOL;
 use evenkeel_check::{MemberId, Observation};
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_scenario::verb::{Misbehave, Misbehavior};
+use evenkeel_types::error::RequestError;
 use futures_util::future::join_all;
 use prost::Message;
 

@@ -14,7 +14,6 @@ use std::time::Duration;
 
 use evenkeel::config::Config;
 use evenkeel::env::{Event, Observer, Occasion, StateView};
-use evenkeel::error::RequestError;
 use evenkeel::offline::Directory;
 use evenkeel::offline::check::{Report, Verdict};
 use evenkeel_check::backup::RestoredData;
@@ -25,6 +24,7 @@ use evenkeel_disk_model::{Crash, Keep};
 use evenkeel_raft::{Index, NodeId};
 use evenkeel_scenario::verb::{self, FileFault};
 use evenkeel_storage::wal::{Dump, Dumped, END_FILE};
+use evenkeel_types::error::RequestError;
 
 use super::side_cluster::{MACHINES, QUICK_DISK, SideCluster, client_url};
 use super::steps::Nemesis;

@@ -47,11 +47,6 @@ static SCHEMA: LazyLock<Schema> = LazyLock::new(|| {
     Schema { rpcs, messages: types.iter().map(|(_, it)| fields(it)).collect() }
 });
 
-/// Parses the descriptors now, so that the processes that are forked later need not.
-pub fn prepare() {
-    LazyLock::force(&SCHEMA);
-}
-
 /// Returns the counter names of all RPCs and of all fields that their requests can contain.
 pub fn all() -> Vec<String> {
     let (mut open, mut seen): (Vec<usize>, _) = (SCHEMA.rpcs.values().copied().collect(), BTreeSet::new());

@@ -11,8 +11,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-use evenkeel::env::MessageKind;
 use evenkeel_raft::ready::Role;
+use evenkeel_types::env::MessageKind;
 
 /// The number of slots in one bitmap.
 const PLACES: usize = 1 << 16;

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use evenkeel::env::InjectedFault;
+use evenkeel_types::env::InjectedFault;
 
 /// The maximum number of correct state hashes that are kept.
 const HASHES_KEPT: usize = 1 << 16;

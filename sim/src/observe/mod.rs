@@ -4,7 +4,7 @@
 //! - [`status`] tracks each member's state, and [`names`] maps member IDs to the names n1, n2 and so on.
 //! - [`timeline`] counts appends, fsyncs and snapshots over time.
 //! - [`stats`] measures the progress and latency of clients, and [`coverage`] records the feedback for guided fuzzing.
-//! - [`api`] records the RPCs and fields in use, and [`copies`] compares copies of the state with their source.
+//! - [`api`] records the RPCs and fields in use, and `copies` compares copies of the state with their source.
 //! - [`divergence`] tracks a member whose state was made to diverge.
 //! - `traffic` checks the messages between members, which `message_peek` decodes in part.
 //! - `failpoints` tracks the steps that wait for a failpoint and the members that are paused at one.
@@ -12,6 +12,7 @@
 //! - [`trace_text`] and [`ops_text`] format requests, responses and messages for traces.
 
 pub mod api;
+#[cfg(madsim)]
 pub mod copies;
 pub mod coverage;
 pub mod divergence;
@@ -22,6 +23,7 @@ pub mod message_peek;
 pub mod names;
 pub mod ops_text;
 pub mod run_log;
+#[cfg(madsim)]
 pub mod scrape;
 pub mod server_log;
 pub mod stats;

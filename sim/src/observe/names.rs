@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
-use evenkeel::release::Release;
 use evenkeel_check::history::Request;
 use evenkeel_check::model::Write;
 use evenkeel_check::observation::Cause;
 use evenkeel_check::{MemberId, OpId};
 use evenkeel_proto::etcdserverpb::ResponseHeader;
 use evenkeel_raft::{Configuration, NodeId};
+use evenkeel_types::release::Release;
 
 /// The member IDs, machines and operations of one run.
 #[derive(Clone, Default)]

@@ -17,6 +17,7 @@ use evenkeel_scenario::expr::Event;
 use serde_json::{Value as Json, json};
 
 use super::api::ApiUse;
+#[cfg(madsim)]
 use super::copies::Digests;
 use super::coverage::Coverage;
 use super::divergence::Divergence;
@@ -70,6 +71,7 @@ pub struct Inner {
     /// The cluster version and the downgrade state, as of the newest entry known to have set them.
     pub agreed: Agreed,
     /// The digests of the states that members have copied.
+    #[cfg(madsim)]
     pub digests: Digests,
     /// The time at which the cluster was last rolled back.
     rolled_back: Option<Duration>,
@@ -114,6 +116,7 @@ impl RunLog {
             happenings: EventIndex::default(),
             stats: Stats::new(groups),
             agreed: Agreed::default(),
+            #[cfg(madsim)]
             digests: Digests::default(),
             rolled_back: None,
             releases: BTreeMap::new(),
@@ -211,7 +214,9 @@ impl RunLog {
         let (mut inner, now) = (self.lock(), self.now());
         let moment = inner.moment(now);
         inner.oracles.roll_back(moment, rollback);
-        (inner.rolled_back, inner.digests) = (Some(now), Digests::default());
+        inner.rolled_back = Some(now);
+        #[cfg(madsim)]
+        std::mem::take(&mut inner.digests);
         inner.agreed.index = 0;
         *self.divergence() = Divergence::default();
     }

@@ -130,7 +130,7 @@ pub fn payload(data: &[u8], names: &Names) -> (String, Option<OpId>) {
         format!("data format {}", said.data_format)
     } else if said.login.is_some() {
         format!("login of {}", said.header.unwrap_or_default().username)
-    } else if evenkeel::state::auth::after(&Default::default(), &said).is_some() {
+    } else if changes_auth(&said) {
         "users and roles".to_owned()
     } else if let Some(it) = &said.cluster_version_set {
         format!("cluster version {}", it.ver)
@@ -155,6 +155,20 @@ pub fn entries(entries: &[evenkeel_raft::Entry], names: &Names) -> (String, Vec<
         Payload::Config(_) => (entry.index.0, entry.term.0, ("configuration".to_owned(), None)),
     });
     written(detail.collect())
+}
+
+fn changes_auth(request: &pb::InternalRaftRequest) -> bool {
+    request.auth_enable.is_some()
+        || request.auth_disable.is_some()
+        || request.auth_user_add.is_some()
+        || request.auth_user_change_password.is_some()
+        || request.auth_user_delete.is_some()
+        || request.auth_user_grant_role.is_some()
+        || request.auth_user_revoke_role.is_some()
+        || request.auth_role_add.is_some()
+        || request.auth_role_delete.is_some()
+        || request.auth_role_grant_permission.is_some()
+        || request.auth_role_revoke_permission.is_some()
 }
 
 fn written(entries: Vec<(u64, u64, (String, Option<OpId>))>) -> (String, Vec<u64>) {

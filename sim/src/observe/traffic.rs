@@ -2,10 +2,10 @@
 //! acknowledgement before the state that it confirms is durable.
 
 use bytes::Bytes;
-use evenkeel::env::MessageKind;
 use evenkeel_check::observation::{DurableMessage, Observation};
 use evenkeel_check::{Index, MemberId, Term};
 use evenkeel_scenario::renamed::KEYWORDS;
+use evenkeel_types::env::MessageKind;
 use prost::Message;
 use serde_json::json;
 

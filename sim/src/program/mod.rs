@@ -19,7 +19,6 @@ mod processes;
 #[cfg(madsim)]
 #[path = "../../test/src/protocol.rs"]
 mod protocol;
-mod spec;
 mod statements;
 mod summary;
 mod tap;
@@ -36,11 +35,11 @@ use tokio::sync::watch;
 use self::guest::Host;
 #[cfg(not(madsim))]
 use self::processes::Host;
-pub use self::spec::{Program, Spec};
 use crate::cluster::{ActiveCluster, Cluster};
 use crate::env::rng::Draws;
 use crate::observe::run_log::RunLog;
 use crate::record::INSTANCE;
+pub use crate::record::spec::{Program, Spec};
 use crate::record::trace::Value;
 
 /// The maximum size of a history, in bytes of messages and assertions. A longer run is not checked.

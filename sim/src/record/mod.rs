@@ -4,22 +4,26 @@
 //! - [`trace`] records the events of a run and hashes them. [`trace_reader`] and [`events`] read a trace back.
 //! - [`signature`] decides whether two failures are the same.
 //! - [`wire`] serializes outcomes and values, and [`real_outcome`] describes a run with real servers.
-//! - [`program`] describes a run with a program under test.
+//! - [`spec`] lists the programs under test, and [`program`] describes a run with them.
+//! - [`counters`] names the statistics that simulated and real runs share.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use evenkeel::config::limits::Limit;
 use evenkeel_scenario::{Decisions, Expr, Outcome, Resolved, Value};
+use evenkeel_types::limits::Limit;
 use serde::{Deserialize, Serialize};
 
 use self::trace::{ChainSummary, Recorder};
 
+pub mod counters;
 pub mod events;
 pub mod program;
 pub mod real_outcome;
 pub mod signature;
+pub mod spec;
 pub mod trace;
 pub mod trace_reader;
 pub mod wire;
@@ -29,6 +33,15 @@ pub type SharedRecorder = Arc<Mutex<Recorder>>;
 
 /// The failure name used when a checker cannot reach a verdict. It indicates a limit of the checker, not a server bug.
 pub const INCONCLUSIVE: &str = "inconclusive";
+/// The failure name of a run that ended too early to decide an expectation.
+pub const UNDECIDED: &str = "undecided";
+/// The prefix of the name of a step's outcome. The step ID follows it.
+pub const STEP_CLAIM: &str = "step ";
+/// The prefix of the name of the outcome of a client group that has a `start`. The group's ID follows it.
+pub const CLIENT_OUTCOME: &str = "client ";
+/// A client that continues without waiting for a response adds this to its ID, so that each ID has at most one
+/// outstanding operation.
+pub const CLIENT_ID_STRIDE: u64 = 10_000;
 /// The words with which the message of a failed drill begins.
 pub const DRILL_FAILURE: &str = "in the drill `";
 /// The kind of the events that describe the actions of a drill. The first action of each drill is [`DRILL_BEGINS`].
@@ -124,7 +137,16 @@ pub struct World {
     pub limits: fn() -> Vec<Limit>,
     /// The failpoints that scenarios may wait for, each with a one-line description.
     pub points: &'static [(&'static str, &'static str)],
+    /// The counter names of all RPCs and request fields.
+    pub api: fn() -> Vec<String>,
+    /// Makes all later runs of this process test these programs, in place of the scenarios' clients.
+    pub test_programs: fn(spec::Spec),
+    /// Present in the build that can start real servers.
+    pub run_real: Option<RealRunner>,
 }
+
+/// Executes one run against this server binary. It also returns the parts of the scenario that were skipped.
+pub type RealRunner = fn(RunInput, PathBuf) -> (RunEnd, Vec<real_outcome::Skipped>);
 
 /// The report of one run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

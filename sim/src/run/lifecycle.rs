@@ -26,6 +26,7 @@ use crate::nemesis::probes::RunProbes;
 use crate::nemesis::steps::{Nemesis, Power};
 use crate::observe::coverage::MemberState;
 use crate::observe::run_log::{MISSED, RunLog, WARNING};
+pub use crate::record::{CLIENT_OUTCOME, STEP_CLAIM, UNDECIDED};
 use crate::record::{INCONCLUSIVE, SharedRecorder};
 use crate::workload::client::{self, Client, Shared};
 use crate::workload::location::Processes;
@@ -42,14 +43,8 @@ const RECOVERED_RATE_AFTER: Duration = Duration::from_millis(500);
 /// The maximum number of members with an audit watch, in runs that do not rely on the members' internal state.
 const AUDITS_MAX: usize = 3;
 
-/// The failure name of a run that ended too early to decide an expectation.
-pub const UNDECIDED: &str = "undecided";
 /// The reason given for an expectation or step that a run did not reach, because it stopped at a failure.
 const BROKE_OFF: &str = "the run ended early";
-/// The prefix of the name of a step's outcome. The step ID follows it.
-pub const STEP_CLAIM: &str = "step ";
-/// The prefix of the name of the outcome of a client group that has a `start`. The group's ID follows it.
-pub const CLIENT_OUTCOME: &str = "client ";
 /// The failure name for a removed member whose process does not exit.
 const OVERSTAYS: &str = "overstays";
 

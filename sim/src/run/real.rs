@@ -21,7 +21,10 @@ pub const WORLD: World = World {
     mutants: mutants::names,
     switches: mutants::names,
     limits: limits::all,
-    points: evenkeel::member::failpoints::POINTS,
+    points: evenkeel_types::failpoints::POINTS,
+    api: crate::observe::api::all,
+    test_programs: drop,
+    run_real: Some(run),
 };
 
 /// The number of recent events that are reported with a violation.

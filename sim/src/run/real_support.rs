@@ -39,6 +39,11 @@ pub fn fit(mut resolved: Resolved, env: &ProcessEnv, programs: Option<&Spec>) ->
     }
     resolved.opt_out.extend(env.store.lacks.iter().filter(|name| !evenkeel_scenario::verb::is_verb(name)).cloned());
     skipped.extend(clients(&mut resolved));
+    for group in resolved.clients.iter_mut().filter(|group| group.knobs.proxy && env.store.proxy_binary().is_none()) {
+        group.knobs.proxy = false;
+        let why = "it needs the program `evenkeel` on the PATH".to_owned();
+        skipped.push(Skipped { what: format!("the proxy of client {}", group.id), why });
+    }
     let mut missing = Missing::default();
     let all = std::mem::take(&mut resolved.steps);
     // A step may wait for one that comes later in the file, so repeat until nothing changes.

@@ -16,7 +16,10 @@ pub const WORLD: World = World {
     mutants: mutants::names,
     switches: mutants::names,
     limits: limits::all,
-    points: evenkeel::member::failpoints::POINTS,
+    points: evenkeel_types::failpoints::POINTS,
+    api: crate::observe::api::all,
+    test_programs,
+    run_real: None,
 };
 
 /// A run that exceeds its scenario's length by this much simulated time is considered endless.

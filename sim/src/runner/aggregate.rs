@@ -8,7 +8,7 @@ use evenkeel_scenario::{Cell, Outcome, RunSummary, Value};
 
 use super::plan::PlannedFile;
 use crate::record::RunReport;
-use crate::run::lifecycle::{CLIENT_OUTCOME, STEP_CLAIM};
+use crate::record::{CLIENT_OUTCOME, STEP_CLAIM};
 
 /// Determines which multi-run expectations can be evaluated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -32,7 +32,7 @@ pub fn read_text(path: impl AsRef<Path>) -> io::Result<String> {
         Err(error) if error.kind() == ErrorKind::NotFound => elsewhere(path).unwrap_or(Err(error))?,
         read => read?,
     };
-    evenkeel::config::encoding::decoded(bytes).map_err(|why| io::Error::new(ErrorKind::InvalidData, why))
+    evenkeel_types::encoding::decoded(bytes).map_err(|why| io::Error::new(ErrorKind::InvalidData, why))
 }
 
 /// Whether `path` is a directory, either on disk or in the embedded copy.

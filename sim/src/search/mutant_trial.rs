@@ -13,8 +13,7 @@ use evenkeel_scenario::{Resolved, Scenario, Selector, WHITE_BOX};
 
 use super::mutant_rate::DetectionRate;
 use super::unfinished::Unfinished;
-use crate::catalog::mutant_config::is_in_library;
-use crate::catalog::mutants::{self, MutantInfo};
+use crate::catalog::mutants::{self, MutantInfo, is_in_library};
 use crate::error::Error;
 use crate::generate::scenario::{ENDS, parse};
 use crate::generate::{Corpus, Guide, Guided, Profile};

@@ -8,12 +8,12 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use evenkeel::error::RequestError;
 use evenkeel_check::history::WatchRequest;
 use evenkeel_check::{MemberId, Observation, Revision, StreamId, WatchKey};
 use evenkeel_client::raw::Channel;
 use evenkeel_client::{ConnectOptions, Error};
 use evenkeel_proto::etcdserverpb as pb;
+use evenkeel_types::error::RequestError;
 use serde_json::json;
 
 use super::client::Client;
@@ -44,7 +44,7 @@ impl Client {
             let options = options.with_seed(self.below("library", u64::MAX));
             let channel = match self.proxy(&urls()) {
                 Some(proxy) => {
-                    proxy.members.set_endpoints(&urls());
+                    proxy.set_endpoints(&urls());
                     proxy.channel(options)
                 }
                 None => Channel::balanced(&urls(), options),
@@ -53,7 +53,10 @@ impl Client {
             Balancer { channel, members: members.clone(), password, created, alive: Default::default() }
         });
         if balancer.members != members {
-            self.proxy(&urls()).as_ref().map_or(&balancer.channel, |proxy| &proxy.members).set_endpoints(&urls());
+            match self.proxy(&urls()) {
+                Some(proxy) => proxy.set_endpoints(&urls()),
+                None => balancer.channel.set_endpoints(&urls()),
+            }
             balancer.members = members;
         }
         balancer.channel.clone()

@@ -23,6 +23,7 @@ use crate::cluster::convert;
 use crate::env::rng::Draws;
 use crate::observe::names::Names;
 use crate::observe::run_log::{GROUP, RunLog};
+pub use crate::record::CLIENT_ID_STRIDE;
 
 /// The interval at which a client checks whether it may begin.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -43,9 +44,6 @@ const RATE_MIN: f64 = 1e-9;
 const RETRIES_MAX: u32 = 5;
 /// The average delay before a retry.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
-/// A client that continues without waiting for a response adds this to its ID, so that each ID has at most one
-/// outstanding operation.
-pub const CLIENT_ID_STRIDE: u64 = 10_000;
 
 /// State that all clients of a run share.
 pub struct Shared {

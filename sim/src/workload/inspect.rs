@@ -155,7 +155,7 @@ impl Client {
         let sent = self.shared.run_log.now();
         let alarms = connection.alarm(pb::AlarmRequest::default()).await?;
         if alarms.alarms().iter().any(|alarm| alarm.alarm() == pb::AlarmType::Nospace) {
-            let error = evenkeel_client::Error::Refused(evenkeel::error::RequestError::NoSpace.into());
+            let error = evenkeel_client::Error::Refused(evenkeel_types::error::RequestError::NoSpace.into());
             connection.failed("Alarm", sent, None, &error);
         }
         Ok(None)

@@ -6,13 +6,12 @@ use std::sync::{Arc, Mutex};
 
 use evenkeel_check::MemberId;
 use evenkeel_client::ConnectOptions;
-use evenkeel_raft::Mutants;
 use evenkeel_scenario::{Action, Resolved};
 
 use super::client::Client;
-use super::proxy::Sidecar;
-use crate::catalog::mutant_config;
+use super::proxy::{Launcher, Sidecar};
 use crate::cluster::connection::{Connection, ROOT};
+use crate::cluster::mutant_config;
 use crate::cluster::{ActiveCluster, Cluster};
 use crate::observe::run_log::RunLog;
 
@@ -27,7 +26,7 @@ struct Process {
     library: [ConnectOptions; 2],
     /// The proxies of the groups that use one, by the index of the group.
     proxies: Mutex<BTreeMap<usize, Arc<Sidecar>>>,
-    mutants: Mutants,
+    launcher: Launcher,
 }
 
 /// All client processes, by the index of the group if it is paused, and by the machine if it is a member's.
@@ -55,8 +54,8 @@ impl Processes {
                 }
             };
             let library = [Some(ROOT), None].map(|name| mutant_config::in_clients(&resolved.cluster, options(name)));
-            let (proxies, mutants) = (Mutex::default(), mutant_config::of(&resolved.cluster, 0));
-            Process { connections: numbers().map(connection).collect(), library, proxies, mutants }
+            let (proxies, launcher) = (Mutex::default(), Launcher::new(resolved, cluster));
+            Process { connections: numbers().map(connection).collect(), library, proxies, launcher }
         };
         let mut all = BTreeMap::from([((None, None), process(None, None))]);
         for (index, group) in resolved.clients.iter().enumerate() {
@@ -95,7 +94,7 @@ impl Client {
     /// Returns the proxy of this client's group, if it uses one. The proxy starts with the endpoints `urls`.
     pub(super) fn proxy(&self, urls: &[String]) -> Option<Arc<Sidecar>> {
         let process = self.group.knobs.proxy.then(|| self.process())?;
-        let start = || Sidecar::start(urls, process.library[1].clone(), process.mutants, self.shared.run_log.time());
+        let start = || process.launcher.start(urls, process.library[1].clone(), self.shared.run_log.time());
         Some(process.proxies.lock().expect("one thread").entry(self.group_index).or_insert_with(start).clone())
     }
 

@@ -7,11 +7,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use evenkeel::error::RequestError;
 use evenkeel_check::history::{Body, Outcome, Put, Request};
 use evenkeel_check::locks::{LockEvent, NAME, PREFIX};
 use evenkeel_check::{LeaseId, MemberId, Observation, Revision};
 use evenkeel_client::{Client as Library, Compare, Error, LeaderKey, ResponseHeader, Session, Txn, TxnOp};
+use evenkeel_types::error::RequestError;
 use tonic::Code;
 
 use super::client::Client;

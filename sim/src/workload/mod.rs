@@ -19,7 +19,7 @@ pub mod location;
 mod lock_calls;
 mod locks;
 mod privileged;
-pub(crate) mod proxy;
+pub mod proxy;
 pub mod scripted;
 mod target;
 mod transactions;

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use evenkeel::error::RequestError;
 use evenkeel_check::access::{AuthEvent, Login};
 use evenkeel_check::history::{Event, KeyRange, Outcome, Range, Rejection, Request, WatchRequest};
 use evenkeel_check::{MemberId, Observation, OpId, WatchKey};
@@ -17,12 +16,12 @@ use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_scenario::Resolved;
 use evenkeel_scenario::client::ClientKnobs;
 use evenkeel_scenario::cluster::Tokens;
-use evenkeel_scenario::expect::ExpectKind;
 use evenkeel_scenario::permissions::Permissions;
-use evenkeel_scenario::verb::Action;
+use evenkeel_types::error::RequestError;
 
 use super::client::Client;
 use super::keys;
+use crate::catalog::users::has_random_permissions;
 use crate::cluster::connection::{Connection, Credentials};
 
 /// The fraction of logins that use the previous password.
@@ -94,17 +93,6 @@ pub(crate) fn password(user: &str, number: u64) -> String {
     format!("password {number} of {user}")
 }
 
-/// Returns whether the scenario refers to the event `denied`, other than to forbid it. Scenarios of release 0.2.0 could not state
-/// permissions, and rely on random ones for their denials.
-fn expects_denials(resolved: &Resolved) -> bool {
-    if !resolved.mentions("denied") {
-        return false;
-    }
-    let mut others = resolved.clone();
-    others.expects.retain(|expect| !matches!(expect.kind, ExpectKind::Never(_)));
-    others.mentions("denied")
-}
-
 impl Users {
     /// Collects the users that the scenario's client groups name.
     pub fn of(resolved: &Resolved) -> Users {
@@ -117,9 +105,7 @@ impl Users {
         } else {
             resolved.cluster.auth_token_ttl.to_std() / 2
         };
-        let changes =
-            |step: &evenkeel_scenario::step::Step| matches!(&step.action, Action::Users(it) if it.hold.is_some());
-        let is_random = resolved.steps.iter().any(changes) || expects_denials(resolved);
+        let is_random = has_random_permissions(resolved);
         let mut stated: BTreeMap<String, Vec<Grant>> = BTreeMap::new();
         for (user, group) in named.clone().filter(|(_, group)| group.permissions.is_some()) {
             let sharing = resolved.clients.iter().map(|other| &other.knobs).filter(|other| other.user == group.user);

@@ -12,7 +12,6 @@ use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use evenkeel::error::RequestError;
 use evenkeel_check::access::Login;
 use evenkeel_check::history::*;
 use evenkeel_check::observation::Observation;
@@ -20,6 +19,7 @@ use evenkeel_check::{MemberId, Revision, StreamId, WatchKey};
 use evenkeel_client::raw::Sender;
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_scenario::Nanos;
+use evenkeel_types::error::RequestError;
 use futures_util::future::join_all;
 use prost::Message;
 use serde_json::json;

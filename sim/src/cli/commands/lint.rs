@@ -108,9 +108,9 @@ pub fn show(name: &str, out: &mut dyn Write) -> Result<bool, Error> {
 
 #[cfg(test)]
 mod tests {
-    use evenkeel::member::failpoints::POINTS;
     use evenkeel_scenario::renamed::{FAILPOINTS, LIMITS};
     use evenkeel_scenario::verb::covers;
+    use evenkeel_types::failpoints::POINTS;
 
     #[test]
     fn every_renamed_failpoint_and_limit_exists() {

@@ -4,7 +4,9 @@ use std::io::{self, Read, Write};
 
 use crate::error::Error;
 use crate::record::World;
-use crate::record::real_outcome::RealRunRequest;
+use crate::record::real_outcome::{RealRunRequest, RealRunResult};
+use crate::runner::plan::Plan;
+use crate::runner::pool::{Extras, run_with};
 
 /// The name of the internal subcommand that starts this process.
 pub const COMMAND: &str = "play";
@@ -15,21 +17,9 @@ pub fn play(world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     io::stdin().read_to_string(&mut text)?;
     let orders: RealRunRequest =
         serde_json::from_str(&text).map_err(|error| Error::Usage(format!("invalid job on standard input: {error}")))?;
-    answer(&orders, world, out)
-}
-
-#[cfg(madsim)]
-fn answer(_: &RealRunRequest, _: &World, _: &mut dyn Write) -> Result<bool, Error> {
-    Err(Error::Usage("the simulator build cannot run real servers; use `run --real`".to_owned()))
-}
-
-#[cfg(not(madsim))]
-fn answer(orders: &RealRunRequest, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
-    use crate::record::real_outcome::RealRunResult;
-    use crate::run::real;
-    use crate::runner::plan::Plan;
-    use crate::runner::pool::{Extras, run_with};
-
+    let Some(run_real) = world.run_real else {
+        return Err(Error::Usage("the simulator build cannot run real servers; use `run --real`".to_owned()));
+    };
     let plan = Plan::new(std::slice::from_ref(&orders.path), None, world)?;
     let file = &plan.files[0];
     let Some(cell) = file.cells.get(orders.cell) else {
@@ -37,7 +27,7 @@ fn answer(orders: &RealRunRequest, world: &World, out: &mut dyn Write) -> Result
     };
     let mut skipped = Vec::new();
     let report = run_with(&file.scenario, cell, orders.seed, &Extras::default(), |input| {
-        let (end, left_out) = real::run(input, orders.server.clone().into());
+        let (end, left_out) = run_real(input, orders.server.clone().into());
         skipped = left_out;
         end
     });

@@ -10,8 +10,8 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use evenkeel::release::EVENKEEL;
 use evenkeel_scenario::Decisions;
+use evenkeel_types::release::EVENKEEL;
 use serde::{Deserialize, Serialize};
 
 use crate::cli::output::page::{Shown, write_page};
@@ -19,10 +19,10 @@ use crate::error::Error;
 use crate::generate::program::{Window, aimed, clean, random};
 use crate::generate::{self, Draft};
 use crate::os::output::unwritable;
-use crate::program::Spec;
+use crate::record::STEP_CLAIM;
 use crate::record::program::ProgramSummary;
+use crate::record::spec::Spec;
 use crate::record::{RunReport, Verdict, World, wire};
-use crate::run::lifecycle::STEP_CLAIM;
 use crate::runner::attempt::{Attempt, LOG_EVENTS_MAX};
 use crate::runner::plan::{self, checked};
 use crate::runner::pool::{Extras, WALL_LIMIT, default_parallel, run_attempts};
@@ -73,13 +73,6 @@ struct Failure {
     output: Option<PathBuf>,
 }
 
-#[cfg(madsim)]
-use crate::run::simulated::test_programs;
-
-/// Does nothing. This build rejects every simulated run with an explanation.
-#[cfg(not(madsim))]
-fn test_programs(_: Spec) {}
-
 /// Executes the request on standard input.
 pub fn test(world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     crate::os::fork::die_with_parent();
@@ -92,7 +85,7 @@ pub fn test(world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     let request: Request =
         serde_json::from_value(request).map_err(|error| Error::Usage(format!("invalid request: {error}")))?;
     request.spec.validate().map_err(Error::Usage)?;
-    test_programs(request.spec.clone());
+    (world.test_programs)(request.spec.clone());
     let mut search = Search { request: &request, world, outcome: Outcome::default() };
     search.all()?;
     writeln!(out, "{}", serde_json::to_string(&search.outcome).expect("an outcome can be written as JSON"))?;
@@ -244,9 +237,9 @@ impl Search<'_> {
         let scenario = checked(&attempt.text, &attempt.file, world)?;
         let cell = &scenario.cells()[0];
         let resolved = generate::resolve(&scenario, cell, &mut attempt.decisions.clone());
-        test_programs(Spec { output: Some(output.clone()), ..request.spec.clone() });
+        (self.world.test_programs)(Spec { output: Some(output.clone()), ..request.spec.clone() });
         let (_, mut sentences) = timeline(&attempt, &resolved, world)?;
-        test_programs(request.spec.clone());
+        (self.world.test_programs)(request.spec.clone());
         let trace = tempfile::NamedTempFile::new()?;
         let report = attempt.run(&Extras { trace: Some(trace.path().to_owned()), window: None }, world);
         let command =

@@ -41,7 +41,7 @@ const UNMET_TOLD: usize = 40;
 /// The failpoints, events, RPCs and request fields that a long campaign should reach, named as in the result file.
 pub fn wanted(world: &World) -> Vec<String> {
     let points = world.points.iter().map(|(name, _)| format!("point {name}"));
-    points.chain(WANTED.iter().map(|name| format!("event {name}"))).chain(crate::observe::api::all()).collect()
+    points.chain(WANTED.iter().map(|name| format!("event {name}"))).chain((world.api)()).collect()
 }
 
 /// Prints the tables of a campaign. `wall` is its wall-clock time, if it ran in this process.

@@ -7,10 +7,10 @@ use serde::Serialize;
 
 use super::table::Table;
 use crate::cli::commands::real::{Pair, title};
-use crate::record::{RunReport, Verdict};
-use crate::run::summary::{
+use crate::record::counters::{
     ELECTIONS, FAILOVERS, FAILOVERS_WRITE, HANDOVERS, LATENCIES, OPERATIONS, UNAVAILABLE, UNWRITTEN,
 };
+use crate::record::{RunReport, Verdict};
 
 /// The width of the first column.
 const LABEL: usize = 24;

@@ -9,8 +9,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use evenkeel::boot::member_id;
-use evenkeel::release::Release;
 use evenkeel_check::observation::{Booted, Observation};
 use evenkeel_check::suite::Config as OracleConfig;
 use evenkeel_check::{MemberId, NANOS_PER_SECOND};
@@ -18,6 +16,8 @@ use evenkeel_client::{ConnectOptions, Duplex};
 use evenkeel_disk_model::Crash;
 use evenkeel_raft::NodeId;
 use evenkeel_scenario::cluster::Cluster as Settings;
+use evenkeel_types::ids::member_id;
+use evenkeel_types::release::Release;
 use futures_util::future::BoxFuture;
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -127,7 +127,7 @@ pub struct ProcessCluster {
     /// The proxies between the machines, and between them and the clients.
     pub net: Proxies,
     pub(super) settings: Settings,
-    pub(super) env: ProcessEnv,
+    pub(crate) env: ProcessEnv,
     agreement: Arc<Agreement>,
     /// Present if the run has a program.
     certificates: Option<Certificates>,
@@ -172,7 +172,7 @@ impl Cluster for ProcessCluster {
         };
         let machines: Vec<_> = (1..=count).map(machine).collect();
         for machine in machines.iter().take(settings.nodes as usize) {
-            names.learn(machine.number, member_id(&[url(machine.ports.peer_proxy)], TOKEN));
+            names.learn(machine.number, member_id(&[url(machine.ports.peer_proxy)], TOKEN, None));
             names.joined(machine.number);
         }
         let (run_log, settings, env) = (run_log.clone(), settings.clone(), env.clone());

@@ -10,10 +10,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use evenkeel::release::Release;
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::ready::Role;
 use evenkeel_raft::{NodeId, SoftState, Term};
+use evenkeel_types::release::Release;
 
 use super::metrics::Page;
 use super::store::Store;

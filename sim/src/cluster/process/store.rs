@@ -1,7 +1,7 @@
 //! The description of an etcd-compatible server: how to start a member, and what it lacks.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
@@ -90,6 +90,19 @@ impl Store {
         let mut store = Store::parse(BUILT_IN[0].1).expect("a built-in description is valid");
         store.command[0] = binary.display().to_string();
         store
+    }
+
+    /// Returns the `evenkeel` binary that provides gRPC proxies: the store's own, or one beside this program or on the
+    /// `PATH`.
+    #[allow(clippy::disallowed_methods, reason = "looks for a real file")]
+    pub(crate) fn proxy_binary(&self) -> Option<PathBuf> {
+        if self.command[1..] == Store::evenkeel(Path::new("")).command[1..] {
+            return Some(self.command[0].clone().into());
+        }
+        let beside = std::env::current_exe().ok().map(|own| own.with_file_name("evenkeel"));
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        let installed = std::env::split_paths(&path).map(|directory| directory.join("evenkeel"));
+        beside.into_iter().chain(installed).find(|binary| binary.is_file())
     }
 
     fn templates(&self) -> impl Iterator<Item = &String> {

@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use evenkeel::env::MessageKind;
 use evenkeel_raft::NodeId;
+use evenkeel_types::env::MessageKind;
 
 use crate::env::net::NetEvent;
 use crate::observe::message_peek::is_request_or_relayed;

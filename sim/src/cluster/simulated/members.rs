@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use evenkeel::boot::member_id;
 use evenkeel::cluster::{NOT_A_MEMBER, REMOVED};
 use evenkeel::config::auth::{AuthConfig, Tokens};
 use evenkeel::config::checks::Checks;
@@ -23,6 +22,7 @@ use evenkeel_raft::NodeId;
 use evenkeel_raft::quorum::majority;
 use evenkeel_scenario::cluster::Cluster as Settings;
 use evenkeel_scenario::{Nanos, Spread};
+use evenkeel_types::ids::member_id;
 use futures_util::future::BoxFuture;
 use madsim::runtime::{Handle, NodeHandle};
 use serde_json::json;
@@ -30,10 +30,11 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
 use super::contacts::Contacts;
+use super::limits;
 use super::observer::MemberObserver;
-use crate::catalog::{limits, mutant_config};
 use crate::cluster::interface::STOP_TIMEOUT;
 use crate::cluster::machine::name;
+use crate::cluster::mutant_config;
 use crate::cluster::{Cluster, Host, Machine};
 use crate::env::clock::SimClock;
 use crate::env::disk::SimDisk;
@@ -126,7 +127,7 @@ fn client_url(number: u64) -> String {
 }
 
 fn station(number: u64) -> NodeId {
-    NodeId(member_id(&[peer_url(number)], TOKEN))
+    NodeId(member_id(&[peer_url(number)], TOKEN, None))
 }
 
 impl Cluster for SimCluster {

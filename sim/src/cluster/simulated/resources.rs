@@ -9,13 +9,13 @@ use std::fmt;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use evenkeel::config::limits::Limits;
 use evenkeel::env::Event;
 use evenkeel::integrity::rejoin::ASIDE;
 use evenkeel::member::resources::Usage;
 use evenkeel::service::Inspector;
 use evenkeel::service::inspect::Inspect;
 use evenkeel_raft::{Index, Role, Term};
+use evenkeel_types::limits::Limits;
 use madsim::runtime::Handle;
 
 use super::members::SimHost;

@@ -1,6 +1,6 @@
 //! Counters of message outcomes.
 
-use evenkeel::env::MessageKind;
+use evenkeel_types::env::MessageKind;
 use serde::{Deserialize, Serialize};
 
 use super::rule::KINDS;

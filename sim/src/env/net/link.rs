@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use evenkeel::env::MessageKind;
 use evenkeel_scenario::Label;
+use evenkeel_types::env::MessageKind;
 
 use super::router::Delivery;
 use super::rule::{Effect, KINDS, Kinds, Quality, Rule, RuleId};

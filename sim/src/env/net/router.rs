@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use evenkeel::env::MessageKind;
 use evenkeel_raft::NodeId;
+use evenkeel_types::env::MessageKind;
 
 use self::bandwidth::{Queued, SOCKET_BYTES};
 use super::bottleneck::Bottleneck;

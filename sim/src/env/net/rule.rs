@@ -3,8 +3,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use evenkeel::env::MessageKind;
 use evenkeel_raft::NodeId;
+use evenkeel_types::env::MessageKind;
 
 /// Every kind, in the order of the enum.
 pub(super) const KINDS: [MessageKind; 7] = [

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use evenkeel::env::MessageKind::{self, Append, Heartbeat, Snapshot, Vote};
 use evenkeel_raft::NodeId;
 use evenkeel_scenario::Decisions;
+use evenkeel_types::env::MessageKind::{self, Append, Heartbeat, Snapshot, Vote};
 
 use super::*;
 use crate::env::rng::Draws;

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use evenkeel::error::RequestError;
 use evenkeel_proto::etcdserverpb as pb;
+use evenkeel_types::error::RequestError;
 use prost::Message;
 
 use super::Below;

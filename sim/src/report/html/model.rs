@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
+use crate::record::CLIENT_ID_STRIDE;
 use crate::record::trace_reader::Line;
 use crate::triage::event_text;
 use crate::triage::faults::{Fault, Faults};
-use crate::workload::client::CLIENT_ID_STRIDE;
 
 /// A position in the trace, with its time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use evenkeel_scenario::{MutantSelection, Resolved, Selector};
 
 use crate::catalog::mutants::{self, Origin};
+use crate::catalog::users::has_random_permissions;
+use crate::record::CLIENT_ID_STRIDE;
 use crate::record::trace_reader::Line;
-use crate::workload::client::CLIENT_ID_STRIDE;
-use crate::workload::users::Users;
 
 /// The names and settings of a run that its trace does not contain.
 #[derive(Debug, Default)]
@@ -143,7 +143,7 @@ fn describe_user(resolved: &Resolved, user: &str) -> String {
     let groups = resolved.clients.iter().filter(|group| group.knobs.user.as_ref().is_some_and(|name| name.0 == user));
     let lists = Vec::from_iter(groups.filter_map(|group| group.knobs.permissions.as_ref()));
     let stated = Vec::from_iter(lists.iter().flat_map(|list| &list.0).map(|permission| format!("`{permission}`")));
-    let permissions = if Users::of(resolved).with_random_permissions().contains(&user) {
+    let permissions = if lists.is_empty() && has_random_permissions(resolved) {
         "random permissions".to_owned()
     } else if lists.is_empty() {
         "access to all keys".to_owned()

@@ -8,7 +8,7 @@ use evenkeel_scenario::{Action, Cluster, Nanos, Resolved, RunLength, Selector, S
 use super::items::{Item, items, without};
 use super::{ABOUT_LOAD, Case, Shrinker};
 use crate::generate::scenario::IDLE;
-use crate::run::lifecycle::UNDECIDED;
+use crate::record::UNDECIDED;
 use crate::triage::concrete::{link_of, node_of};
 
 const MS: i64 = 1_000_000;

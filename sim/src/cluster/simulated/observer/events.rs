@@ -327,7 +327,7 @@ impl MemberObserver {
         let node = ("node", Value::U64(member.0));
         match event {
             Event::ClusterVersion { version, downgrade } => {
-                let minor = |version: evenkeel::release::Version| format!("{}.{}", version.major, version.minor);
+                let minor = |version: evenkeel_types::release::Version| format!("{}.{}", version.major, version.minor);
                 // This event precedes the `Applied` event of its entry.
                 let index = self.with(|seen| seen.applied) + 1;
                 if self.run_log.agreed(index..=index, version.map(minor), downgrade.is_some()) {

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use evenkeel::cluster::started;
-use evenkeel::config::limits::Limits;
 use evenkeel::service::Inspector;
 use evenkeel::state::State;
 use evenkeel_check::history::KeyRange;
@@ -15,6 +14,7 @@ use evenkeel_raft::{Index, Term};
 use evenkeel_storage::SegmentUse;
 use evenkeel_storage::guard::GUARD;
 use evenkeel_storage::wal::segment_capacity;
+use evenkeel_types::limits::Limits;
 
 use super::{Findings, GARBAGE, Machine, Probe, SimHost, rules};
 

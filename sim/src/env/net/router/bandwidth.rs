@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use evenkeel::env::MessageKind;
 use evenkeel_raft::NodeId;
+use evenkeel_types::env::MessageKind;
 
 use super::{Delivery, Outgoing, Router};
 use crate::env::net::bottleneck::{Bottleneck, Flow};

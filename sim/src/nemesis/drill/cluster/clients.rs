@@ -7,7 +7,7 @@ use evenkeel_client::raw::Channel;
 use evenkeel_client::{Client, ConnectOptions};
 
 use super::{DrillCluster, TIMEOUT};
-use crate::catalog::mutant_config;
+use crate::cluster::mutant_config;
 use crate::nemesis::drill::MustSucceed;
 use crate::nemesis::misbehave::frames::Peer;
 use crate::nemesis::side_cluster::{MACHINES, client_url};

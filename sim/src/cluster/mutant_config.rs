@@ -5,31 +5,21 @@ use evenkeel_raft::{Mutant, Mutants};
 use evenkeel_scenario::Selector;
 use evenkeel_scenario::cluster::{Cluster as Settings, MutantList};
 
-use super::mutants;
+use crate::catalog::mutants;
+pub use crate::catalog::mutants::is_in_library;
 
-/// Maps the client library's own type of mutants to the catalog's. A list that lacks a variant does not compile.
-macro_rules! library_mutants {
-    ($($in_client:ident => $listed:ident,)*) => {
-        fn listed_as(mutant: InClient) -> Mutant {
-            match mutant {
-                $(InClient::$in_client => Mutant::$listed,)*
-            }
-        }
-
-        /// Whether a mutant belongs to the client library, so that restricting it to one member would disable it.
-        pub fn is_in_library(mutant: Mutant) -> bool {
-            matches!(mutant, $(Mutant::$listed)|*)
-        }
+/// Maps the client library's own type of mutants to the catalog's.
+fn listed_as(mutant: InClient) -> Mutant {
+    let listed = match mutant {
+        InClient::StaysOnPartitionedMember => Mutant::ClientStaysOnPartitioned,
+        InClient::NeverLeavesBlackHole => Mutant::ClientKeepsBlackHole,
+        InClient::WatchHangsWithoutLeader => Mutant::ClientWatchHangs,
+        InClient::RepeatsDoubtfulWrite => Mutant::ClientRepeatsWrite,
+        InClient::LockSkipsRecheck => Mutant::LockSkipsRecheck,
+        InClient::SessionIgnoresPause => Mutant::SessionIgnoresPause,
     };
-}
-
-library_mutants! {
-    StaysOnPartitionedMember => ClientStaysOnPartitioned,
-    NeverLeavesBlackHole => ClientKeepsBlackHole,
-    WatchHangsWithoutLeader => ClientWatchHangs,
-    RepeatsDoubtfulWrite => ClientRepeatsWrite,
-    LockSkipsRecheck => LockSkipsRecheck,
-    SessionIgnoresPause => SessionIgnoresPause,
+    assert!(is_in_library(listed), "the catalog must know that {listed:?} belongs to the client library");
+    listed
 }
 
 /// Returns the mutants that are enabled in the member with this number.

@@ -1,5 +1,4 @@
-//! The gRPC proxy of a client group. It runs the server's proxy code in the clients' process, as a sidecar would, and
-//! reaches the members over the same network as those clients. The checkers see only what the clients see through it.
+//! Runs the server's proxy code in the clients' process, as a sidecar would.
 
 use std::io;
 use std::sync::Arc;
@@ -12,9 +11,11 @@ use evenkeel::transport::connection::{self, ListenerConfig};
 use evenkeel_client::raw::Channel;
 use evenkeel_client::{ConnectOptions, Connector, Duplex};
 use evenkeel_raft::Mutants;
+use evenkeel_scenario::Resolved;
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
+use crate::cluster::{ActiveCluster, mutant_config};
 use crate::env::timer::Time;
 
 /// The bytes that a connection between a client and its proxy buffers in each direction.
@@ -22,11 +23,25 @@ const CONNECTION_BYTES: usize = 16 << 10;
 /// The proxy's memory budget.
 const BUDGET_BYTES: usize = 256 << 20;
 
+/// What a client process needs to start proxies.
+pub(crate) struct Launcher(Mutants);
+
+impl Launcher {
+    pub(crate) fn new(resolved: &Resolved, _: &ActiveCluster) -> Launcher {
+        Launcher(mutant_config::of(&resolved.cluster, 0))
+    }
+
+    pub(crate) fn start(&self, urls: &[String], options: ConnectOptions, time: &Time) -> Arc<Sidecar> {
+        let config = ProxyConfig { mutants: self.0, budget_bytes: BUDGET_BYTES, ..ProxyConfig::default() };
+        Sidecar::new(config, Channel::balanced(urls, options), time)
+    }
+}
+
 /// A running proxy.
-pub(crate) struct Sidecar {
+pub struct Sidecar {
     /// The proxy's channel to the members.
     pub members: Channel,
-    #[cfg_attr(not(madsim), expect(dead_code, reason = "only a drill reads it"))]
+    /// Its state and metrics.
     pub proxy: Arc<Proxy>,
     listener: Arc<ListenerConfig>,
     /// Never set, because the proxy ends with its process.
@@ -34,18 +49,18 @@ pub(crate) struct Sidecar {
 }
 
 impl Sidecar {
-    pub(super) fn start(urls: &[String], options: ConnectOptions, mutants: Mutants, time: &Time) -> Arc<Sidecar> {
-        let config = ProxyConfig { mutants, budget_bytes: BUDGET_BYTES, ..ProxyConfig::default() };
-        Sidecar::new(config, Channel::balanced(urls, options), time)
+    pub(crate) fn set_endpoints(&self, urls: &[String]) {
+        self.members.set_endpoints(urls);
     }
 
-    pub(crate) fn new(config: ProxyConfig, members: Channel, time: &Time) -> Arc<Sidecar> {
+    /// Starts a proxy that forwards to `members`.
+    pub fn new(config: ProxyConfig, members: Channel, time: &Time) -> Arc<Sidecar> {
         let proxy = Proxy::new(config, members.clone(), Arc::new(RunClock(time.clone())));
         Arc::new(Sidecar { members, listener: Arc::new(proxy.listener()), proxy, stop: watch::Sender::new(false) })
     }
 
     /// Returns a channel from one client to this proxy.
-    pub(crate) fn channel(self: &Arc<Self>, options: ConnectOptions) -> Channel {
+    pub fn channel(self: &Arc<Self>, options: ConnectOptions) -> Channel {
         Channel::balanced(&["http://proxy:23790".to_owned()], options.with_connector(self.clone()))
     }
 }

@@ -1,0 +1,19 @@
+//! The names of the counters that mean the same in simulated and real runs.
+
+/// The number of acknowledged operations.
+pub const OPERATIONS: &str = "operations";
+/// The number of elections won.
+pub const ELECTIONS: &str = "figure elections";
+/// The number of graceful leader changes, and their mean duration in microseconds.
+pub const HANDOVERS: (&str, &str) = ("figure hand-overs", "figure hand-over us");
+/// The number of leader failures, and the mean time until a new leader was elected, in microseconds.
+pub const FAILOVERS: (&str, &str) = ("figure failovers", "figure failover us");
+/// The number of leader failures that were followed by an acknowledged write, and the mean time from the failure to
+/// that write, in microseconds.
+pub const FAILOVERS_WRITE: (&str, &str) = ("figure failovers to write", "figure failover to write us");
+/// The longest time without an acknowledged write from any client, in microseconds.
+pub const UNWRITTEN: &str = "figure unwritten us";
+/// The longest time between two acknowledged operations of any group of clients, in microseconds.
+pub const UNAVAILABLE: &str = "figure unavailable us";
+/// Latencies of acknowledged operations, in microseconds: the median, and the 99th percentile.
+pub const LATENCIES: (&str, &str) = ("figure latency p50 us", "figure latency p99 us");
