@@ -33,16 +33,16 @@ const TOUCH_FILES: &[&str] = &[
     "server/storage/src/real/",
     "sim/live/",
     "sim/measure/",
-    "sim/src/cli/",
-    "sim/src/cluster/process/",
-    "sim/src/os/",
-    "sim/src/program/guest.rs",
-    "sim/src/program/processes.rs",
-    "sim/src/record/trace_reader.rs",
-    "sim/src/runner/input.rs",
-    "sim/src/runner/pool.rs",
-    "sim/src/search/corpus_files.rs",
-    "sim/src/triage/variants.rs",
+    "sim/tools/src/cli/",
+    "sim/engine/src/cluster/process/",
+    "sim/base/src/os/",
+    "sim/engine/src/program/guest.rs",
+    "sim/engine/src/program/processes.rs",
+    "sim/base/src/record/trace_reader.rs",
+    "sim/tools/src/runner/input.rs",
+    "sim/tools/src/runner/pool.rs",
+    "sim/tools/src/search/corpus_files.rs",
+    "sim/tools/src/triage/variants.rs",
 ];
 
 /// Markers of unfinished work. Each is written in two halves, because this file is checked too.
@@ -283,7 +283,7 @@ fn no_test_falls_between_the_flavours() {
             only_simulated.extend(name.map(|(name, _)| format!("{}/{name}", source.modules_folder())));
         }
     }
-    assert!(only_simulated.contains(&"sim/src/env/runtime".to_owned()), "{only_simulated:?}");
+    assert!(only_simulated.contains(&"sim/engine/src/env/runtime".to_owned()), "{only_simulated:?}");
     check(|source, report| {
         let is_in = |module: &String| source.path.strip_prefix(module).is_some_and(|rest| rest.starts_with(['.', '/']));
         let is_simulated = only_simulated.iter().any(is_in);
@@ -355,28 +355,19 @@ const SERVER_LAYERS: Layers = &[
     &["error", "release"],
 ];
 
-const SIM_LAYERS: Layers = &[
-    &["main"],
-    &["lib"],
-    &["cli"],
-    &["report"],
-    &["search"],
-    &["triage"],
-    &["runner"],
-    &["run", "generate"],
-    &["nemesis"],
-    &["workload", "program"],
-    &["cluster"],
-    &["observe"],
-    &["env", "catalog"],
-    &["record"],
-    &["os"],
-    &["error"],
-];
+const SIM_TOOLS_LAYERS: Layers =
+    &[&["lib"], &["cli"], &["report"], &["search"], &["triage"], &["runner"], &["generate"]];
+const SIM_ENGINE_LAYERS: Layers =
+    &[&["lib"], &["run"], &["nemesis"], &["workload", "program"], &["cluster"], &["observe"], &["env"]];
+const SIM_BASE_LAYERS: Layers = &[&["lib"], &["catalog"], &["record"], &["os"], &["error"]];
 
 /// The crates that have layers: the source directory, its layers, and the file that describes them.
-const LAYERED_CRATES: &[(&str, Layers, &str)] =
-    &[("server/src/", SERVER_LAYERS, "ARCHITECTURE.md"), ("sim/src/", SIM_LAYERS, "sim/src/lib.rs")];
+const LAYERED_CRATES: &[(&str, Layers, &str)] = &[
+    ("server/src/", SERVER_LAYERS, "ARCHITECTURE.md"),
+    ("sim/tools/src/", SIM_TOOLS_LAYERS, "sim/tools/src/lib.rs"),
+    ("sim/engine/src/", SIM_ENGINE_LAYERS, "sim/engine/src/lib.rs"),
+    ("sim/base/src/", SIM_BASE_LAYERS, "sim/base/src/lib.rs"),
+];
 
 fn layer_of(layers: Layers, module: &str) -> Option<usize> {
     layers.iter().position(|modules| modules.contains(&module))
@@ -427,11 +418,11 @@ fn an_import_that_runs_up_is_found_however_it_is_written() {
         ("server/src/pipeline/log.rs", "use crate::service::Parts;", true),
         ("server/src/env/old_paths.rs", "pub use crate::member::Context;", true),
         ("server/src/misc.rs", "", true),
-        ("sim/src/cli/commands/run.rs", "use crate::runner::plan::Plan;", false),
-        ("sim/src/triage/shrink/mod.rs", "use crate::cli::args::Parallel;", true),
-        ("sim/src/generate/load.rs", "use crate::run::lifecycle;", true),
-        ("sim/src/env/disk.rs", "use crate::config::Config;", true),
-        ("sim/src/world.rs", "", true),
+        ("sim/tools/src/cli/commands/run.rs", "use crate::runner::plan::Plan;", false),
+        ("sim/tools/src/triage/shrink/mod.rs", "use crate::cli::args::Parallel;", true),
+        ("sim/tools/src/generate/load.rs", "use crate::run::lifecycle;", true),
+        ("sim/engine/src/env/disk.rs", "use crate::config::Config;", true),
+        ("sim/engine/src/world.rs", "", true),
         ("sim/check/src/raft.rs", "use crate::Violation;", false),
     ] {
         let source = Source { path: path.into(), text: text.into(), is_test: false };

@@ -347,7 +347,7 @@ fn every_mutant_has_a_test() {
     let bugs = CATALOG.iter().filter(|info| !matches!(info.origin, Origin::Benign | Origin::Canary));
     let untested = bugs.filter(|info| !has_case(info.name) && expected_detection(info.mutant).is_none());
     let untested: Vec<&str> = untested.map(|info| info.name).collect();
-    assert!(untested.is_empty(), "add a case here or a seed to sim/src/catalog/mutant_gate.rs for {untested:?}");
+    assert!(untested.is_empty(), "add a case here or a seed to sim/base/src/catalog/mutant_gate.rs for {untested:?}");
 }
 
 #[test]

@@ -14,5 +14,5 @@ fn the_default_profile_sends_every_rpc_and_sets_every_request_field() {
     assert!(output.status.success() && text.contains("RPCs and request fields"), "{text}");
     let unreached = text.lines().filter_map(|line| line.trim().strip_prefix("not reached: "));
     let unused: Vec<&str> = unreached.filter(|name| name.starts_with("rpc ") || name.starts_with("field ")).collect();
-    assert!(unused.is_empty(), "extend the generator in sim/src/generate, or the workload, to use {unused:?}");
+    assert!(unused.is_empty(), "extend the generator in sim/tools/src/generate, or the workload, to use {unused:?}");
 }

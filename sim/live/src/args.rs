@@ -5,8 +5,8 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
-use evenkeel_sim::cli::args::{Format, cell, seconds, seed_range};
-use evenkeel_sim::runner::plan::CellChoice;
+use evenkeel_sim_tools::cli::args::{Format, cell, seconds, seed_range};
+use evenkeel_sim_tools::runner::plan::CellChoice;
 
 const EXIT_CODES: &str = "Exit codes: 0 passed; 1 failed; 2 usage error; 3 incomplete, because a part of the test could not be \
                           carried out.";

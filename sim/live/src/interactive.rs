@@ -7,11 +7,11 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use evenkeel_check::program::inert;
-use evenkeel_sim::cli::output::text::quoted;
-use evenkeel_sim::error::Error;
-use evenkeel_sim::os::output::{note, temp_file_in, unwritable, writable};
-use evenkeel_sim::program::Spec;
-use evenkeel_sim::run::lifecycle::control::{Request, Response};
+use evenkeel_sim_base::error::Error;
+use evenkeel_sim_base::os::output::{note, temp_file_in, unwritable, writable};
+use evenkeel_sim_engine::program::Spec;
+use evenkeel_sim_engine::run::lifecycle::control::{Request, Response};
+use evenkeel_sim_tools::cli::output::text::quoted;
 use serde_json::{Value, json};
 
 use crate::args::{DoArgs, Socket, UpArgs};

@@ -20,9 +20,9 @@ use std::process::ExitCode;
 
 use args::{Cli, Command};
 use clap::Parser;
-use evenkeel_sim::error::Error;
-use evenkeel_sim::os::output::note;
-use evenkeel_sim::run::lifecycle::control::Request;
+use evenkeel_sim_base::error::Error;
+use evenkeel_sim_base::os::output::note;
+use evenkeel_sim_engine::run::lifecycle::control::Request;
 use include_dir::{Dir, include_dir};
 use outcome::Status;
 
@@ -34,8 +34,8 @@ const EXIT_USAGE: u8 = 2;
 const EXIT_INTERRUPTED: u8 = 130;
 
 fn main() -> ExitCode {
-    evenkeel_sim::runner::input::bundle(&SCENARIOS);
-    evenkeel_sim::cli::args::set_commit(evenkeel_commit::commit!());
+    evenkeel_sim_tools::runner::input::bundle(&SCENARIOS);
+    evenkeel_sim_tools::cli::args::set_commit(evenkeel_commit::commit!());
     let out = &mut std::io::stdout();
     let result = match Cli::parse().command {
         Command::Run(args) => run::run(&args, out),

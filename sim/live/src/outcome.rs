@@ -6,19 +6,19 @@ use std::time::Duration;
 
 use evenkeel_check::program::inert;
 use evenkeel_scenario::{Decisions, Resolved};
-use evenkeel_sim::cluster::process::child::tail;
-use evenkeel_sim::error::Error;
-use evenkeel_sim::generate;
-use evenkeel_sim::os::output::unwritable;
-use evenkeel_sim::record::program::ProgramSummary;
-use evenkeel_sim::record::real_outcome::{RealRunResult, Skipped};
-use evenkeel_sim::record::{RunReport, Verdict, trace_reader, wire};
-use evenkeel_sim::report::html::{Source, render};
-use evenkeel_sim::run::lifecycle::STEP_CLAIM;
-use evenkeel_sim::run::real::WORLD;
-use evenkeel_sim::runner::plan::checked;
-use evenkeel_sim::runner::pool::unfinished;
-use evenkeel_sim::triage::explain::{Setup, explain};
+use evenkeel_sim_base::error::Error;
+use evenkeel_sim_base::os::output::unwritable;
+use evenkeel_sim_base::record::program::ProgramSummary;
+use evenkeel_sim_base::record::real_outcome::{RealRunResult, Skipped};
+use evenkeel_sim_base::record::{RunReport, Verdict, trace_reader, wire};
+use evenkeel_sim_engine::cluster::process::child::tail;
+use evenkeel_sim_engine::run::lifecycle::STEP_CLAIM;
+use evenkeel_sim_engine::run::real::WORLD;
+use evenkeel_sim_tools::generate;
+use evenkeel_sim_tools::report::html::{Source, render};
+use evenkeel_sim_tools::runner::plan::checked;
+use evenkeel_sim_tools::runner::pool::unfinished;
+use evenkeel_sim_tools::triage::explain::{Setup, explain};
 use serde::Serialize;
 use tempfile::TempDir;
 
@@ -137,7 +137,7 @@ impl Outcome {
                 gaps.insert(0, format!("the cluster did not start: {message}"));
                 Status::Incomplete
             }
-            Verdict::Violation { what, message, .. } if what == evenkeel_sim::record::INCONCLUSIVE => {
+            Verdict::Violation { what, message, .. } if what == evenkeel_sim_base::record::INCONCLUSIVE => {
                 gaps.insert(0, message.clone());
                 Status::Incomplete
             }

@@ -5,10 +5,10 @@ use std::io::Write;
 use std::path::Path;
 
 use evenkeel_check::program::inert;
-use evenkeel_sim::cli::args::Format;
-use evenkeel_sim::cli::output::text::quoted;
-use evenkeel_sim::error::Error;
-use evenkeel_sim::os::output::unwritable;
+use evenkeel_sim_base::error::Error;
+use evenkeel_sim_base::os::output::unwritable;
+use evenkeel_sim_tools::cli::args::Format;
+use evenkeel_sim_tools::cli::output::text::quoted;
 use serde_json::json;
 
 use crate::args::Common;

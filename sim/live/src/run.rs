@@ -4,16 +4,16 @@ use std::io::Write;
 use std::ops::Range;
 use std::time::Duration;
 
-use evenkeel_sim::cli::output::table::Table;
-use evenkeel_sim::cluster::process::members::ProcessEnv;
-use evenkeel_sim::error::Error;
-use evenkeel_sim::generate::Draft;
-use evenkeel_sim::generate::program::{Window, aimed, clean, random};
-use evenkeel_sim::program::Spec;
-use evenkeel_sim::run::real::WORLD;
-use evenkeel_sim::run::real_support::fit;
-use evenkeel_sim::runner::input::{bundled_names, bundled_text};
-use evenkeel_sim::runner::plan::{self, CellChoice, Plan, cell_key, checked};
+use evenkeel_sim_base::error::Error;
+use evenkeel_sim_engine::cluster::process::members::ProcessEnv;
+use evenkeel_sim_engine::program::Spec;
+use evenkeel_sim_engine::run::real::WORLD;
+use evenkeel_sim_engine::run::real_support::fit;
+use evenkeel_sim_tools::cli::output::table::Table;
+use evenkeel_sim_tools::generate::Draft;
+use evenkeel_sim_tools::generate::program::{Window, aimed, clean, random};
+use evenkeel_sim_tools::runner::input::{bundled_names, bundled_text};
+use evenkeel_sim_tools::runner::plan::{self, CellChoice, Plan, cell_key, checked};
 use serde_json::json;
 
 use crate::args::{RunArgs, StoreArgs};

@@ -4,12 +4,12 @@ use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use evenkeel_sim::cluster::process::members::ProcessEnv;
-use evenkeel_sim::cluster::process::store::{BUILT_IN, Store};
-use evenkeel_sim::error::Error;
-use evenkeel_sim::os::output::writable;
-use evenkeel_sim::program::{Program, Spec};
-use evenkeel_sim::runner::input::read_text;
+use evenkeel_sim_base::error::Error;
+use evenkeel_sim_base::os::output::writable;
+use evenkeel_sim_engine::cluster::process::members::ProcessEnv;
+use evenkeel_sim_engine::cluster::process::store::{BUILT_IN, Store};
+use evenkeel_sim_engine::program::{Program, Spec};
+use evenkeel_sim_tools::runner::input::read_text;
 
 use crate::args::{Common, StoreArgs};
 use crate::outcome::Status;

@@ -12,8 +12,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
-use evenkeel_sim::error::Error;
-use evenkeel_sim::os::processes;
+use evenkeel_sim_base::error::Error;
+use evenkeel_sim_base::os::processes;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use tempfile::TempDir;
 

@@ -6,14 +6,14 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use evenkeel_sim::cluster::process::members::ProcessEnv;
-use evenkeel_sim::error::Error;
-use evenkeel_sim::os::{panics, processes};
-use evenkeel_sim::program::Spec;
-use evenkeel_sim::record::real_outcome::RealRunResult;
-use evenkeel_sim::run::real::{WORLD, run_in};
-use evenkeel_sim::runner::plan::checked;
-use evenkeel_sim::runner::pool::{Extras, run_with};
+use evenkeel_sim_base::error::Error;
+use evenkeel_sim_base::os::{panics, processes};
+use evenkeel_sim_base::record::real_outcome::RealRunResult;
+use evenkeel_sim_engine::cluster::process::members::ProcessEnv;
+use evenkeel_sim_engine::program::Spec;
+use evenkeel_sim_engine::run::real::{WORLD, run_in};
+use evenkeel_sim_tools::runner::plan::checked;
+use evenkeel_sim_tools::runner::pool::{Extras, run_with};
 use serde::{Deserialize, Serialize};
 
 use crate::outcome::Status;

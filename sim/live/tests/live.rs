@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use evenkeel_sim::os::processes::signal_all;
+use evenkeel_sim_base::os::processes::signal_all;
 use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;

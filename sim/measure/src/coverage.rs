@@ -15,12 +15,12 @@ use crate::{Result, files, percent};
 /// The directory for the build and the results.
 const WORK: &str = "target/coverage";
 
-/// The simulator's own crate needs counters too, because it instantiates generic functions of the shipped crates.
+/// The simulator's own crates need counters too, because they instantiate generic functions of the shipped crates.
 /// `profiled` makes each forked run write its counters. With one codegen unit for each shipped crate, the linker cannot
 /// omit the records of functions that nothing calls.
 const FLAGS: &str = "$(case $CARGO_CRATE_NAME in
     '' | build_script_* | evenkeel_commit | evenkeel_check | evenkeel_scenario) ;;
-    evenkeel_sim | sim) echo -Cinstrument-coverage --cfg profiled ;;
+    evenkeel_sim* | sim) echo -Cinstrument-coverage --cfg profiled ;;
     *) echo -Cinstrument-coverage -Ccodegen-units=1 ;;
 esac)";
 

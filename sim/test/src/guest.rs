@@ -11,10 +11,10 @@ use std::os::unix::net::UnixStream;
 use std::task::Poll;
 use std::time::Duration;
 
+use evenkeel_test_protocol::{Kind, Message, NEVER};
 use tokio::runtime::{Builder, Runtime};
 
 use crate::interpose::{EFFECTS, NOW, RANDOM};
-use crate::protocol::{Kind, Message, NEVER};
 use crate::{Instance, Main, Program};
 
 /// The stack size of the instances' thread.

@@ -1,9 +1,9 @@
 //! The handle of one instance: how it finds the cluster, and the assertions that it can state.
 
+use evenkeel_test_protocol::Kind;
 use serde_json::{Map, Value, json};
 
 use crate::guest;
-use crate::protocol::Kind;
 
 /// One instance of a program under test.
 #[derive(Clone, Debug)]

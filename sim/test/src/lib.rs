@@ -17,7 +17,6 @@
 mod guest;
 mod instance;
 mod interpose;
-mod protocol;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -245,7 +244,7 @@ impl Sim {
     /// Like [`Sim::run`], but returns the result. A test function can run only one `Sim`.
     pub fn try_run(self) -> Result<Passed, Box<Failure>> {
         thread_local!(static HAS_RUN: Cell<bool> = const { Cell::new(false) });
-        if std::env::var_os(protocol::GUEST).is_some() {
+        if std::env::var_os(evenkeel_test_protocol::GUEST).is_some() {
             guest::serve(self.programs);
         } else if HAS_RUN.replace(true) {
             return Err(failure("incomplete", "A test function can run only one `Sim`: split this one.".to_owned()));

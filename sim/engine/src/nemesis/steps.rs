@@ -1,0 +1,667 @@
+//! Executes a scenario's steps. Each step waits for its trigger in its own task and then acts on the cluster.
+//!
+//! The steps that require a simulated cluster are in `faults`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+use evenkeel_check::observation::Observation;
+use evenkeel_disk_model::{Crash, Keep};
+use evenkeel_scenario::expr::{ExprNode, STEP_EVENT};
+use evenkeel_scenario::step::{Step, Trigger};
+use evenkeel_scenario::verb::{Action, Boot, Drill, RestartKind};
+use evenkeel_scenario::{Event, Nanos, Selector, Spread, WhenTrigger, Word};
+use evenkeel_sim_base::record::trace::Value;
+use futures_util::future::BoxFuture;
+use serde_json::json;
+use tokio::sync::oneshot;
+
+use super::overlaps::Overlaps;
+use super::probes::RunProbes;
+use crate::cluster::connection::Connection;
+use crate::cluster::{ActiveCluster, Cluster, Host};
+use crate::env::net::RuleId;
+use crate::env::rng::Draws;
+use crate::observe::failpoints::{self, Arrived};
+use crate::observe::run_log::{GOES_ON, RunLog};
+use crate::program::Programs;
+use crate::workload::client::{Bound, Shared};
+
+/// The interval at which conditions are polled.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The timeout of a request that a step sends.
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Clock drift above this fraction counts as an active fault, during which the cluster is not expected to recover.
+pub(crate) const DRIFT_TOLERATED: f64 = 0.2;
+/// How long a step that needs a leader waits for one.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long such a step then lets the new leader settle.
+const LEADER_SETTLES: Duration = Duration::from_millis(500);
+
+/// The property of a restart that says how the member goes down.
+pub const KIND: &str = "kind";
+
+/// The label under which selectors in `when` conditions draw.
+const WHEN: &str = "when";
+/// The label under which selectors in `after` triggers draw.
+const AFTER: &str = "after";
+
+/// Executes the `drill` step with this ID. The drills are a crate above this one.
+pub type Drills = for<'a> fn(&'a Nemesis, &'a Drill, &'a str) -> BoxFuture<'a, ()>;
+
+/// The nemesis: executes steps and tracks the active faults.
+pub struct Nemesis {
+    /// The members.
+    pub cluster: Arc<ActiveCluster>,
+    /// The record of the run.
+    pub run_log: RunLog,
+    /// The source of the run's random choices.
+    pub draws: Draws,
+    /// One connection per machine, for steps that send requests.
+    pub connections: Vec<Connection>,
+    /// The names defined by `bind`.
+    pub bound: Bound,
+    /// The probes for evaluating conditions.
+    pub view: RunProbes,
+    /// The effect of a power loss on unsynced data, as the scenario configures it.
+    pub power: Mutex<Power>,
+    /// Real runs have no drills.
+    pub drills: Option<Drills>,
+    /// The state that the clients share.
+    pub workload: Arc<Shared>,
+    /// The applied index and the revision at the time of the first copy of a disk.
+    #[cfg(madsim)]
+    pub(super) first_copy: Mutex<Option<(evenkeel_check::Index, evenkeel_check::Revision)>>,
+    /// Whether the members run different programs, which counts as a fault.
+    #[cfg(madsim)]
+    pub(super) is_split: std::sync::atomic::AtomicBool,
+    troubles: Mutex<ActiveFaults>,
+    pub(super) overlaps: Overlaps,
+    /// The member that triggered each step, by step ID.
+    subjects: Mutex<BTreeMap<String, u64>>,
+    /// The indexes of the events of each active step, and whether `quiesce` ends the step early, by step ID.
+    acting: Mutex<BTreeMap<String, (Vec<usize>, bool)>>,
+    /// The members that were added but must not start until all faults have ended.
+    pub(super) announced: Mutex<BTreeSet<u64>>,
+    /// Held during a membership change or a rolling upgrade.
+    pub(super) operator: tokio::sync::Mutex<()>,
+    /// The removed members, each with the time since which it could have learned of its removal.
+    pub(super) leaving: Mutex<BTreeMap<u64, Duration>>,
+    /// The machine that is being added, until the outcome is known.
+    pub(super) joining: Mutex<Option<u64>>,
+    /// The programs under test, if the run has any.
+    pub(super) programs: OnceLock<Arc<Programs>>,
+    /// The time from which the times of steps count, if it is not the start of the run.
+    pub(super) origin: OnceLock<Duration>,
+}
+
+/// What a power loss does.
+#[derive(Clone, Copy, Debug)]
+pub struct Power {
+    /// Unsynced bytes may be lost.
+    pub lose_unsynced: bool,
+    /// The last write may be torn.
+    pub torn: bool,
+}
+
+/// The active faults.
+#[derive(Default)]
+struct ActiveFaults {
+    rules: Vec<RuleId>,
+    count: u64,
+    /// The number of active steps that have filled a disk.
+    #[cfg(madsim)]
+    full_disks: u64,
+    quiesced: bool,
+}
+
+impl Nemesis {
+    /// Creates a nemesis without active faults.
+    pub fn new(
+        cluster: Arc<ActiveCluster>,
+        workload: Arc<Shared>,
+        view: RunProbes,
+        power: Power,
+        drills: Option<Drills>,
+    ) -> Nemesis {
+        Nemesis {
+            drills,
+            cluster,
+            run_log: workload.run_log.clone(),
+            overlaps: Overlaps::new(workload.run_log.clone()),
+            draws: workload.draws.clone(),
+            connections: workload.processes.connections().to_vec(),
+            bound: Arc::clone(&workload.bound),
+            view,
+            power: Mutex::new(power),
+            workload,
+            #[cfg(madsim)]
+            first_copy: Mutex::default(),
+            #[cfg(madsim)]
+            is_split: false.into(),
+            troubles: Mutex::default(),
+            subjects: Mutex::default(),
+            acting: Mutex::default(),
+            announced: Mutex::default(),
+            operator: tokio::sync::Mutex::default(),
+            leaving: Mutex::default(),
+            joining: Mutex::default(),
+            programs: OnceLock::new(),
+            origin: OnceLock::new(),
+        }
+    }
+
+    /// Records the start of a fault.
+    pub(super) fn fault_started(&self) {
+        let mut troubles = self.troubles.lock().expect("one thread");
+        troubles.count += 1;
+        if troubles.count == 1 {
+            self.run_log.observe(Observation::Disturbed);
+        }
+    }
+
+    /// Records the end of a fault.
+    pub(super) fn fault_ended(&self) {
+        let mut troubles = self.troubles.lock().expect("one thread");
+        troubles.count = troubles.count.saturating_sub(1);
+        let all_run = self.cluster.members().all(|machine| machine.is_meant_to_run());
+        if troubles.count == 0 && all_run {
+            self.run_log.observe(Observation::Calm);
+        }
+    }
+
+    /// Returns whether a fault other than the caller's own is active.
+    #[cfg(madsim)]
+    pub(super) fn has_other_faults(&self) -> bool {
+        let troubles = self.troubles.lock().expect("one thread");
+        !troubles.quiesced && 1 < troubles.count
+    }
+
+    /// Changes the number of steps that have filled a disk, and reports whether there is any.
+    #[cfg(madsim)]
+    pub(super) fn count_full_disks(&self, change: i64) {
+        use evenkeel_check::rejections::Condition;
+        let full = &mut self.troubles.lock().expect("one thread").full_disks;
+        let before = std::mem::replace(full, full.saturating_add_signed(change));
+        if (before == 0) != (*full == 0) {
+            let member = evenkeel_check::MemberId::ANY;
+            self.run_log.observe(Observation::Condition { member, condition: Condition::DiskFull, holds: 0 < *full });
+        }
+    }
+
+    /// Registers network rules for `quiesce` to remove.
+    pub(super) fn remember(&self, rules: &[RuleId]) {
+        self.troubles.lock().expect("one thread").rules.extend(rules);
+    }
+
+    /// Returns whether `quiesce` has ended all faults permanently.
+    pub fn is_quiesced(&self) -> bool {
+        self.troubles.lock().expect("one thread").quiesced
+    }
+
+    /// Returns the members that `selector` matches now, and logs the choice. `others` matches those not in `against`.
+    pub fn members(&self, selector: &Selector, label: &str, against: &[u64]) -> Vec<u64> {
+        let members = self.meant(selector, label, against);
+        self.chosen(label, selector, &members);
+        members
+    }
+
+    fn meant(&self, selector: &Selector, label: &str, against: &[u64]) -> Vec<u64> {
+        let all: Vec<u64> = self.cluster.numbers().collect();
+        let leader = self.cluster.leader();
+        let followers = || all.iter().copied().filter(|n| Some(*n) != leader).collect::<Vec<u64>>();
+        let draw = |mut from: Vec<u64>, count: usize| {
+            let label = self.draws.label(&format!("step/{label}/members"));
+            let mut chosen = Vec::new();
+            while chosen.len() < count && !from.is_empty() {
+                chosen.push(from.remove(self.draws.below(label, from.len() as u64) as usize));
+            }
+            chosen.sort_unstable();
+            chosen
+        };
+        match selector {
+            Selector::Node(number) => vec![*number],
+            Selector::Leader => leader.into_iter().collect(),
+            Selector::Follower => followers().into_iter().take(1).collect(),
+            Selector::Followers => followers(),
+            Selector::Others => all.into_iter().filter(|n| !against.contains(n)).collect(),
+            Selector::All => all,
+            Selector::Any => draw(all, 1),
+            Selector::SelfNode => self.subjects.lock().expect("one thread").get(label).copied().into_iter().collect(),
+            Selector::Random(count) => draw(all, *count as usize),
+            Selector::RandomFollower => draw(followers(), 1),
+            Selector::Minority => {
+                let count = self.cluster.names().voters().len().saturating_sub(1) / 2;
+                draw(all, count)
+            }
+            Selector::Bound(bound) => {
+                self.bound.lock().expect("one thread").get(&bound.name).cloned().unwrap_or_default()
+            }
+            Selector::Several(parts) => {
+                let all: BTreeSet<u64> = parts.iter().flat_map(|part| self.meant(part, label, against)).collect();
+                all.into_iter().collect()
+            }
+        }
+    }
+
+    /// Records whether a step has found a target. A step without a target does nothing, and does not count as an event.
+    pub(super) fn hits(&self, label: &str, somebody: bool) {
+        let acting = self.acting.lock().expect("one thread");
+        for place in acting.get(label).into_iter().flat_map(|(places, _)| places) {
+            self.run_log.misses(*place, !somebody);
+        }
+    }
+
+    /// Logs the members that a step has selected.
+    fn chosen(&self, label: &str, selector: &Selector, members: &[u64]) {
+        if [WHEN, AFTER].contains(&label) {
+            return;
+        }
+        self.hits(label, !members.is_empty());
+        let (selector, members) = (selector.to_string(), members.iter().map(|n| format!("n{n}")).collect::<Vec<_>>());
+        let fields = [
+            ("step", Value::Text(label)),
+            ("selector", Value::Text(&selector)),
+            ("members", Value::Text(&members.join(" "))),
+        ];
+        self.run_log.log("chosen", &fields);
+    }
+
+    /// Ends all faults: heals links and disks, stops clock drift, and restarts or resumes members that are down or
+    /// paused.
+    pub fn quiesce(&self) {
+        let rules = {
+            let mut troubles = self.troubles.lock().expect("one thread");
+            troubles.quiesced = true;
+            std::mem::take(&mut troubles.rules)
+        };
+        self.heal_all(rules);
+        self.programs.get().into_iter().for_each(|programs| programs.heal());
+        self.run_log.healed();
+        let acting = self.acting.lock().expect("one thread").clone();
+        for (places, _) in acting.into_values().filter(|(_, is_fault)| *is_fault) {
+            places.into_iter().for_each(|place| self.run_log.ended(place));
+        }
+        self.announced.lock().expect("one thread").clear();
+        for machine in self.cluster.machines() {
+            self.cluster.resume(machine.number);
+            if let Some(since) = self.leaving.lock().expect("one thread").get_mut(&machine.number) {
+                *since = self.run_log.now();
+            } else if self.is_joining(machine.number) {
+                // The addition may be in a Raft log, in which case the machine is needed for a quorum. Leave the
+                // decision to the step that is adding it.
+            } else if !self.cluster.names().present().contains(&machine.number) {
+                self.cluster.kill(machine.number, Crash::Kill);
+            } else {
+                self.restart_if_stuck(machine.number);
+            }
+        }
+        self.run_log.observe(Observation::Calm);
+    }
+
+    /// Ends all faults like [`Nemesis::quiesce`], but allows new steps afterwards.
+    pub fn heal(&self) {
+        self.quiesce();
+        *self.troubles.lock().expect("one thread") = ActiveFaults::default();
+    }
+
+    /// Restarts a member that is down or that cannot finish its startup, as an operator would.
+    fn restart_if_stuck(&self, number: u64) {
+        let machine = self.cluster.machine(number);
+        let is_blocked = self.cluster.abandon_rejoin(number);
+        // A process cannot join with an outdated --initial-cluster.
+        let was_outdated = (!machine.is_up() || !machine.has_data())
+            && self.cluster.rejoin(number, *self.joining.lock().expect("one thread"));
+        if !machine.is_up() || is_blocked || was_outdated {
+            self.cluster.kill(number, Crash::Kill);
+            self.cluster.start(number);
+        }
+    }
+
+    /// Shuts a member down gracefully and waits for it to exit. If all faults end first, kills the member, because
+    /// draining its requests can take a full request timeout and the member is now expected to be available.
+    pub(super) async fn stop(&self, number: u64) {
+        let quiesced = async {
+            while !self.is_quiesced() {
+                self.run_log.time().sleep(POLL_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = self.cluster.stop(number) => {}
+            () = quiesced => self.cluster.kill(number, Crash::Kill),
+        }
+    }
+
+    /// Restarts the members that have exited on their own, as a process supervisor would. This applies only after
+    /// `quiesce`. Before that, the scenario decides which members run.
+    pub fn revive(&self) {
+        if self.is_quiesced() {
+            self.start_again();
+        }
+    }
+
+    /// Like `revive`, but at any time. It is used by an operator who waits for all members to be healthy.
+    pub(super) fn start_again(&self) {
+        let joining = self.cluster.machines().iter().filter(|machine| self.is_joining(machine.number));
+        for machine in self.cluster.members().chain(joining) {
+            if machine.is_meant_to_run() && !machine.is_up() {
+                self.cluster.kill(machine.number, Crash::Kill);
+                self.cluster.rejoin(machine.number, *self.joining.lock().expect("one thread"));
+                self.cluster.start(machine.number);
+            }
+        }
+    }
+
+    fn is_joining(&self, number: u64) -> bool {
+        *self.joining.lock().expect("one thread") == Some(number)
+    }
+
+    pub(super) fn crash(&self, kind: RestartKind) -> Crash {
+        let power = *self.power.lock().expect("one thread");
+        match kind {
+            RestartKind::PowerLoss if power.lose_unsynced && power.torn => Crash::PowerLoss(Keep::Drawn),
+            RestartKind::PowerLoss if power.lose_unsynced => Crash::PowerLoss(Keep::Nothing),
+            RestartKind::PowerLoss => Crash::PowerLoss(Keep::Everything),
+            RestartKind::Kill | RestartKind::Clean => Crash::Kill,
+        }
+    }
+
+    /// Sets the release that a member restarts with during a rolling upgrade or downgrade.
+    fn boot(&self, boot: Boot, number: u64, id: &str) {
+        let Some((from, to)) = self.cluster.machine(number).rolling() else { return };
+        let (old, new) = (from.min(to), from.max(to));
+        let release = match boot {
+            Boot::Same => return,
+            Boot::Old => old,
+            Boot::New => new,
+            Boot::Either if self.draws.chance(self.draws.label(&format!("step/{id}/n{number}/boot")), 0.5) => old,
+            Boot::Either => new,
+        };
+        // An operator would not start a release that cannot open the existing data.
+        let release = if boot == Boot::Either && !self.may_run(number, release) { new } else { release };
+        self.cluster.set_release(number, release);
+    }
+
+    pub(super) async fn restart(self: &Arc<Self>, restart: &evenkeel_scenario::verb::Restart, id: &str) {
+        let mut after = Duration::ZERO;
+        let mut tasks = Vec::new();
+        for number in self.members(&restart.node, id, &[]) {
+            if self.announced.lock().expect("one thread").contains(&number) {
+                continue;
+            }
+            let draw = |what: &str, spread: &Spread<Nanos>| {
+                self.draws.with(|d| spread.draw(d, &format!("step/{id}/n{number}/{what}"))).to_std()
+            };
+            let down = draw("down", &restart.down);
+            let (stage, kind, begin, boot) = (Arc::clone(self), restart.kind, after, restart.boot);
+            let id = id.to_owned();
+            after += draw("stagger", &restart.stagger);
+            tasks.push(tokio::spawn(async move {
+                stage.run_log.time().sleep(begin).await;
+                if stage.is_quiesced() {
+                    return;
+                }
+                stage.fault_started();
+                let place = stage.run_log.note(Event {
+                    name: "restart".to_owned(),
+                    at: stage.run_log.nanos(),
+                    until: Some(stage.run_log.nanos()),
+                    node: Some(number),
+                    step: None,
+                    fields: [(KIND.to_owned(), evenkeel_scenario::Value::Text(kind.name().to_owned()))].into(),
+                });
+                // Steps that wait for this event continue immediately. For expressions, it lasts until the member
+                // restarts.
+                stage.run_log.mark(place, GOES_ON, evenkeel_scenario::Value::Bool(true));
+                let fields = [
+                    ("step", Value::Text(&id)),
+                    ("node", Value::U64(number)),
+                    ("kind", Value::Text(kind.name())),
+                    ("begin_ns", Value::U64(begin.as_nanos() as u64)),
+                    ("down_ns", Value::U64(down.as_nanos() as u64)),
+                ];
+                stage.run_log.log("down", &fields);
+                match kind {
+                    RestartKind::Clean => stage.stop(number).await,
+                    kind => stage.cluster.kill(number, stage.crash(kind)),
+                }
+                if !stage.is_quiesced() {
+                    stage.run_log.time().sleep(down).await;
+                }
+                if !stage.cluster.machine(number).is_meant_to_run() {
+                    stage.boot(boot, number, &id);
+                    stage.cluster.start(number);
+                }
+                stage.run_log.mark(place, GOES_ON, evenkeel_scenario::Value::Duration(stage.run_log.nanos()));
+                stage.fault_ended();
+            }));
+        }
+        for task in tasks {
+            let _ = task.await;
+        }
+    }
+
+    async fn act(self: &Arc<Self>, action: &Action, id: &str) {
+        match action {
+            Action::Restart(restart) => self.restart(restart, id).await,
+            Action::Pause(pause) => {
+                let members = self.members(&pause.node, id, &[]);
+                self.fault_started();
+                for &number in &members {
+                    self.overlaps.begin(id, action, number);
+                    self.cluster.pause(number);
+                }
+                self.run_log.time().sleep(pause.hold.to_std()).await;
+                for number in members {
+                    if self.overlaps.end(id, action, number).is_empty() {
+                        self.cluster.resume(number);
+                    }
+                }
+                self.fault_ended();
+            }
+            Action::Quiesce(_) => self.quiesce(),
+            Action::Bind(bind) => {
+                let mut any = false;
+                for (name, selector) in &bind.names {
+                    let members = self.members(selector, id, &[]);
+                    any |= !members.is_empty();
+                    if members.is_empty() {
+                        continue;
+                    }
+                    for number in &members {
+                        self.run_log.aside("bound", || json!({"node": number, "name": name}));
+                    }
+                    self.bound.lock().expect("one thread").insert(name.clone(), members);
+                }
+                self.hits(id, any);
+            }
+            Action::Stop(stop) => {
+                for number in self.members(&stop.node, id, &[]) {
+                    if self.is_quiesced() {
+                        return;
+                    }
+                    self.fault_started();
+                    self.stop(number).await;
+                    // `quiesce` did not restart this member, because it was still running then.
+                    if self.is_quiesced() {
+                        self.cluster.start(number);
+                    }
+                }
+            }
+            Action::Compact(compact) => {
+                self.compact(compact.keep, compact.physical).await;
+            }
+            Action::Mark(mark) => {
+                if let Some(hold) = mark.hold {
+                    self.run_log.time().sleep(hold.to_std()).await;
+                }
+            }
+            Action::Transfer(step) => self.transfer(step, id).await,
+            Action::Member(step) => self.member(step, id).await,
+            Action::Roll(step) => self.roll(step, id).await,
+            Action::Downgrade(step) => self.downgrade(step, id).await,
+            Action::Disarm(step) => self.disarm(step, id).await,
+            Action::Defrag(step) => self.defrag(step, id).await,
+            Action::Attrition(step) => self.attrition(step, id).await,
+            step if step.instance().is_some() => Box::pin(self.act_on_program(step, id)).await,
+            fault => self.fault(fault, id).await,
+        }
+    }
+
+    /// Sends one compaction request to the leader, if there is one, to keep the last `keep` revisions. Returns whether
+    /// the history is now compacted that far.
+    pub(super) async fn compact(&self, keep: u64, physical: bool) -> bool {
+        use evenkeel_check::history::{Outcome, Rejection, Request};
+        let newest = self.cluster.members().map(|m| m.observer.with(|seen| seen.revision)).max().unwrap_or(0);
+        let revision = newest - keep as i64;
+        if revision <= 1 {
+            return true;
+        }
+        let Some(leader) = self.cluster.leader() else { return false };
+        let request = Request::Compact { revision: evenkeel_check::Revision(revision) };
+        let op = self.run_log.call(0, evenkeel_check::ClientId(0), evenkeel_check::MemberId(leader), &request);
+        let names = self.cluster.names().clone();
+        let outcome = (self.connections[leader as usize - 1].clone().with_rare_options(physical))
+            .call(&request, REQUEST_TIMEOUT, &move |header| names.responder(header))
+            .await;
+        let is_done = matches!(outcome, Outcome::Ok(..) | Outcome::DefinitelyNot(Rejection::Compacted));
+        self.run_log.returned(op, outcome);
+        is_done
+    }
+
+    /// Waits for a step's trigger, and then executes the step with all its repetitions.
+    pub fn play(self: Arc<Self>, step: Step) -> impl Future<Output = ()> + Send {
+        let stage = Arc::clone(&self);
+        let members = Box::new(move |selector: &Selector| stage.members(selector, WHEN, &[]));
+        let arrival = self.run_log.points().arm(&step.trigger, members);
+        self.run(step, arrival)
+    }
+
+    async fn run(self: Arc<Self>, step: Step, arrival: Option<oneshot::Receiver<Arrived>>) {
+        match arrival {
+            None => self.wait_for(&step.trigger, &step.id).await,
+            Some(arrival) => self.wait_for_arrival(arrival, &step).await,
+        }
+        let times = step.repeat.as_ref().map_or(1, |repeat| repeat.times);
+        for round in 0..times {
+            if self.is_quiesced() {
+                return;
+            }
+            self.wait_for_leader(&step.action).await;
+            if self.is_quiesced() {
+                return;
+            }
+            let began = self.run_log.now();
+            let verb = step.action.verb();
+            let mut event = Event {
+                name: verb.to_owned(),
+                at: self.run_log.nanos(),
+                until: None,
+                node: None,
+                step: Some(step.id.clone()),
+                fields: BTreeMap::new(),
+            };
+            let own_events = matches!(step.action, Action::Restart(_));
+            let first = (!own_events).then(|| self.run_log.note(event.clone()));
+            event.name = STEP_EVENT.to_owned();
+            let second = self.run_log.note(event);
+            let arguments = step.action.arguments();
+            let fields =
+                [("step", Value::Text(&step.id)), ("verb", Value::Text(verb)), ("arguments", Value::Text(&arguments))];
+            self.run_log.log("acts", &fields);
+            self.run_log.coverage().begins(verb);
+            let places = || first.into_iter().chain([second]);
+            if step.action.lasts_until_quiesce() {
+                let for_good = evenkeel_scenario::Value::Bool(matches!(step.action, Action::Quiesce(_)));
+                places().for_each(|place| self.run_log.mark(place, GOES_ON, for_good.clone()));
+            }
+            let is_fault = step.action.hold().is_some() && !matches!(step.action, Action::Mark(_));
+            self.acting.lock().expect("one thread").insert(step.id.clone(), (places().collect(), is_fault));
+            self.act(&step.action, &step.id).await;
+            self.acting.lock().expect("one thread").remove(&step.id);
+            self.run_log.coverage().ends(verb);
+            places().filter(|_| !(is_fault && self.is_quiesced())).for_each(|place| self.run_log.ended(place));
+            if let Some(repeat) = &step.repeat
+                && round + 1 < times
+            {
+                let next = began + repeat.every.to_std();
+                self.run_log.time().alarm(next).await;
+            }
+        }
+    }
+
+    /// Waits, with a timeout, for a leader if the step selects the leader or followers.
+    async fn wait_for_leader(&self, action: &Action) {
+        let needs = |selector: &Selector| {
+            use Selector::{Follower, Followers, Leader, RandomFollower};
+            matches!(selector, Leader | Follower | Followers | RandomFollower)
+        };
+        if self.cluster.leader().is_some() || !action.selectors().into_iter().any(needs) {
+            return;
+        }
+        let give_up = self.run_log.now() + LEADER_TIMEOUT;
+        while self.cluster.leader().is_none() && self.run_log.now() < give_up && !self.is_quiesced() {
+            self.run_log.time().sleep(POLL_INTERVAL).await;
+        }
+        // Do not act right after the election, because the scenario means an established leader.
+        self.run_log.time().sleep(LEADER_SETTLES).await;
+    }
+
+    fn subject(&self, id: &str, node: Option<u64>) {
+        if let Some(node) = node {
+            self.subjects.lock().expect("one thread").insert(id.to_owned(), node);
+        }
+    }
+
+    /// Waits for a member to reach the step's failpoint. Unless the trigger has a delay, the member stays paused until
+    /// the step has begun.
+    async fn wait_for_arrival(&self, arrival: oneshot::Receiver<Arrived>, step: &Step) {
+        let Ok(arrived) = arrival.await else { return std::future::pending().await };
+        self.subject(&step.id, Some(arrived.node));
+        let Trigger::When { delay, .. } = &step.trigger else { return };
+        let time = self.run_log.time().clone();
+        if delay.0 > 0 {
+            drop(arrived);
+            return time.sleep(delay.to_std()).await;
+        }
+        tokio::spawn(async move {
+            time.sleep(failpoints::HOLD).await;
+            drop(arrived);
+        });
+    }
+
+    async fn wait_for(&self, trigger: &Trigger, id: &str) {
+        let time = self.run_log.time();
+        match trigger {
+            Trigger::At(at) => time.alarm(self.origin() + at.to_std()).await,
+            Trigger::After(filter, delay) => {
+                loop {
+                    let found = self.run_log.lock().happenings.meant_by(&filter.name).find_map(|event| {
+                        let meant = event.until.is_some()
+                            && filter.matches(event, |selector| self.members(selector, AFTER, &[]));
+                        meant.then_some(event.node)
+                    });
+                    if let Some(node) = found {
+                        self.subject(id, node);
+                        break;
+                    }
+                    time.sleep(POLL_INTERVAL).await;
+                }
+                time.sleep(delay.to_std()).await;
+            }
+            Trigger::When { condition: wanted, nth, delay } => {
+                let mut watch = WhenTrigger::new(wanted, *nth);
+                while !matches!(watch.observe(&self.view), Ok(true)) {
+                    time.sleep(POLL_INTERVAL).await;
+                }
+                if let ExprNode::Event(filter) = &wanted.node {
+                    self.subject(id, self.view.last_at(filter));
+                }
+                time.sleep(delay.to_std()).await;
+            }
+        }
+    }
+}

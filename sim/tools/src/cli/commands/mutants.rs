@@ -1,0 +1,334 @@
+//! `sim mutants`: mutation testing. It measures how well the simulator detects injected bugs
+//! ([`evenkeel_sim_base::catalog::mutants`]).
+//!
+//! Each mutant is enabled in generated runs that were not designed for it. It gets several trials with separate seeds,
+//! and a trial lasts until the mutant is detected or the time limit is reached. The trials run once with all checkers
+//! (white box), and once with only the checkers that use what clients observe (black box). Only the black-box results
+//! are comparable with those of other test tools.
+//!
+//! If no run reaches a mutant's code, the gap is in the generated runs and not in the checkers.
+
+mod gate;
+
+use std::io::Write;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use evenkeel_scenario::Scenario;
+use evenkeel_scenario::cluster::MutantList;
+use evenkeel_sim_base::catalog::mutants::{CATALOG, MutantInfo, Origin};
+use evenkeel_sim_base::error::Error;
+use evenkeel_sim_base::os::output::note;
+use evenkeel_sim_base::record::World;
+use serde_json::{Value, json};
+
+use crate::cli::args::{Format, Parallel};
+use crate::cli::output::table::{Table, duration};
+use crate::generate::{self, Profile};
+use crate::runner::plan;
+use crate::search::corpus_files;
+use crate::search::mutant_repro::{Shrunk, shrunk};
+use crate::search::mutant_trial::{CheckerMode, Effort, Score, Source, TRIAL_SEEDS, run_trials};
+
+/// Arguments of `sim mutants`.
+#[derive(Args, Clone, Debug)]
+pub struct MutantsArgs {
+    /// Test only this mutant; can be repeated
+    #[arg(long, alias = "mutant", value_name = "NAME", value_delimiter = ',', value_parser = planted)]
+    only: Vec<&'static MutantInfo>,
+    /// CPU time limit for each trial, in seconds
+    #[arg(long, value_name = "N", default_value_t = 60, value_parser = crate::cli::args::seconds)]
+    seconds: u64,
+    /// Number of trials for each mutant; each trial uses different seeds
+    #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..))]
+    trials: u64,
+    /// First seed of the first trial
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    seed: u64,
+    /// Generator profile, which determines the kind of scenarios
+    #[arg(long, value_name = "NAME", default_value = "default", value_parser = Profile::find)]
+    profile: &'static Profile,
+    /// Run this scenario instead of generated ones
+    #[arg(long, value_name = "PATH", conflicts_with = "profile")]
+    scenario: Option<String>,
+    /// Make each trial a coverage-guided search, with the mutant enabled in every run
+    #[arg(long, conflicts_with_all = ["scenario", "gate"])]
+    guided: bool,
+    /// Start each trial from the corpus of `fuzz --guided` (corpus/ in its --out directory); can be repeated
+    #[arg(long, value_name = "DIR", requires = "guided")]
+    corpus: Vec<PathBuf>,
+    /// Also test the mutants that are specific to Evenkeel's design
+    #[arg(long)]
+    all: bool,
+    /// Time limit for shrinking the first run that detects a known bug, and the first in which clients can observe it;
+    /// 0 disables shrinking
+    #[arg(long, value_name = "N", default_value_t = 60, value_parser = crate::cli::args::seconds)]
+    shrink_seconds: u64,
+    /// Run the short check: each known bug and the canary must be detected, and harmless changes must not be
+    #[arg(long, conflicts_with_all = ["only", "seconds", "trials", "seed", "scenario", "all", "shrink_seconds", "format"])]
+    gate: bool,
+    /// List all mutants with their descriptions, and exit
+    #[arg(long, exclusive = true)]
+    list: bool,
+    /// Output format
+    #[arg(long, value_enum, default_value_t)]
+    format: Format,
+    #[command(flatten)]
+    parallel: Parallel,
+}
+
+fn planted(name: &str) -> Result<&'static MutantInfo, String> {
+    evenkeel_sim_base::catalog::mutants::find(name).ok_or_else(|| {
+        let near = evenkeel_scenario::nearest(name, CATALOG.iter().map(|plant| plant.name));
+        near.map_or("no mutant has this name; see --list".to_owned(), |near| format!("did you mean \"{near}\"?"))
+    })
+}
+
+/// Runs the mutation tests and prints the results. Returns true if every tested known bug was detected, and no harmless
+/// change was.
+pub fn mutants(args: &MutantsArgs, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
+    if args.list {
+        let mut table = Table::new(&["name", "origin", "description"]);
+        for plant in CATALOG {
+            let from = match plant.origin {
+                Origin::Known { source, .. } => source,
+                Origin::Own => "Evenkeel's design",
+                Origin::Benign => "(harmless)",
+                Origin::Canary => "(canary)",
+            };
+            table.row([plant.name, from, plant.about].map(str::to_owned));
+        }
+        out.write_all(table.render().as_bytes())?;
+        return Ok(true);
+    }
+    let fixed = args.scenario.as_deref().map(|path| plan::load(path, world)).transpose()?;
+    let fixed = fixed.transpose().map_err(|problems| Error::Usage(plan::render_problems(&problems)))?;
+    if let Some(cells) = fixed.as_ref().map(Scenario::cells).filter(|cells| 1 < cells.len()) {
+        let first = plan::cell_key(&cells[0]);
+        note(format_args!("the scenario's matrix has {} cells; running only the first: {first}", cells.len()));
+    }
+    let seeds = |seed: u64| match &fixed {
+        Some(scenario) => scenario.clone(),
+        None => generate::generate(args.profile, seed, &MutantList::default()),
+    };
+    let corpus = corpus_files::load(&args.corpus)?;
+    let source = if args.guided { Source::Guided(args.profile, &corpus) } else { Source::Seeds(&seeds) };
+    if args.gate {
+        return gate::gate(args.parallel.jobs(), source, world, out);
+    }
+    let effort = Effort {
+        trials: args.trials,
+        budget: Duration::from_secs(args.seconds),
+        runs: TRIAL_SEEDS,
+        first: args.seed,
+        parallel: args.parallel.jobs(),
+    };
+    let chosen = |plant: &&MutantInfo| match (args.only.is_empty(), plant.origin) {
+        (false, _) => args.only.contains(plant),
+        (true, Origin::Own) => args.all,
+        (true, _) => true,
+    };
+    let mut rows = Vec::new();
+    for plant in CATALOG.iter().filter(chosen) {
+        let white = run_trials(plant, CheckerMode::White, effort, source, world)?;
+        let black = run_trials(plant, CheckerMode::Black, effort, source, world)?;
+        let time = Duration::from_secs(args.shrink_seconds);
+        let is_shrunk = matches!(plant.origin, Origin::Known { .. }) && !time.is_zero();
+        let small = |score: &Score, judged| {
+            let first = score.first().filter(|_| is_shrunk)?;
+            shrunk((plant, judged), first, time, effort.parallel, source, world)
+        };
+        let (shrunk, shrunk_black) = (small(&white, CheckerMode::White), small(&black, CheckerMode::Black));
+        let row = Row { plant, white, black, shrunk, shrunk_black };
+        match args.format {
+            Format::Json => {
+                let mut line = row.json();
+                line["profile"] = args.scenario.as_deref().unwrap_or(args.profile.name).into();
+                line["guided"] = args.guided.into();
+                writeln!(out, "{line}")?;
+            }
+            Format::Text => note(format_args!("{}", row.summary())),
+        }
+        rows.push(row);
+    }
+    if args.format == Format::Text {
+        let runs = args.scenario.as_deref().unwrap_or(args.profile.name);
+        writeln!(out, "runs of {runs}{}", if args.guided { ", guided" } else { "" })?;
+        out.write_all(render(&rows).as_bytes())?;
+    }
+    Ok(rows.iter().all(Row::holds))
+}
+
+/// One line of the table.
+struct Row {
+    plant: &'static MutantInfo,
+    white: Score,
+    black: Score,
+    /// The shrinking result for the first run that detected the mutant.
+    shrunk: Option<Shrunk>,
+    /// The shrinking result for the first run in which clients could observe it.
+    shrunk_black: Option<Shrunk>,
+}
+
+impl Row {
+    fn holds(&self) -> bool {
+        if !self.white.own.is_empty() || !self.black.own.is_empty() {
+            return false;
+        }
+        match self.plant.origin {
+            Origin::Known { .. } => 0 < self.white.found(),
+            Origin::Canary => 0 < self.white.runs && self.white.hits == self.white.runs,
+            Origin::Benign => {
+                0 < self.white.runs && self.white.hits + self.black.hits == 0 && self.white.errors.is_empty()
+            }
+            Origin::Own => true,
+        }
+    }
+
+    fn summary(&self) -> String {
+        let Row { plant, white, black, shrunk: shrunk_white, shrunk_black } = self;
+        let told = |score: &Score| match (score.found(), score.mostly_by()) {
+            (0, _) => "not found".to_owned(),
+            (found, by) => format!("{found}/{} by {}", score.trials.len(), by.unwrap_or_default()),
+        };
+        let reached =
+            format!("reached in {} and changed behavior in {} of {} runs", white.reached, white.diverged, white.runs);
+        let shrunk = |shrunk: &Option<Shrunk>| match shrunk {
+            Some(Shrunk { from, to, took }) => format!(", shrunk from {from} events to {to} in {}", duration(*took)),
+            None => String::new(),
+        };
+        let (small, small_black) = (shrunk(shrunk_white), shrunk(shrunk_black));
+        format!("{}: {reached}; {}{small}; black box {}{small_black}", plant.name, told(white), told(black))
+    }
+
+    fn json(&self) -> Value {
+        let (kind, source, relative) = match self.plant.origin {
+            Origin::Known { source, relative } => ("known", source, relative),
+            Origin::Own => ("own", "", ""),
+            Origin::Benign => ("benign", "", ""),
+            Origin::Canary => ("canary", "", ""),
+        };
+        json!({
+            "type": "mutant",
+            "name": self.plant.name,
+            "about": self.plant.about,
+            "kind": kind,
+            "source": source,
+            "relative": relative,
+            "holds": self.holds(),
+            "shrunk": self.shrunk.as_ref().map(Shrunk::json),
+            "shrunk_black_box": self.shrunk_black.as_ref().map(Shrunk::json),
+            "white_box": score_json(&self.white),
+            "black_box": score_json(&self.black),
+        })
+    }
+}
+
+fn score_json(score: &Score) -> Value {
+    let (low, high) = score.share().interval();
+    let trials = score.trials.iter().map(|(spent, find)| {
+        json!({
+            "core_seconds": spent.as_secs_f64(),
+            "found": find.is_some(),
+            "seed": find.as_ref().map(|find| find.seed),
+            "by": find.as_ref().map(|find| find.by.as_str()),
+            "message": find.as_ref().map(|find| find.message.as_str()),
+        })
+    });
+    json!({
+        "runs": score.runs,
+        "reached": score.reached,
+        "diverged": score.diverged,
+        "hits": score.hits,
+        "p": score.share().share(),
+        "p_low": low,
+        "p_high": high,
+        "by": score.by,
+        "median_core_seconds": score.median().map(|median| median.as_secs_f64()),
+        "trials": trials.collect::<Vec<_>>(),
+        "errors": score.errors,
+        "fail_without_the_bug": score.own,
+    })
+}
+
+fn render(rows: &[Row]) -> String {
+    let mut table = Table::new(&[
+        "mutant",
+        "kind",
+        ">reached",
+        ">differs",
+        ">found",
+        "by",
+        ">p per run",
+        "95 %",
+        ">CPU time",
+        ">shrunk to",
+        ">in",
+        ">black box",
+        "by",
+        ">p per run",
+        "95 %",
+        ">CPU time",
+        ">shrunk to",
+        ">in",
+    ]);
+    for Row { plant, white, black, shrunk, shrunk_black } in rows {
+        let planted = match plant.origin {
+            Origin::Known { relative: "", .. } => "known bug",
+            Origin::Known { .. } => "adapted bug",
+            Origin::Own => "Evenkeel-specific",
+            Origin::Benign => "harmless",
+            Origin::Canary => "canary",
+        };
+        let found = |score: &Score| format!("{}/{}", score.found(), score.trials.len());
+        let share = |part: u64| percent(part as f64 / white.runs.max(1) as f64);
+        let median = |score: &Score| score.median().map_or("-".to_owned(), duration);
+        let by = |score: &Score| score.mostly_by().unwrap_or("-").to_owned();
+        let judged = |score: &Score, shrunk: &Option<Shrunk>| {
+            let (low, high) = score.share().interval();
+            [
+                found(score),
+                by(score),
+                percent(score.share().share()),
+                format!("{}..{}", percent(low), percent(high)),
+                median(score),
+                shrunk.map_or("-".to_owned(), |shrunk| shrunk.to.to_string()),
+                shrunk.map_or("-".to_owned(), |shrunk| duration(shrunk.took)),
+            ]
+        };
+        let what = [plant.name.to_owned(), planted.to_owned(), share(white.reached), share(white.diverged)];
+        table.row(what.into_iter().chain(judged(white, shrunk)).chain(judged(black, shrunk_black)));
+    }
+    let mut text = table.render();
+    let known: Vec<&Row> = rows.iter().filter(|row| matches!(row.plant.origin, Origin::Known { .. })).collect();
+    let found = |score: fn(&Row) -> &Score| known.iter().filter(|row| score(row).median().is_some()).count();
+    let (white, black) = (found(|row| &row.white), found(|row| &row.black));
+    let all = known.len();
+    text.push_str(&format!(
+        "{white} of {all} known bugs found in at least half of the trials, {black} in black-box mode\n"
+    ));
+    let middle = |what: &str, mut shrunk: Vec<&Shrunk>| {
+        let middle = shrunk.len() / 2;
+        shrunk.sort_unstable_by_key(|shrunk| shrunk.to);
+        let events = shrunk.get(middle).map(|shrunk| shrunk.to)?;
+        shrunk.sort_unstable_by_key(|shrunk| shrunk.took);
+        let took = duration(shrunk[middle].took);
+        Some(format!("{} repros{what}, median size {events} events, median shrink time {took}\n", shrunk.len()))
+    };
+    let all = known.iter().filter_map(|row| row.shrunk.as_ref()).collect();
+    let black = known.iter().filter_map(|row| row.shrunk_black.as_ref()).collect();
+    text.extend(middle("", all).into_iter().chain(middle(" in black-box mode", black)));
+    text.push_str("p per run: detections divided by runs; biased upward by a fraction of about 1/detections\n");
+    text.push_str("95 %: confidence interval of p, exact if every trial ran until a detection\n");
+    for row in rows {
+        for error in [&row.white, &row.black].into_iter().flat_map(|score| score.own.iter().chain(&score.errors)) {
+            text.push_str(&format!("not finished: {}: {error}\n", row.plant.name));
+        }
+    }
+    text
+}
+
+fn percent(share: f64) -> String {
+    format!("{:.1} %", 100.0 * share)
+}

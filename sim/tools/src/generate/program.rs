@@ -1,0 +1,164 @@
+//! Generates the faults for a program under test, without any knowledge of what the program is for.
+//!
+//! [`random`] chooses a few faults for a seed, so that a failure is easy to understand. [`aimed`] tries each fault at each
+//! kind of call that a [`clean`] run has shown.
+
+use evenkeel_sim_base::record::program::CallGroup;
+
+use super::choice::{Choices, ms};
+use super::draft::{Draft, Table};
+
+/// The time that a scenario continues after its last fault, so that a new leader can be elected.
+const TAIL_MS: f64 = 500.0;
+/// The longest period in which a run of the usual number of faults takes place.
+const USUAL_WINDOW_MS: f64 = 6_000.0;
+/// The maximum number of faults in one run.
+const FAULTS_MAX: u64 = 40;
+
+/// When faults can meet the program.
+#[derive(Clone, Copy, Debug)]
+pub struct Window {
+    /// The time of the program's first call.
+    pub start_ms: f64,
+    /// How long after that faults may begin.
+    pub length_ms: f64,
+    /// The number of members.
+    pub nodes: u64,
+}
+
+impl Default for Window {
+    fn default() -> Window {
+        Window { start_ms: 0.0, length_ms: USUAL_WINDOW_MS, nodes: 3 }
+    }
+}
+
+fn draft(name: String, about: &str, seed: u64, window: Window, end_ms: f64, steps: Vec<Table>) -> Draft {
+    let (run, cluster) = (Table::new().with("for", ms(end_ms + TAIL_MS)), Table::new().with("nodes", window.nodes));
+    Draft { name, about: about.to_owned(), seed, run, cluster, steps, ..Draft::default() }
+}
+
+fn step(at_ms: f64, verb: &str) -> Table {
+    Table::new().text("at", format!("{}ms", at_ms.round())).text("do", verb)
+}
+
+/// Returns a scenario without faults.
+pub fn clean(window: Window) -> Draft {
+    draft(
+        "no-faults".to_owned(),
+        "The program runs without faults.",
+        0,
+        window,
+        window.start_ms + window.length_ms,
+        Vec::new(),
+    )
+}
+
+/// Returns the scenario with the random faults of a seed.
+pub fn random(seed: u64, window: Window) -> Draft {
+    let choices = &mut Choices::new(seed, "program");
+    let rounds = (window.length_ms / USUAL_WINDOW_MS).ceil().max(1.0) as u64;
+    let (mut steps, mut end_ms) = (Vec::new(), window.start_ms + window.length_ms);
+    for _ in 0..(choices.range("faults", 2, 4) * rounds).min(FAULTS_MAX) {
+        let (at, lasts) = (window.start_ms + window.length_ms * choices.unit("at"), choices.log("for", 500.0, 6_000.0));
+        let (new, ends) =
+            if choices.chance("aimed", 0.55) { on_calls(choices, at, lasts) } else { on_processes(choices, at, lasts) };
+        steps.extend(new);
+        end_ms = end_ms.max(ends);
+    }
+    if 3 <= window.nodes && choices.chance("isolation", 0.2) {
+        steps.push(step(window.start_ms + window.length_ms * choices.unit("at"), "cut").text("link", "any -/- others"));
+    }
+    let mut draft =
+        draft(format!("random-{seed}"), "The program runs under random faults.", seed, window, end_ms, steps);
+    if choices.chance("short tokens", 0.5) {
+        draft.cluster.set("auth_token_ttl", "\"3s\"");
+    }
+    draft
+}
+
+/// Returns a fault that is aimed at a call, a lease or a watch, and the time at which it should have ended.
+fn on_calls(choices: &mut Choices, at: f64, lasts: f64) -> (Vec<Table>, f64) {
+    let skip = choices.weighted("skip", &[(0, 3.0), (1, 2.0), (2, 1.0)]);
+    // Many calls are made only at startup.
+    let armed = if choices.chance("at startup", 0.4) { 0.0 } else { at };
+    let (step, lasts) = match choices.weighted("call fault", &[(0, 2.0), (1, 4.0), (2, 2.0), (3, 3.0)]) {
+        0 => {
+            let call = choices.weighted("lost", &[("write", 4.0), ("any", 1.0)]);
+            (step(armed, "lose_response").text("call", call).with("skip", skip), 0.0)
+        }
+        1 => {
+            let call = choices.pick("delayed", &["write", "write", "get", "watch", "any"]);
+            let step =
+                step(if call == "write" { at } else { armed }, "delay_request").text("call", call).with("skip", skip);
+            (step.with("by", ms(lasts)).with("end_lease", choices.chance("with lease", 0.6)), lasts)
+        }
+        2 => (step(at, "end_lease"), 0.0),
+        _ if choices.chance("compacted", 0.5) => {
+            (step(at, "end_watch").with("silence", ms(lasts)).with("compact", true), lasts)
+        }
+        _ => (step(at, "end_watch"), 0.0),
+    };
+    (vec![step], at + lasts)
+}
+
+/// Returns a fault of an instance, a member or the network, and the time at which it ends.
+fn on_processes(choices: &mut Choices, at: f64, lasts: f64) -> (Vec<Table>, f64) {
+    let node = choices.pick("node", &["leader", "any"]);
+    let way = choices.pick("way", &["both", "both", "requests", "responses"]);
+    let (long, kind) = (lasts + 3_000.0, choices.pick("kind", &["kill", "clean"]));
+    let (first, lasts) = match choices.range("process fault", 0, 10) {
+        0 => (step(at, "cut_instance").text("way", way).with("for", ms(lasts)), lasts),
+        1 => (step(at, "pause_instance").with("for", ms(lasts)), lasts),
+        2 => (step(at, "restart_instance").with("down", ms(lasts / 4.0)), lasts / 4.0),
+        3 => (step(at, "restart").text("node", node).text("kind", kind).with("down", ms(lasts)), lasts),
+        4 => (step(at, "restart").text("node", "all").with("down", ms(long)), long),
+        5 | 6 => (step(at, "cut").text("link", format!("{node} -/- others")).with("for", ms(long)), long),
+        7 => (step(at, "cut_clients").text("node", node).text("way", way).with("for", ms(lasts)), lasts),
+        8 => (step(at, "reset_clients").text("node", "all"), 0.0),
+        9 => (step(at, "pause").text("node", node).with("for", ms(lasts)), lasts),
+        _ => (step(at, "transfer").text("to", "follower"), 0.0),
+    };
+    let compaction = choices.chance("compaction", 0.3).then(|| step(at + 0.9 * lasts, "compact").with("keep", 0));
+    ([first].into_iter().chain(compaction).collect(), at + lasts)
+}
+
+/// Returns one scenario for each kind of call and each fault that can be aimed at it.
+pub fn aimed(groups: &[CallGroup], window: Window) -> Vec<Draft> {
+    const DELAY_MS: f64 = 2_000.0;
+    let mut drafts = Vec::new();
+    for CallGroup { program, kind, prefix, is_write, count } in groups {
+        let (has_leases, later) =
+            (groups.iter().any(|it| it.program == *program && it.kind == "lease_grant"), (count - 1).min(2));
+        let aimed = |at: f64, verb: &str| {
+            let step = step(at, verb).text("instance", program);
+            if prefix.is_empty() { step } else { step.text("key", prefix) }
+        };
+        let lose = |skip: u64| aimed(0.0, "lose_response").text("call", kind).with("skip", skip);
+        let delay =
+            |skip: u64| aimed(0.0, "delay_request").text("call", kind).with("skip", skip).with("by", ms(DELAY_MS));
+        let soon = window.start_ms + (window.length_ms / 4.0).min(1_000.0);
+        let mut faults = Vec::new();
+        match kind.as_str() {
+            "watch" => {
+                let compacted = aimed(soon, "end_watch").with("silence", ms(DELAY_MS)).with("compact", true);
+                faults.extend([("delay", delay(0)), ("end", aimed(soon, "end_watch")), ("compact", compacted)]);
+            }
+            "lease_grant" => {
+                faults.extend([("lose the response to", lose(0)), ("revoke the lease of", aimed(soon, "end_lease"))])
+            }
+            _ if *is_write => {
+                let fenced =
+                    has_leases.then(|| ("delay, and revoke the leases during,", delay(later).with("end_lease", true)));
+                faults.extend([("lose the response to", lose(later)), fenced.unwrap_or(("delay", delay(later)))]);
+            }
+            // The second request of a kind is often the second page of a list.
+            _ => faults.extend([("lose the response to", lose(0)), ("delay", delay(later.min(1)))]),
+        }
+        for (what, fault) in faults {
+            let on = if prefix.is_empty() { String::new() } else { format!(" on {prefix}") };
+            let (name, about) = (format!("aimed-{}", drafts.len() + 1), format!("{what} a {kind}{on} of {program}"));
+            drafts.push(draft(name, &about, 0, window, window.start_ms + window.length_ms, vec![fault]));
+        }
+    }
+    drafts
+}

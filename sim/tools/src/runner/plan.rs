@@ -1,0 +1,275 @@
+//! Expands the files, matrix cells and seeds of a command into a list of runs.
+
+use std::ops::Range;
+
+use evenkeel_scenario::{Cell, Decisions, MutantList, MutantSelection, Problem, Scenario, Selector, nearest};
+use evenkeel_sim_base::error::Error;
+use evenkeel_sim_base::os::program::SIM;
+use evenkeel_sim_base::record::World;
+
+use super::input::{self, OUTAGES_DIR, SCENARIOS_DIR, read_text};
+use super::repro_file::Repro;
+
+/// The maximum number of matrix cells that an error message lists.
+const CELLS_TOLD: usize = 30;
+
+/// A filter for matrix cells: the parameter values that a cell must have.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CellChoice(pub Vec<(String, String)>);
+
+/// One run of a plan.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Job {
+    /// Index of the file.
+    pub file: usize,
+    /// Index of the cell in the file's matrix.
+    pub cell: usize,
+    /// The seed.
+    pub seed: u64,
+}
+
+/// A scenario file and its cells.
+pub struct PlannedFile {
+    /// The path, as it was given or found.
+    pub path: String,
+    /// The parsed scenario.
+    pub scenario: Scenario,
+    /// Every cell of its matrix.
+    pub cells: Vec<Cell>,
+    /// The indexes of the selected cells.
+    pub chosen: Vec<usize>,
+    /// The seeds to run.
+    pub seeds: Range<u64>,
+    /// For a repro file, the recorded seed and overridden random choices.
+    pub recorded: Option<Decisions>,
+}
+
+impl PlannedFile {
+    /// Returns the source of random choices for `seed`. A repro file's overrides apply only to its recorded seed.
+    pub fn decisions(&self, seed: u64) -> Decisions {
+        let recorded = self.recorded.as_ref().filter(|recorded| recorded.seed() == seed);
+        recorded.cloned().unwrap_or_else(|| Decisions::new(seed))
+    }
+}
+
+/// All runs of a command.
+pub struct Plan {
+    /// The files, in order.
+    pub files: Vec<PlannedFile>,
+    /// The mutants that the command line enables in every file.
+    pub mutants: Vec<String>,
+}
+
+impl Plan {
+    /// Reads and checks the files at `paths`. Each file runs with `seeds`, or with its own seeds if that is `None`.
+    pub fn new(paths: &[String], seeds: Option<Range<u64>>, world: &World) -> Result<Plan, Error> {
+        Plan::of_cells(paths, seeds, &CellChoice::default(), world)
+    }
+
+    /// Works like [`Plan::new`], and keeps only the matrix cells that match `cell`.
+    pub fn of_cells(
+        paths: &[String],
+        seeds: Option<Range<u64>>,
+        cell: &CellChoice,
+        world: &World,
+    ) -> Result<Plan, Error> {
+        let mut files = Vec::new();
+        let mut problems = Vec::new();
+        for path in find(paths)? {
+            let (checked, recorded) = load_recorded(&path, world)?;
+            match checked {
+                Ok(scenario) => {
+                    let cells = scenario.cells();
+                    let chosen: Vec<usize> = (0..cells.len()).filter(|at| fits(&cells[*at], cell)).collect();
+                    let own = recorded.as_ref().map(|it| it.seed()..it.seed() + 1);
+                    let seeds = seeds.clone().or(own).unwrap_or_else(|| scenario.seed_range());
+                    files.push(PlannedFile { path, scenario, cells, chosen, seeds, recorded });
+                }
+                Err(found) => problems.extend(found),
+            }
+        }
+        if !problems.is_empty() {
+            return Err(Error::Usage(render_problems(&problems)));
+        }
+        if files.iter().all(|file| file.chosen.is_empty()) {
+            let scenarios: Vec<&Scenario> = files.iter().map(|file| &file.scenario).collect();
+            return Err(Error::Usage(no_such_cell(cell, &scenarios)));
+        }
+        files.retain(|file| !file.chosen.is_empty());
+        Ok(Plan { files, mutants: Vec::new() })
+    }
+
+    /// Enables the mutants with these names in every member of every file.
+    pub fn enable(&mut self, names: &[String], world: &World) -> Result<(), Error> {
+        let mutants = mutants(names, world)?;
+        for file in &mut self.files {
+            file.scenario.cluster.mutants.0.extend_from_slice(&mutants.0);
+        }
+        self.mutants.extend_from_slice(names);
+        Ok(())
+    }
+
+    /// Returns the runs, ordered by file, then by seed, then by cell.
+    pub fn jobs(&self) -> Vec<Job> {
+        let of_file = |(index, file): (usize, &PlannedFile)| {
+            let chosen = file.chosen.clone();
+            let runs = move |seed| chosen.clone().into_iter().map(move |cell| Job { file: index, cell, seed });
+            file.seeds.clone().flat_map(runs).collect::<Vec<_>>()
+        };
+        self.files.iter().enumerate().flat_map(of_file).collect()
+    }
+}
+
+/// Selects the mutants with these names for every member, and rejects unknown names.
+pub fn mutants(names: &[String], world: &World) -> Result<MutantList, Error> {
+    let known = (world.mutants)();
+    let select = |name: &String| {
+        if known.contains(&name.as_str()) {
+            return Ok(MutantSelection::new(name.clone(), Selector::All));
+        }
+        let near = nearest(name, known.iter().copied());
+        let hint = near.map_or(String::new(), |near| format!(", did you mean \"{near}\"?"));
+        Err(Error::Usage(format!("unknown mutant \"{name}\"{hint}; list the mutants with: {SIM} mutants --list")))
+    };
+    names.iter().map(select).collect::<Result<_, _>>().map(MutantList)
+}
+
+/// Expands files and directories into scenario files. The default is `scenarios/` and `scenarios/outages/`.
+pub fn find(paths: &[String]) -> Result<Vec<String>, Error> {
+    let mut default = vec![SCENARIOS_DIR.to_owned()];
+    default.extend(input::is_dir(OUTAGES_DIR).then(|| OUTAGES_DIR.to_owned()));
+    let mut files = Vec::new();
+    for path in if paths.is_empty() { &default } else { paths } {
+        if !input::is_dir(path) {
+            files.push(path.clone());
+            continue;
+        }
+        let found = input::toml_files(path).map_err(|error| Error::Usage(format!("cannot read {path}: {error}")))?;
+        if found.is_empty() {
+            return Err(Error::Usage(format!("there is no scenario (*.toml) in {path}")));
+        }
+        files.extend(found.iter().map(|path| path.display().to_string()));
+    }
+    files.dedup();
+    Ok(files)
+}
+
+/// A valid scenario, or its validation errors.
+type Checked = Result<Scenario, Vec<Problem>>;
+
+/// Reads a scenario file or a repro file. If the scenario is invalid, the inner result holds its problems.
+pub fn load(path: &str, world: &World) -> Result<Checked, Error> {
+    Ok(load_recorded(path, world)?.0)
+}
+
+/// Works like [`load`], and also returns the random choices of a repro file.
+fn load_recorded(path: &str, world: &World) -> Result<(Checked, Option<Decisions>), Error> {
+    let (text, recorded) = read(path)?;
+    let checked = if recorded.is_some() { check(&text, path, world) } else { lint(&text, path, world) };
+    Ok((checked, recorded))
+}
+
+/// Works like [`check`], and also rejects steps that never fire. Only a saved run may have such steps.
+pub fn lint(text: &str, path: &str, world: &World) -> Checked {
+    let scenario = check(text, path, world)?;
+    let late = scenario.check_unreachable_steps();
+    if late.is_empty() { Ok(scenario) } else { Err(late) }
+}
+
+/// Reads a file, or the scenario with this name. If neither exists, the error suggests a similar name.
+pub fn text_of(path: &str) -> Result<String, Error> {
+    read_text(path).map_err(|error| {
+        let near = input::nearest(path).filter(|_| error.kind() == std::io::ErrorKind::NotFound);
+        let hint = near.map_or(String::new(), |near| format!("; did you mean {}?", near.display()));
+        Error::Usage(format!("cannot read {path}: {error}{hint}"))
+    })
+}
+
+/// Returns the text of the scenario in a file and, for a repro file, its random choices.
+pub fn read(path: &str) -> Result<(String, Option<Decisions>), Error> {
+    let text = text_of(path)?;
+    if !Repro::is_repro(&text) {
+        return Ok((text, None));
+    }
+    let repro = Repro::parse(&text).and_then(|repro| Ok((repro.decisions()?, repro.run.scenario)));
+    let (decisions, scenario) =
+        repro.map_err(|error| Error::Usage(format!("{path} is not a valid repro file: {error}")))?;
+    Ok((scenario, Some(decisions)))
+}
+
+/// Parses and validates the text of a scenario.
+pub fn check(text: &str, path: &str, world: &World) -> Checked {
+    let scenario = Scenario::parse(text, path)?;
+    let mut problems = scenario.check_mutants(&(world.mutants)(), &(world.switches)());
+    let limits = (world.limits)();
+    let limits: Vec<(&str, u64)> = limits.iter().map(|limit| (limit.name, limit.least)).collect();
+    problems.extend(scenario.check_limits(&limits));
+    let points: Vec<&str> = world.points.iter().map(|(name, _)| *name).collect();
+    problems.extend(scenario.check_failpoints(&points));
+    if problems.is_empty() { Ok(scenario) } else { Err(problems) }
+}
+
+/// Works like [`check`], and turns the problems into a usage error.
+pub fn checked(text: &str, path: &str, world: &World) -> Result<Scenario, Error> {
+    check(text, path, world).map_err(|problems| Error::Usage(render_problems(&problems)))
+}
+
+/// Formats a list of problems, followed by their count.
+pub fn render_problems(problems: &[Problem]) -> String {
+    let each: Vec<String> = problems.iter().map(Problem::to_string).collect();
+    let (count, noun) = (problems.len(), if problems.len() == 1 { "problem" } else { "problems" });
+    format!("{}\n\n{count} {noun}", each.join("\n\n"))
+}
+
+/// Formats a cell in the syntax of `--cell`, such as `a=1,b=two`.
+pub fn cell_key(cell: &Cell) -> String {
+    let pairs: Vec<String> = cell.0.iter().map(|(name, value)| format!("{name}={}", value.plain())).collect();
+    pairs.join(",")
+}
+
+/// Returns the cell that `choice` selects. It is an error if no cell or more than one matches.
+pub fn one_cell(scenario: &Scenario, choice: Option<&CellChoice>, path: &str) -> Result<Cell, Error> {
+    let none = CellChoice::default();
+    let choice = choice.unwrap_or(&none);
+    let mut cells = scenario.cells();
+    cells.retain(|cell| fits(cell, choice));
+    match &cells[..] {
+        [cell] => Ok(cell.clone()),
+        [] => Err(Error::Usage(no_such_cell(choice, &[scenario]))),
+        several => Err(Error::Usage(format!("{path}: {}", several_cells(several)))),
+    }
+}
+
+/// Returns the error message that asks the user to select one of `cells`.
+pub fn several_cells(cells: &[Cell]) -> String {
+    let named = cells.iter().take(CELLS_TOLD).map(|cell| format!("\n  --cell {}", cell_key(cell)));
+    let more = match cells.len().saturating_sub(CELLS_TOLD) {
+        0 => String::new(),
+        more => format!("\n  and {more} more"),
+    };
+    format!(
+        "this command needs a single run, but {} matrix cells match; select one with:{}{more}",
+        cells.len(),
+        named.collect::<String>()
+    )
+}
+
+fn fits(cell: &Cell, choice: &CellChoice) -> bool {
+    let same = |(name, value): &(String, String)| cell.get(name).is_some_and(|known| known.plain() == *value);
+    choice.0.iter().all(same)
+}
+
+fn no_such_cell(cell: &CellChoice, scenarios: &[&Scenario]) -> String {
+    let wanted: Vec<String> = cell.0.iter().map(|(name, value)| format!("{name}={value}")).collect();
+    let mut known: Vec<String> = Vec::new();
+    for param in scenarios.iter().flat_map(|scenario| &scenario.params) {
+        let values: Vec<String> = param.values.iter().map(|value| value.plain()).collect();
+        let line = format!("{} ({})", param.name, values.join(", "));
+        if !known.contains(&line) {
+            known.push(line);
+        }
+    }
+    let known =
+        if known.is_empty() { "there is no matrix".to_owned() } else { format!("the matrix has {}", known.join("; ")) };
+    format!("no cell has {}: {known}", wanted.join(","))
+}

@@ -1,0 +1,439 @@
+//! Shrinking: minimizes a failing run while it still fails with the same signature and the same mutants.
+//!
+//! The shrinker first makes the run explicit (`explicit`), so that a case is a list of operations and steps from which
+//! items can be removed. It then drops everything that happens long before the failure. Each round tries, in this
+//! order: an earlier end, fewer members, fewer operations and steps (delta debugging), default settings, lower
+//! thresholds, less load, shorter gaps, simpler steps and operations, and rounder times. Finally, it simplifies the
+//! `schedule`. Candidates run in parallel, each in its own process, and the first one that still fails becomes the
+//! current case.
+//!
+//! If mutants are enabled, a case must also pass without them. A case that fails either way shows a different problem,
+//! such as an expectation about clients that shrinking has removed.
+//!
+//! If one of the scenario's own expectations failed, the steps that it refers to are preserved (`needed`), unless it
+//! also fails without any faults.
+//!
+//! Removing an item shifts the random choices made during the run, so a candidate can pass by chance. When a round
+//! makes no more progress, each candidate is therefore tried with several seeds, and the seed that fails is kept.
+
+#![allow(clippy::disallowed_methods, reason = "uses real time in the parent process, outside every run")]
+
+mod explicit;
+mod items;
+mod needed;
+mod passes;
+mod schedule;
+
+use std::cell::Cell as Flag;
+use std::io;
+use std::time::{Duration, Instant};
+
+use evenkeel_scenario::cluster::MutantList;
+use evenkeel_scenario::{Decisions, Resolved, Scenario};
+use evenkeel_sim_base::os::interrupt;
+use evenkeel_sim_base::record::events::Event;
+use evenkeel_sim_base::record::signature::Signature;
+use evenkeel_sim_base::record::{RunReport, Verdict, World};
+
+use self::needed::Needed;
+use super::explain::timeline;
+use crate::generate;
+use crate::runner::attempt::Attempt;
+use crate::runner::pool::{Extras, run_attempts};
+use crate::runner::repro_file::{Build, Chain, Failure, Played, Repro, Shrunk, Size, Today, VERSION};
+
+/// The number of seeds tried for each of the first shortened cases.
+const START_TRIES: u64 = 12;
+/// The number of seeds per candidate. The shrinker moves to the next value when a round makes no progress.
+const TRIES: [u64; 3] = [1, 3, 8];
+/// The maximum number of rounds for each value of `TRIES`. A limit is needed because rounding can lengthen times again.
+const ROUNDS_MAX: usize = 6;
+/// The timeout of a candidate is this multiple of the original run's wall-clock time, plus `TIMEOUT_SLACK`.
+const TIMEOUT_FACTOR: u32 = 4;
+const TIMEOUT_SLACK: Duration = Duration::from_secs(5);
+/// The checks that fail when clients get no responses. Without its workload, such a run would fail for another reason.
+const ABOUT_LOAD: [&str; 2] = ["heals", "availability"];
+
+/// The first sentence of the timeline if the failure needs no fault.
+const FAILS_IN_CALM: &str = "This expectation also fails without any faults.";
+
+/// The resources that shrinking may use, and its progress callback.
+pub struct Limits<'l> {
+    /// The number of candidates to run in parallel.
+    pub parallel: usize,
+    /// The time budget. When it is used up, the smallest case so far is returned.
+    pub time: Duration,
+    /// Receives a progress line after each improvement.
+    pub tell: &'l mut dyn FnMut(&str),
+}
+
+/// The result of shrinking.
+pub struct Outcome {
+    /// The minimized run, with its timeline.
+    pub repro: Repro,
+    /// The number of runs that were tried.
+    pub runs: u64,
+    /// The elapsed wall-clock time.
+    pub took: Duration,
+    /// The total CPU time of those runs.
+    pub cores: Duration,
+}
+
+/// The reason why a run could not be shrunk.
+#[derive(Debug)]
+pub enum ShrinkError {
+    /// The run does not fail.
+    Passes,
+    /// The run fails with the same signature when its mutants are disabled.
+    WithoutMutants(Signature),
+    /// The run could not be executed.
+    Broken(String),
+    /// The trace could not be written or read.
+    Trace(io::Error),
+}
+
+/// A test case: a resolved scenario and its random choices.
+#[derive(Clone, Debug)]
+struct Case {
+    resolved: Resolved,
+    decisions: Decisions,
+}
+
+impl Case {
+    fn attempt(&self, file: &str, seed: u64) -> Attempt {
+        let mut decisions = Decisions::new(seed);
+        for (label, occurrence, value) in self.decisions.overrides() {
+            decisions.set_override(label, occurrence, value);
+        }
+        let resolved = Resolved { seed, ..self.resolved.clone() };
+        Attempt { text: resolved.to_toml(), file: file.to_owned(), decisions }
+    }
+
+    /// Returns the case with its mutants disabled, or `None` if it has none.
+    fn unplanted(&self) -> Option<Case> {
+        let mut case = self.clone();
+        let planted = std::mem::take(&mut case.resolved.cluster.mutants);
+        (planted != MutantList::default()).then_some(case)
+    }
+}
+
+struct Shrinker<'s> {
+    world: &'s World,
+    file: String,
+    signature: Signature,
+    /// Whether the workload may be replaced by a list of operations. This is safe if a case cannot fail merely for lack
+    /// of load, or if the run without mutants would reveal that.
+    explicit: bool,
+    parallel: usize,
+    deadline: Instant,
+    began: Instant,
+    timeout: Duration,
+    tries: u64,
+    /// The steps and faults that every case must keep.
+    needed: Needed,
+    /// Whether the expectation also fails without any faults.
+    fails_in_calm: bool,
+    /// Whether lowering the snapshot and checkpoint thresholds made the case smaller.
+    lowered: bool,
+    runs: u64,
+    cores_ns: u64,
+    best: Case,
+    /// The simulated time at which the best case fails.
+    at_ns: u64,
+    tell: &'s mut dyn FnMut(&str),
+}
+
+/// Shrinks the run of `scenario` in the matrix cell `cell` with the given random choices.
+pub fn shrink(
+    scenario: &Scenario,
+    cell: &evenkeel_scenario::Cell,
+    decisions: &Decisions,
+    world: &World,
+    limits: Limits<'_>,
+) -> Result<Outcome, ShrinkError> {
+    let resolved = generate::resolve(scenario, cell, &mut decisions.clone());
+    shrink_resolved(resolved, decisions, scenario.file(), world, limits)
+}
+
+/// Shrinks the run of an already resolved scenario. `file` is the name of the scenario's file.
+pub fn shrink_resolved(
+    resolved: Resolved,
+    decisions: &Decisions,
+    file: &str,
+    world: &World,
+    limits: Limits<'_>,
+) -> Result<Outcome, ShrinkError> {
+    let began = Instant::now();
+    let build = Build::current();
+    let case = Case { resolved, decisions: decisions.clone() };
+    let file = file.to_owned();
+    let (report, events) = case.attempt(&file, decisions.seed()).run_with_events(world).map_err(ShrinkError::Trace)?;
+    let first_took = began.elapsed();
+    let (signature, at_ns) = match (&report.verdict, Signature::of(&report.verdict)) {
+        (Verdict::Error { message }, _) => return Err(ShrinkError::Broken(message.clone())),
+        (verdict, Some(signature)) => (signature, failed_at(verdict)),
+        (_, None) => return Err(ShrinkError::Passes),
+    };
+    let from = size(&case.resolved, &events, at_ns);
+    let planted = case.unplanted();
+    if let Some(unplanted) = &planted {
+        let report = unplanted.attempt(&file, decisions.seed()).run(&Extras::default(), world);
+        if Signature::of(&report.verdict).as_ref() == Some(&signature) {
+            return Err(ShrinkError::WithoutMutants(signature));
+        }
+    }
+    let own_expectation = case.resolved.expects.iter().any(|expect| expect.id == signature.as_str());
+    let mut shrinker = Shrinker {
+        world,
+        file,
+        explicit: planted.is_some() || !own_expectation && !ABOUT_LOAD.contains(&signature.as_str()),
+        signature,
+        parallel: limits.parallel,
+        deadline: began + limits.time,
+        began,
+        timeout: first_took * TIMEOUT_FACTOR + TIMEOUT_SLACK,
+        tries: 1,
+        needed: Needed::default(),
+        fails_in_calm: false,
+        lowered: false,
+        runs: 1,
+        cores_ns: report.cpu_ns,
+        best: case,
+        at_ns,
+        tell: limits.tell,
+    };
+    if events.iter().any(|event| event.kind == evenkeel_sim_base::record::INSTANCE) {
+        shrinker.shrink_program();
+        return shrinker.finish(from, &report, build);
+    }
+    shrinker.look_in_calm();
+    shrinker.only_its_expectation();
+    shrinker.make_explicit(&events);
+    shrinker.keep_what_it_needs();
+    shrinker.tries = START_TRIES;
+    shrinker.later_start();
+    for tries in TRIES {
+        shrinker.tries = tries;
+        (0..ROUNDS_MAX).take_while(|_| shrinker.round() && !shrinker.is_late()).for_each(drop);
+    }
+    shrinker.plain_schedule();
+    shrinker.finish(from, &report, build)
+}
+
+/// Whether shrinking must stop, because the deadline has passed or the user interrupted it.
+fn is_over(deadline: Instant) -> bool {
+    deadline <= Instant::now() || interrupt::is_asked()
+}
+
+fn failed_at(verdict: &Verdict) -> u64 {
+    match verdict {
+        Verdict::Violation { at_ns, .. } | Verdict::Panic { at_ns, .. } => *at_ns,
+        Verdict::Pass | Verdict::Error { .. } => 0,
+    }
+}
+
+/// Measures the size of a run up to its failure.
+pub fn size(resolved: &Resolved, events: &[Event], at_ns: u64) -> Size {
+    let before = events.iter().filter(|event| event.at_ns <= at_ns);
+    let (mut faults, mut operations) = (0, 0);
+    for event in before {
+        match event.kind.as_str() {
+            "down" => faults += 1,
+            "acts" if !["restart", "quiesce", "bind", "mark"].contains(&event.text("verb")) => faults += 1,
+            "call" if event.number("client") > 0 => operations += 1,
+            "watch" if event.number("resumes") == 0 => operations += 1,
+            _ => {}
+        }
+    }
+    Size { members: resolved.cluster.nodes, faults, operations, simulated_ms: at_ns / 1_000_000 }
+}
+
+impl Shrinker<'_> {
+    /// Shrinks a run with a program under test. Its calls cannot be listed, so only the faults and the settings shrink.
+    fn shrink_program(&mut self) {
+        // Retrying with other seeds pays only for removing steps, because a step often just shifts the program's timing.
+        for tries in TRIES {
+            self.tries = tries;
+            if tries == 1 || 1 < self.best.resolved.steps.len() {
+                self.fewer_items();
+            }
+        }
+        self.tries = 1;
+        self.plain_settings();
+        self.earlier_end();
+        self.plain_steps();
+        self.round_times();
+    }
+
+    /// Checks whether the failed expectation also fails without any faults, in which case no fault has to be preserved.
+    fn look_in_calm(&mut self) {
+        let resolved = &self.best.resolved;
+        let Some(claim) = resolved.expects.iter().find(|expect| expect.id == self.signature.as_str()) else { return };
+        let needed = Needed::by(claim, resolved);
+        if needed == Needed::default() || needed.names_a_fault(resolved) {
+            return;
+        }
+        let mut case = self.best.clone();
+        needed::calm(&mut case.resolved);
+        let report = case.attempt(&self.file, case.decisions.seed()).run(&Extras::default(), self.world);
+        self.runs += 1;
+        self.cores_ns += report.cpu_ns;
+        self.fails_in_calm = Signature::of(&report.verdict).as_ref() == Some(&self.signature);
+        if self.fails_in_calm {
+            (self.tell)(FAILS_IN_CALM);
+        }
+    }
+
+    /// Records the steps and faults that the failed expectation needs, so that later cases keep them.
+    fn keep_what_it_needs(&mut self) {
+        let resolved = &self.best.resolved;
+        let claim = resolved.expects.iter().find(|expect| expect.id == self.signature.as_str());
+        if let Some(claim) = claim.filter(|_| !self.fails_in_calm) {
+            self.needed = Needed::by(claim, resolved);
+        }
+    }
+
+    fn is_late(&self) -> bool {
+        is_over(self.deadline)
+    }
+
+    /// Runs candidates until one fails with the same signature and passes without its mutants. That candidate becomes
+    /// the best case. Returns whether one was found.
+    fn improve(&mut self, what: &str, candidates: Vec<Case>) -> bool {
+        self.improve_at(what, candidates).is_some()
+    }
+
+    /// Works like `improve`, and returns the index of the candidate.
+    fn improve_at(&mut self, what: &str, mut candidates: Vec<Case>) -> Option<usize> {
+        let first = self.best.decisions.seed();
+        let places = candidates.len();
+        // Try every candidate once before trying any with a second seed.
+        let tries = (0..self.tries).flat_map(|more| (0..places).map(move |place| (place, first + more)));
+        let mut tries: Vec<(usize, u64)> =
+            tries.filter(|(place, _)| self.needed.is_in(&candidates[*place].resolved)).collect();
+        tries.reverse();
+        while !tries.is_empty() && !self.is_late() {
+            let (place, seed, at_ns) = self.first_that_fails(&candidates, &mut tries)?;
+            if !self.passes_unplanted(&candidates[place], seed) {
+                tries.retain(|(other, _)| *other != place);
+                continue;
+            }
+            let mut best = candidates.swap_remove(place);
+            best.resolved.seed = seed;
+            let mut decisions = Decisions::new(seed);
+            for (label, occurrence, value) in best.decisions.overrides() {
+                decisions.set_override(label, occurrence, value);
+            }
+            best.decisions = decisions;
+            (self.best, self.at_ns) = (best, at_ns);
+            self.told(what);
+            return Some(place);
+        }
+        None
+    }
+
+    /// Pops and runs tries until one fails. Returns the index of its candidate, its seed and the time of the failure.
+    fn first_that_fails(&mut self, candidates: &[Case], tries: &mut Vec<(usize, u64)>) -> Option<(usize, u64, u64)> {
+        let found = Flag::new(false);
+        let (deadline, signature, latest) = (self.deadline, &self.signature, self.latest_failure());
+        let jobs = std::iter::from_fn(|| {
+            let (place, seed) = if found.get() || is_over(deadline) { None } else { tries.pop() }?;
+            Some(((place, seed), candidates[place].attempt(&self.file, seed)))
+        });
+        let (mut first, mut runs, mut cores_ns) = (None, 0, 0);
+        run_attempts(jobs, self.parallel, self.timeout, &Extras::default(), self.world, |(place, seed), report| {
+            runs += 1;
+            cores_ns += report.cpu_ns;
+            let is_it = Signature::of(&report.verdict).as_ref() == Some(signature);
+            // Of parallel runs, the earliest try wins, so that the result does not depend on which one ends first.
+            let is_earlier = first.is_none_or(|(best_place, best_seed, _)| (seed, place) < (best_seed, best_place));
+            if is_earlier && is_it && failed_at(&report.verdict) <= latest {
+                found.set(true);
+                first = Some((place, seed, failed_at(&report.verdict)));
+            }
+        });
+        self.runs += runs;
+        self.cores_ns += cores_ns;
+        first
+    }
+
+    /// The latest acceptable failure time. With a random workload, a case that fails much later is not smaller.
+    fn latest_failure(&self) -> u64 {
+        let is_random = self.best.resolved.clients.iter().any(|client| client.knobs.ops.0.is_empty());
+        if is_random { self.at_ns + self.at_ns / 4 } else { u64::MAX }
+    }
+
+    /// Whether the case passes with its mutants disabled. Always true for a case without mutants.
+    fn passes_unplanted(&mut self, case: &Case, seed: u64) -> bool {
+        let Some(unplanted) = case.unplanted() else { return true };
+        let report = unplanted.attempt(&self.file, seed).run(&Extras::default(), self.world);
+        self.runs += 1;
+        self.cores_ns += report.cpu_ns;
+        report.verdict.passed()
+    }
+
+    fn told(&mut self, what: &str) {
+        let resolved = &self.best.resolved;
+        let line = format!(
+            "{:5.1} s: {} steps, {} operations, {} members, {:.1} s simulated ({what}, {} runs)",
+            self.began.elapsed().as_secs_f64(),
+            resolved.steps.len(),
+            resolved.clients.iter().map(|client| client.knobs.ops.0.len()).sum::<usize>(),
+            resolved.cluster.nodes,
+            self.at_ns as f64 / 1e9,
+            self.runs,
+        );
+        (self.tell)(&line);
+    }
+
+    /// Runs one round of all passes, and returns whether any of them improved the case.
+    fn round(&mut self) -> bool {
+        let mut helped = self.earlier_end();
+        helped |= self.fewer_members();
+        helped |= self.fewer_items();
+        helped |= self.earlier_end();
+        helped |= self.plain_settings();
+        helped |= self.lower_thresholds();
+        helped |= self.less_load();
+        helped |= self.more_explicit();
+        helped |= self.shorter_gaps();
+        helped |= self.plain_steps();
+        helped |= self.plain_operations();
+        helped |= self.round_times();
+        helped
+    }
+
+    fn finish(self, from: Size, first: &RunReport, build: Build) -> Result<Outcome, ShrinkError> {
+        let seed = self.best.decisions.seed();
+        let attempt = self.best.attempt(&self.file, seed);
+        let (report, events) = attempt.run_with_events(self.world).map_err(ShrinkError::Trace)?;
+        let (at_ns, message) = match &report.verdict {
+            Verdict::Violation { at_ns, message, .. } | Verdict::Panic { at_ns, message, .. } => {
+                (*at_ns, message.clone())
+            }
+            Verdict::Pass => return Err(ShrinkError::Passes),
+            Verdict::Error { message } => return Err(ShrinkError::Broken(message.clone())),
+        };
+        let (_, sentences) = timeline(&attempt, &self.best.resolved, self.world).map_err(ShrinkError::Trace)?;
+        let overrides = attempt.decisions.overrides();
+        let calm = self.fails_in_calm.then(|| FAILS_IN_CALM.to_owned());
+        let repro = Repro {
+            repro: VERSION,
+            signature: self.signature,
+            today: Today::Fails,
+            story: calm.into_iter().chain(sentences).collect(),
+            failure: Failure { found_in: self.file, cell: first.cell.clone(), at_ns, message },
+            shrunk: Some(Shrunk { from, to: size(&self.best.resolved, &events, at_ns) }),
+            build,
+            chain: Chain::of(&report.chain),
+            run: Played {
+                seed,
+                overrides: overrides
+                    .map(|(label, at, value)| (format!("{label}#{at}"), format!("{value:#x}")))
+                    .collect(),
+                scenario: attempt.text,
+            },
+        };
+        Ok(Outcome { repro, runs: self.runs, took: self.began.elapsed(), cores: Duration::from_nanos(self.cores_ns) })
+    }
+}
