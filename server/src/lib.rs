@@ -16,6 +16,9 @@ pub mod disk;
 pub mod env;
 pub mod error;
 pub mod etcd_data;
+#[cfg(not(madsim))]
+#[doc(hidden)]
+pub mod flags;
 pub mod integrity;
 pub mod leader;
 pub mod member;

@@ -337,7 +337,7 @@ type Layers = &'static [&'static [&'static str]];
 const SERVER_LAYERS: Layers = &[
     &["main", "process"],
     &["lib"],
-    &["etcd_data"],
+    &["etcd_data", "flags"],
     &["restore", "offline"],
     &["boot"],
     &["ports", "proxy"],

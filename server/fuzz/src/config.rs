@@ -3,8 +3,9 @@
 //! Invariants: a file is either rejected with exit code 1 and a reason, or yields settings that pass the assertions of
 //! `serve`. The same text encoded as UTF-16 yields the same settings.
 
+use evenkeel::flags::{self, Command, ConfigError};
+
 use crate::Verdict;
-use crate::flags::{self, Command, ConfigError};
 
 fn parse(file: &[u8]) -> Result<Command, ConfigError> {
     flags::parse(&["--config-file=etcd.yaml".to_owned()], &[], |_| Ok(file))

@@ -16,9 +16,6 @@ pub mod parts;
 mod peer;
 mod txn;
 
-#[allow(dead_code, unused_imports, reason = "the server uses the rest")]
-#[path = "../../src/process/flags/mod.rs"]
-mod flags;
 #[path = "../../storage/tests/it/common/mod.rs"]
 mod storage;
 

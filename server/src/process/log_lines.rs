@@ -12,12 +12,11 @@ use std::panic::PanicHookInfo;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use evenkeel::flags::{LogFormat, LogLevel, LogOutput, LogSettings};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::Registry;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
-
-use super::flags::{LogFormat, LogLevel, LogOutput, LogSettings};
 
 use line::{Fields, Line, now, short};
 use output::{Output, SinkKind};

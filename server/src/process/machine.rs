@@ -3,11 +3,10 @@
 use std::net::IpAddr;
 
 use evenkeel::config::Config;
+use evenkeel::flags::discovery::InitialMembers;
 use evenkeel_proto::url::Url;
 use rustix::mm::{MlockAllFlags, mlockall};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-
-use super::flags::discovery::InitialMembers;
 
 /// Applies etcd's rule: a member that listens on `0.0.0.0` and has the default advertised URL advertises the address of
 /// the interface with the default route instead.

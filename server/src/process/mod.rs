@@ -21,13 +21,12 @@ use evenkeel::env::real::files;
 use evenkeel::env::real::secrets::RealSecrets;
 use evenkeel::env::task_probe::TaskProbe;
 use evenkeel::etcd_data::export;
+use evenkeel::flags::{self, Command, LogSettings, Settings};
 use evenkeel::ports::peers::RealNetwork;
 use evenkeel::release::EVENKEEL;
 use evenkeel::{Server, cluster};
 use evenkeel_storage::real::{LogDirError, RealDisk};
 use tokio::signal::unix::{Signal, SignalKind, signal};
-
-use flags::{Command, LogSettings, Settings};
 
 use watchdog::Watchdog;
 
@@ -36,7 +35,6 @@ mod cgroup;
 mod discovery;
 #[cfg(feature = "mutants")]
 mod failpoints;
-mod flags;
 mod http_client;
 mod import;
 mod log_lines;
@@ -48,6 +46,8 @@ mod stuck_detector;
 mod util;
 mod watchdog;
 
+/// The Git commit of this build.
+const COMMIT: &str = evenkeel_commit::commit!();
 /// How long shutdown may take beyond the drain timeout before the process exits anyway. Acknowledged writes are already
 /// on disk.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -88,11 +88,8 @@ pub fn main() -> ExitCode {
     }
     let environment: Vec<_> = std::env::vars_os().map(|(name, value)| (lossy(name), lossy(value))).collect();
     match flags::parse(&arguments, &environment, read_file) {
-        Ok(Command::Print(text)) => {
-            // A closed pipe is not an error: the reader has all that it wants.
-            let _ = std::io::stdout().write_all(text.as_bytes());
-            ExitCode::SUCCESS
-        }
+        Ok(Command::Print(text)) => print(&text),
+        Ok(Command::Version(release)) => print(&flags::version(release, COMMIT)),
         Ok(Command::Serve(mut settings)) => {
             cgroup::memory_limit().into_iter().for_each(|limit| settings.fit_into_memory(limit));
             let end = run(&settings);
@@ -118,6 +115,12 @@ pub fn main() -> ExitCode {
             ExitCode::from(refusal.exit)
         }
     }
+}
+
+fn print(text: &str) -> ExitCode {
+    // A closed pipe is not an error: the reader has all that it wants.
+    let _ = std::io::stdout().write_all(text.as_bytes());
+    ExitCode::SUCCESS
 }
 
 /// The name by which the program was called.
@@ -405,4 +408,14 @@ fn die_by(signal: SignalKind) -> ExitCode {
         log_lines::finish();
     }
     ExitCode::SUCCESS
+}
+
+#[cfg(test)]
+mod tests {
+    use super::COMMIT;
+
+    #[test]
+    fn the_commit_has_twelve_hexadecimal_digits_or_is_unknown() {
+        assert!(COMMIT == "unknown" || COMMIT.len() == 12 && u64::from_str_radix(COMMIT, 16).is_ok(), "{COMMIT}");
+    }
 }

@@ -9,9 +9,8 @@ mod registry;
 
 use evenkeel::config::Config;
 use evenkeel::env::Env;
+use evenkeel::flags::discovery::InitialMembers;
 use evenkeel_storage::checkpoint::stored_identity;
-
-use super::flags::discovery::InitialMembers;
 
 /// Member names and their peer URLs, sorted by name.
 type Members = Vec<(String, Vec<String>)>;

@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use evenkeel::boot::member_id;
 use evenkeel::config::{ClusterState, Config};
+use evenkeel::flags::discovery::DiscoveryService;
+use evenkeel::flags::urls;
 use evenkeel::transport::dial::dial;
 use evenkeel::transport::tls::Tls;
 use evenkeel_proto::etcdserverpb::auth_client::AuthClient;
@@ -19,8 +21,6 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 
 use super::{Members, written};
-use crate::process::flags::discovery::DiscoveryService;
-use crate::process::flags::urls;
 
 /// The interval at which the registered members are polled.
 const LOOK: Duration = Duration::from_millis(250);

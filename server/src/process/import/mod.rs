@@ -16,10 +16,10 @@ use std::time::Instant;
 use evenkeel::etcd_data::SNAP_DIR;
 use evenkeel::etcd_data::import::{ImportError, Imported, import, take_over};
 use evenkeel::etcd_data::source::EtcdDirectory;
+use evenkeel::flags::Settings;
 use evenkeel::release::{Release, Version};
 use evenkeel_storage::wal::WAL_DIR;
 
-use super::flags::Settings;
 use files::EtcdFiles;
 use layout::{IMPORT, KEPT_ETCD, Layout};
 use staging::Staging;

@@ -7,12 +7,11 @@ use std::fmt::{self, Write};
 use std::sync::LazyLock;
 use std::time::{Duration, SystemTime};
 
+use evenkeel::flags::LogFormat;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde_json::json;
 use tracing::field::{Field, Visit};
-
-use crate::process::flags::LogFormat;
 
 /// The maximum length of one value.
 const VALUE_BYTES_MAX: usize = 32 << 10;

@@ -12,13 +12,13 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{SyncSender, sync_channel};
 
+use evenkeel::flags::log::Rotation;
 use flate2::write::GzEncoder;
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 
 use super::line::ZONE;
-use crate::process::flags::log::Rotation;
 
 const STAMP: &str = "%Y-%m-%dT%H-%M-%S%.3f";
 const DAY_SECONDS: u64 = 86_400;

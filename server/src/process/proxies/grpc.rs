@@ -9,6 +9,7 @@ use evenkeel::config::Config;
 use evenkeel::config::tls::{KeyFiles, TlsConfig};
 use evenkeel::env::real::clock::RealClock;
 use evenkeel::env::real::files::ConnectionClass;
+use evenkeel::flags::{tls, urls};
 use evenkeel::proxy::{Proxy, ProxyConfig};
 use evenkeel::transport::connection::{ListenerConfig, client_limits};
 use evenkeel::transport::socket::{Port, Stream};
@@ -23,7 +24,6 @@ use tokio::task::JoinSet;
 
 use super::pages::Pages;
 use super::{DEFAULT_ADDRESS, Members, Signals, Switch, boolean, duration, given, listen_url, until_stopped};
-use crate::process::flags::{tls, urls};
 
 #[derive(Args)]
 pub struct Flags {

@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 use evenkeel::env::real::files;
+use evenkeel::flags::{LogLevel, LogSettings, go};
 use evenkeel::transport::dial;
 use evenkeel::transport::dns::{Resolver, Target};
 use evenkeel::transport::tls::Tls;
 use evenkeel_proto::url::Url;
 
-use super::flags::{LogLevel, LogSettings, go};
 use super::{Signals, log_lines, name_of, notify};
 
 /// The timeout for connecting to a member.

@@ -3,8 +3,7 @@
 use clap::builder::PossibleValuesParser;
 use clap::{Arg, ArgAction, Command, ValueHint};
 use clap_complete::Shell;
-
-use crate::process::flags::table::{Flag, Kind};
+use evenkeel::flags::table::{Flag, Kind};
 
 /// Generates the completion script for the name by which the program was `called`. As `etcdutl`, it has only the `util`
 /// commands.

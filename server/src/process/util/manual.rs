@@ -4,10 +4,9 @@
 use std::path::Path;
 
 use clap::{Arg, Command};
+use evenkeel::flags::table::{FLAGS, Kind};
 use evenkeel::release::EVENKEEL;
 use roff::{Roff, bold, italic, roman};
-
-use crate::process::flags::table::{FLAGS, Kind};
 
 const SERVER: &str = "Runs one member of an Evenkeel cluster. The flags are those of etcd 3.7. A boolean flag takes \
     a value only after an equals sign, as in --pre-vote=false. Durations are written as 100ms, 5s or 1h30m, and \

@@ -7,6 +7,7 @@ use std::{fs, io};
 
 use clap::ArgAction;
 use evenkeel::config::{Config, DEFAULT_PEER_URL};
+use evenkeel::flags::{go, urls};
 use evenkeel::member::address;
 use evenkeel::restore::{Options, RestoreError, Restored, restore};
 use evenkeel_storage::Disk;
@@ -14,7 +15,6 @@ use evenkeel_storage::real::RealDisk;
 use evenkeel_storage::wal::WAL_DIR;
 
 use super::tell;
-use crate::process::flags::{go, urls};
 use crate::process::import::bulk;
 use crate::process::progress::{Progress, ProgressFile};
 

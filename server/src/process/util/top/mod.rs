@@ -10,6 +10,7 @@ use std::io::{IsTerminal, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
+use evenkeel::flags::go;
 use evenkeel::service::top::{DEPTH_MAX, INTERVAL_MAX, SAMPLE_PATH};
 use evenkeel_client::Client;
 use evenkeel_client::raw::Call;
@@ -21,7 +22,6 @@ use tonic::Code;
 use super::connection::{Connection, Login};
 use super::status::Format;
 use super::table::printable;
-use crate::process::flags::go;
 use layout::Screen;
 use report::{Order, Report};
 

@@ -15,6 +15,8 @@
 
 use std::io;
 
+use crate::release::Release;
+
 mod auth;
 mod compaction;
 pub mod discovery;
@@ -33,6 +35,7 @@ pub mod urls;
 mod values;
 mod yaml;
 
+pub use help::version;
 pub use log::{LogFormat, LogLevel, LogOutput, LogSettings};
 pub use settings::Settings;
 
@@ -43,6 +46,8 @@ pub enum Command {
     Serve(Box<Settings>),
     /// Print this text to standard output and exit.
     Print(String),
+    /// Print the [`version`] text for this release and exit.
+    Version(Release),
 }
 
 /// A usage or configuration error that prevents startup.
@@ -74,7 +79,7 @@ pub fn parse<T: Into<Vec<u8>>>(
     let mut values = match values::from_arguments(arguments)? {
         values::Parsed::Values(values) => values,
         values::Parsed::Help => return Ok(Command::Print(help::help())),
-        values::Parsed::Version(release) => return Ok(Command::Print(help::version(release))),
+        values::Parsed::Version(release) => return Ok(Command::Version(release)),
     };
     let path = values.config_file().map(str::to_owned).or_else(|| {
         let variable = environment.iter().find(|(name, value)| name == "ETCD_CONFIG_FILE" && !value.is_empty());

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use evenkeel::member::address::canonical;
 use evenkeel_proto::url::{Url, normalize};
 
 use super::ConfigError;
+use crate::member::address::canonical;
 
 /// Parses the comma-separated URL list of `flag`. The result is sorted, as in etcd.
 pub fn list(flag: &str, text: &str) -> Result<Vec<String>, ConfigError> {

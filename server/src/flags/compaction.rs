@@ -8,10 +8,9 @@
 
 use std::time::Duration;
 
-use evenkeel::config::{CompactionRetention, REVISIONS_INTERVAL};
-
 use super::values::Values;
 use super::{ConfigError, go};
+use crate::config::{CompactionRetention, REVISIONS_INTERVAL};
 
 /// The retention that the two flags specify, or `None` if auto-compaction is off.
 pub(super) fn keep(values: &Values, warnings: &mut Vec<String>) -> Result<Option<CompactionRetention>, ConfigError> {

@@ -1,9 +1,9 @@
 //! Tests that the documentation lists every flag and feature gate under the heading that matches its effect.
 
-use crate::process::flags::gates::GATES;
-use crate::process::flags::table::{Effect, Flag};
+use crate::flags::gates::GATES;
+use crate::flags::table::{Effect, Flag};
 
-const PAGE: &str = include_str!("../../../../../docs/etcd.md");
+const PAGE: &str = include_str!("../../../../docs/etcd.md");
 
 fn is_under(heading: &str, word: &str) -> bool {
     let section = PAGE.split("\n#").find(|section| section.starts_with(&format!("## {heading}\n"))).expect(heading);

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use evenkeel::release::Release;
-
 use super::table::Flag;
 use super::{ConfigError, go, hint};
+use crate::release::Release;
 
 /// Where a value was set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

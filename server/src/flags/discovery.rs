@@ -3,10 +3,9 @@
 
 use std::time::Duration;
 
-use evenkeel::config::tls::KeyFiles;
-
 use super::values::Values;
 use super::{ConfigError, urls};
+use crate::config::tls::KeyFiles;
 
 const CONFLICT: &str = "multiple discovery or bootstrap flags are set. Choose one of \"initial-cluster\", \
     \"discovery-endpoints\" or \"discovery-srv\"";

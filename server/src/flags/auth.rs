@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use evenkeel::config::auth::{AuthConfig, BCRYPT_COST, JwtKeys, TOKEN_TTL, Tokens};
-
 use super::values::Values;
 use super::{ConfigError, go};
+use crate::config::auth::{AuthConfig, BCRYPT_COST, JwtKeys, TOKEN_TTL, Tokens};
 
 const BCRYPT_COSTS: RangeInclusive<u32> = 4..=31;
 

@@ -3,12 +3,12 @@
 
 use std::net::IpAddr;
 
-use evenkeel::config::Config;
-use evenkeel::config::tls::{Allowed, KeyFiles, TlsConfig, TlsVersion};
 use evenkeel_proto::url::Url;
 
 use super::ConfigError;
 use super::values::{Source, Values};
+use crate::config::Config;
+use crate::config::tls::{Allowed, KeyFiles, TlsConfig, TlsVersion};
 
 /// Keeps the expiry year of a certificate within four digits.
 const YEARS_MAX: u64 = 1_000;

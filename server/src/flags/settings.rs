@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use evenkeel::config::{ClusterState, Config, DEFAULT_QUOTA_BYTES, LEASE_CHECKPOINT_INTERVAL, TracingConfig};
-use evenkeel::member::address;
-
 use super::discovery::InitialMembers;
 use super::gates::Gates;
 use super::table::Effect;
 use super::values::{Source, Values, without_secrets};
 use super::{ConfigError, LogSettings, limits, urls};
+use crate::config::{ClusterState, Config, DEFAULT_QUOTA_BYTES, LEASE_CHECKPOINT_INTERVAL, TracingConfig};
+use crate::member::address;
 
 /// etcd's longest election timeout.
 const ELECTION_TIMEOUT_MAX_MS: u64 = 50_000;

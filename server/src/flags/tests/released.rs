@@ -2,10 +2,10 @@
 
 use std::io;
 
-use crate::process::flags::{Command, parse};
+use crate::flags::{Command, parse};
 
 /// Each line is a command line that the release accepted.
-const RELEASES: [&str; 1] = [include_str!("../../../../tests/released/db28b96/flags.txt")];
+const RELEASES: [&str; 1] = [include_str!("../../../tests/released/db28b96/flags.txt")];
 
 #[test]
 fn every_flag_of_a_release_is_taken_as_an_argument_and_as_a_variable() {

@@ -1,8 +1,7 @@
 //! `--help` and `--version`.
 
-use evenkeel::release::{EVENKEEL, Release};
-
 use super::table::FLAGS;
+use crate::release::{EVENKEEL, Release};
 
 const USAGE: &str = "\
 Usage:
@@ -48,9 +47,9 @@ pub(super) fn help() -> String {
     text
 }
 
-/// The four lines that etcd prints, which tools parse, and a fifth with Evenkeel's version. `Git SHA` is the commit
-/// of Evenkeel.
-pub(super) fn version(release: Release) -> String {
+/// The four lines that etcd prints, which tools parse, and a fifth with Evenkeel's version. The binary passes
+/// `commit`, so that a new commit does not recompile the library.
+pub fn version(release: Release, commit: &str) -> String {
     let architecture = match std::env::consts::ARCH {
         "x86_64" => "amd64",
         "aarch64" => "arm64",
@@ -61,6 +60,5 @@ pub(super) fn version(release: Release) -> String {
          Evenkeel Version: {EVENKEEL}\n",
         release.server(),
         std::env::consts::OS,
-        commit = evenkeel_commit::commit!(),
     )
 }

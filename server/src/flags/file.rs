@@ -5,12 +5,11 @@
 //! The value of a text flag is used verbatim. A member named `007`, or a cluster with the token `1e3`, therefore gets
 //! the same name and cluster ID from a file as from flags. (etcd rejects both values unless they are quoted.)
 
-use evenkeel::config::encoding::decoded;
-
 use super::table::{Flag, Kind};
 use super::values::{Source, Values};
 use super::yaml::{self, Node, Text};
 use super::{ConfigError, hint};
+use crate::config::encoding::decoded;
 
 /// Parses the contents of a configuration file. `path` is used only in messages.
 pub(super) fn values(path: &str, bytes: Vec<u8>) -> Result<Values, ConfigError> {

@@ -1,12 +1,11 @@
 //! Parses the flags for corruption checks and resource limits, and scales default limits to the cgroup's memory limit.
 
-use evenkeel::config::capacity::Capacity;
-use evenkeel::config::checks::Checks;
-use evenkeel::config::limits::Limits;
-
 use super::gates::Gates;
 use super::values::Values;
 use super::{ConfigError, Settings};
+use crate::config::capacity::Capacity;
+use crate::config::checks::Checks;
+use crate::config::limits::Limits;
 
 /// Limits are capped at this value. A larger limit would never be reached either, and would not fit in a semaphore.
 const LIMIT_MAX: u64 = u32::MAX as u64;

@@ -7,9 +7,8 @@ mod released;
 use std::io;
 use std::time::Duration;
 
-use evenkeel::config::{ClusterState, Config, DEFAULT_QUOTA_BYTES};
-
 use super::*;
+use crate::config::{ClusterState, Config, DEFAULT_QUOTA_BYTES};
 
 pub(super) fn run(arguments: &str, environment: &[(&str, &str)], file: &str) -> Result<Command, ConfigError> {
     let arguments: Vec<String> = arguments.split_whitespace().map(str::to_owned).collect();
@@ -100,7 +99,7 @@ fn an_address_is_read_in_any_spelling_and_taken_once() {
 
 #[test]
 fn history_is_kept_as_long_as_in_etcd() {
-    use evenkeel::config::CompactionRetention::{self, Revisions, Time};
+    use crate::config::CompactionRetention::{self, Revisions, Time};
     const HOUR: u64 = 3600;
     let time = |seconds| Some(Time(Duration::from_secs(seconds)));
     let revisions = |count| Some(Revisions { count, every: Duration::from_secs(300) });
@@ -269,13 +268,12 @@ fn help_and_version_are_printed() {
         let Ok(Command::Print(text)) = run(arguments, &[], "") else { panic!("{arguments}") };
         assert!(text.contains("--listen-client-urls 'http://localhost:2379'"), "{text}");
     }
-    let Ok(Command::Print(text)) = run("--version", &[], "") else { panic!("version") };
+    let Ok(Command::Version(release)) = run("--version", &[], "") else { panic!("version") };
+    let text = version(release, "0123456789ab");
     let lines: Vec<&str> = text.lines().collect();
     assert_eq!(lines[0], "etcd Version: 3.7.3");
-    assert!(lines[1].starts_with("Git SHA: ") && lines[2].starts_with("Go Version: "), "{text}");
+    assert!(lines[1] == "Git SHA: 0123456789ab" && lines[2].starts_with("Go Version: "), "{text}");
     assert!(lines[3].starts_with("Go OS/Arch: linux/"), "{text}");
-    let commit = &lines[1]["Git SHA: ".len()..];
-    assert!(commit == "unknown" || commit.len() == 12 && u64::from_str_radix(commit, 16).is_ok(), "{text}");
     assert_eq!(lines[4], concat!("Evenkeel Version: ", env!("CARGO_PKG_VERSION")));
 }
 

@@ -3,13 +3,12 @@
 
 use std::time::Duration;
 
-use evenkeel::config::capacity::Capacity;
-use evenkeel::config::checks::Checks;
-
 use super::{run, serve};
-use crate::process::flags::discovery::InitialMembers;
-use crate::process::flags::table::{Effect, Flag};
-use crate::process::flags::{Command, Settings};
+use crate::config::capacity::Capacity;
+use crate::config::checks::Checks;
+use crate::flags::discovery::InitialMembers;
+use crate::flags::table::{Effect, Flag};
+use crate::flags::{Command, Settings};
 
 fn of_file(file: &str) -> Settings {
     let Command::Serve(settings) = run("--config-file=f", &[], file).expect(file) else { panic!("{file}") };
@@ -144,7 +143,7 @@ fn a_flag_without_effect_says_so_once_wherever_it_is_set() {
 
 #[test]
 fn an_old_spelling_is_todays_flag_unless_that_is_set() {
-    for old in crate::process::flags::experimental::flags() {
+    for old in crate::flags::experimental::flags() {
         let value = ["1", "1s"].into_iter().find(|value| old.check(value).is_ok()).expect("one fits");
         let settings = serve(&format!("--{}={value}", old.name));
         let today = settings.warnings[0].split_once("; write ").expect("advice").1;
