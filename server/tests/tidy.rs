@@ -23,12 +23,13 @@ const TOUCH_FILES: &[&str] = &[
     "server/src/transport/dns.rs",
     "server/src/transport/socket.rs",
     "server/src/transport/tls/",
-    "server/src/process/import/",
-    "server/src/process/log_lines.rs",
-    "server/src/process/log_lines/rotation.rs",
-    "server/src/process/mod.rs",
-    "server/src/process/progress.rs",
-    "server/src/process/util/",
+    "server/src/bin/evenkeel/commands/util/",
+    "server/src/bin/evenkeel/import_staging/",
+    "server/src/bin/evenkeel/logging/mod.rs",
+    "server/src/bin/evenkeel/logging/rotation.rs",
+    "server/src/bin/evenkeel/process/mod.rs",
+    "server/src/bin/evenkeel/process/progress.rs",
+    "server/src/bin/evenkeel/server/mod.rs",
     "server/storage/src/real.rs",
     "server/storage/src/real/",
     "sim/live/",
@@ -334,8 +335,10 @@ fn every_file_belongs_to_a_crate() {
 /// below its own, but not from those above or from another module of the same layer.
 type Layers = &'static [&'static [&'static str]];
 
+const BINARY_LAYERS: Layers =
+    &[&["main"], &["server", "commands"], &["discovery", "import_staging", "logging"], &["process"]];
+
 const SERVER_LAYERS: Layers = &[
-    &["main", "process"],
     &["lib"],
     &["etcd_data", "flags"],
     &["restore", "offline"],
@@ -363,6 +366,7 @@ const SIM_BASE_LAYERS: Layers = &[&["lib"], &["catalog"], &["record"], &["os"], 
 
 /// The crates that have layers: the source directory, its layers, and the file that describes them.
 const LAYERED_CRATES: &[(&str, Layers, &str)] = &[
+    ("server/src/bin/evenkeel/", BINARY_LAYERS, "server/src/bin/evenkeel/main.rs"),
     ("server/src/", SERVER_LAYERS, "ARCHITECTURE.md"),
     ("sim/tools/src/", SIM_TOOLS_LAYERS, "sim/tools/src/lib.rs"),
     ("sim/engine/src/", SIM_ENGINE_LAYERS, "sim/engine/src/lib.rs"),
@@ -417,6 +421,8 @@ fn an_import_that_runs_up_is_found_however_it_is_written() {
         ("server/src/service/kv.rs", "use crate::pipeline::Parts;", true),
         ("server/src/pipeline/log.rs", "use crate::service::Parts;", true),
         ("server/src/env/old_paths.rs", "pub use crate::member::Context;", true),
+        ("server/src/bin/evenkeel/logging/mod.rs", "use crate::process::program;", false),
+        ("server/src/bin/evenkeel/process/mod.rs", "use crate::logging;", true),
         ("server/src/misc.rs", "", true),
         ("sim/tools/src/cli/commands/run.rs", "use crate::runner::plan::Plan;", false),
         ("sim/tools/src/triage/shrink/mod.rs", "use crate::cli::args::Parallel;", true),

@@ -110,7 +110,9 @@ mod tests {
     fn the_list_matches_the_repository() {
         let sources = source::load(root()).unwrap();
         let has = |path: &str| sources.iter().any(|source| source.path == path);
-        assert!(has("server/raft/src/lib.rs") && has("server/src/process/mod.rs") && has("proto/src/url.rs"));
+        assert!(
+            has("server/raft/src/lib.rs") && has("server/src/bin/evenkeel/server/mod.rs") && has("proto/src/url.rs")
+        );
         assert!(!has("server/bench/src/main.rs") && !has("server/raft/model/src/lib.rs"));
         Exclusions::load(root(), &sources).unwrap_or_else(|error| panic!("{error}"));
     }

@@ -29,8 +29,6 @@ use std::process::ExitCode;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use evenkeel::release::{EVENKEEL, Release};
 
-pub use restore::UNFINISHED;
-
 const EXIT_BAD_ARGUMENTS: u8 = 128;
 const MIGRATE_INSTEAD: &str =
     "members migrate their data automatically while they run; to downgrade, use `etcdctl downgrade enable`";

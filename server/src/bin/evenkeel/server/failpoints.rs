@@ -21,7 +21,7 @@ impl Observer for Stand {
     fn observe(&self, _: Event<'_>) {}
 
     fn point(&self, name: &'static str) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>> {
-        let text = super::read_file(&self.0).unwrap_or_default();
+        let text = crate::process::read_file(&self.0).unwrap_or_default();
         let text = String::from_utf8_lossy(text.as_ref());
         let how = text.trim().strip_prefix(name)?;
         match how {

@@ -3,7 +3,7 @@
 //! Each event is one line with `level`, `ts`, `caller` and `msg`, followed by the event's own fields in order.
 //! Evenkeel's events are logged from the configured level up, and those of libraries from `warn` up.
 //!
-//! Logging never blocks on the reader of the logs, however many lines there are (see `log_lines/output.rs`). Only
+//! Logging never blocks on the reader of the logs, however many lines there are (see `logging/output.rs`). Only
 //! process exit and a panic wait briefly for it: [`EXIT_FLUSH_TIMEOUT`] and `PANIC_FLUSH_TIMEOUT`.
 
 use std::io::{self, Write};
@@ -139,7 +139,7 @@ fn open(output: &LogOutput, format: LogFormat) -> io::Result<Output> {
         Line {
             level: "warn",
             since_epoch: now(),
-            caller: concat!("process/log_lines.rs:", line!()),
+            caller: concat!("logging/mod.rs:", line!()),
             message,
             fields: &fields,
         }

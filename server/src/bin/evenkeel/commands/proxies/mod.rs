@@ -17,7 +17,9 @@ use evenkeel::transport::dns::{Resolver, Target};
 use evenkeel::transport::tls::Tls;
 use evenkeel_proto::url::Url;
 
-use super::{Signals, log_lines, name_of, notify};
+use crate::logging;
+use crate::process::signals::{Signals, name_of};
+use crate::process::{notify, runtime};
 
 /// The timeout for connecting to a member.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -168,9 +170,9 @@ pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
         log.level = LogLevel::Debug;
     }
     let run = || {
-        log_lines::start(&log).map_err(|error| error.to_string())?;
+        logging::start(&log).map_err(|error| error.to_string())?;
         files::raise_limit();
-        let runtime = super::runtime()?;
+        let runtime = runtime::build()?;
         let end = runtime.block_on(async {
             let signals = Signals::new().map_err(|error| format!("cannot listen for signals: {error}"))?;
             match command {
@@ -181,7 +183,7 @@ pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
         runtime.shutdown_background();
         end
     };
-    let end = run().inspect_err(|reason: &String| log_lines::fatal(&log, reason));
-    log_lines::finish();
+    let end = run().inspect_err(|reason: &String| logging::fatal(&log, reason));
+    logging::finish();
     if end.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

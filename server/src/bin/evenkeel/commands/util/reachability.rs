@@ -13,7 +13,7 @@ use serde_json::json;
 use super::connection::Connection;
 use super::status::Format;
 use super::table::{Align, printable, table};
-use crate::process::http_client;
+use crate::commands::http_client;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]

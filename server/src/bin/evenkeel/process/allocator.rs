@@ -5,6 +5,7 @@
 //! runtime thread therefore collects once per round before it parks, which returns all pages that are free by then.
 //! Threads that would sleep through a round are woken up.
 #![allow(unsafe_code, reason = "the allocator's library has no safe call for this")]
+#![allow(clippy::disallowed_methods, reason = "holds worker threads briefly, so that each of them collects")]
 
 use std::cell::Cell;
 use std::ffi::{c_int, c_void};

@@ -15,12 +15,9 @@ use evenkeel_storage::real::RealDisk;
 use evenkeel_storage::wal::WAL_DIR;
 
 use super::tell;
-use crate::process::import::bulk;
+use crate::import_staging::bulk;
+use crate::import_staging::layout::RESTORING;
 use crate::process::progress::{Progress, ProgressFile};
-
-/// The name of the temporary directory inside the data directory. A member does not start while it exists, because the
-/// member would bootstrap an empty cluster.
-pub const UNFINISHED: &str = "member.restoring";
 
 #[derive(clap::Args)]
 pub struct Restore {
@@ -159,7 +156,7 @@ impl Restore {
                 .ok_or_else(|| format!("data-dir {shown:?} not empty; move it aside, or choose another --data-dir"))?,
             Err(error) => return Err(format!("data-dir {shown:?} could not be read: {error}")),
         };
-        let unfinished = directory.join(UNFINISHED);
+        let unfinished = directory.join(RESTORING);
         let disk = RealDisk::open(&unfinished, true).map_err(|error| error.to_string())?;
         let restored = self.fill(&config, &file, (disk, &unfinished), self.log_apart(directory).as_deref()).await;
         drop(file);

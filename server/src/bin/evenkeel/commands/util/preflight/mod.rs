@@ -24,9 +24,9 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::connection::{Connection, Login};
 use super::status::{Format, keys_at, size};
 use super::table::{Align, printable, table};
-use crate::process::import::bulk;
-use crate::process::import::files::EtcdFiles;
-use crate::process::import::layout::Layout;
+use crate::import_staging::bulk;
+use crate::import_staging::files::EtcdFiles;
+use crate::import_staging::layout::Layout;
 use crate::process::progress::{Progress, ProgressFile};
 
 /// The timeout of each request. `HashKV` reads the entire store.

@@ -10,7 +10,7 @@ use hyper::header::CONTENT_TYPE;
 use hyper::{Method, Request, Response};
 use serde_json::json;
 
-use crate::process::http_client;
+use crate::commands::http_client;
 
 const TEXT: &str = "text/plain; charset=utf-8";
 const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";

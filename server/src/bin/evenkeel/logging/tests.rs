@@ -28,7 +28,7 @@ fn a_line_is_zaps_json() {
     assert_eq!((&value["count"], &value["took"], &value["name"]), (&json!(3), &json!("5ms"), &json!("a\"b")));
     assert_eq!(value["args"], json!(["--x", "y"]));
     assert!(line.starts_with(r#"{"level":"info","ts":"20"#), "{line}");
-    assert!(value["caller"].as_str().expect("text").starts_with("log_lines/tests.rs:"), "{line}");
+    assert!(value["caller"].as_str().expect("text").starts_with("logging/tests.rs:"), "{line}");
 }
 
 #[test]

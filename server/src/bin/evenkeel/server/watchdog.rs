@@ -15,9 +15,9 @@ use evenkeel::service::Inspector;
 use evenkeel_raft::ready::Role;
 use evenkeel_storage::Disk;
 
-use super::notify::{self, Manager};
-use super::read_file;
 use super::stuck_detector::{StuckDetector, TaskSample, Thread, Verdict, WatchdogTimeouts};
+use crate::process::notify::{self, Manager};
+use crate::process::read_file;
 
 /// The interval at which the member's tasks are sampled.
 const LOOK: Duration = Duration::from_secs(1);

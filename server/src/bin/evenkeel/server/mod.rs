@@ -1,4 +1,4 @@
-//! The production process around the server library: flags, logging, signals, the real environment and shutdown.
+//! Runs a member: builds the real environment from the flags, starts the server, monitors it and shuts it down.
 //!
 //! The exit code is 0 after `--help` and `--version` and for a member that was removed from the cluster, 2 for a usage
 //! error, and 1 for any other failure to start or to keep running. After SIGINT or SIGTERM, the process shuts down
@@ -26,24 +26,19 @@ use evenkeel::ports::peers::RealNetwork;
 use evenkeel::release::EVENKEEL;
 use evenkeel::{Server, cluster};
 use evenkeel_storage::real::{LogDirError, RealDisk};
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::signal::unix::SignalKind;
 
+use crate::discovery;
+use crate::import_staging;
+use crate::import_staging::layout::RESTORING;
+use crate::logging;
+use crate::process::signals::{Signals, name_of};
+use crate::process::{allocator, cgroup, machine, read_file, runtime};
 use watchdog::Watchdog;
 
-mod allocator;
-mod cgroup;
-mod discovery;
 #[cfg(feature = "mutants")]
 mod failpoints;
-mod http_client;
-mod import;
-mod log_lines;
-mod machine;
-mod notify;
-mod progress;
-mod proxies;
 mod stuck_detector;
-mod util;
 mod watchdog;
 
 /// The Git commit of this build.
@@ -51,14 +46,6 @@ const COMMIT: &str = evenkeel_commit::commit!();
 /// How long shutdown may take beyond the drain timeout before the process exits anyway. Acknowledged writes are already
 /// on disk.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
-/// With two threads, one can send heartbeats while the other applies a slow entry.
-const THREADS_MIN: usize = 2;
-/// One task orders all writes and one applies them, so further threads add little besides their own heaps.
-const THREADS_MAX: usize = 16;
-/// A thread that has handed its tasks to another one in `block_in_place` exits after being idle for this long. Until then,
-/// no other thread can reuse the memory of its heap, which the memory budget does not count. Idle threads are woken in
-/// turn, so a longer time would keep all of them alive for as long as long reads arrive.
-const SPARE_THREAD_IDLE: Duration = Duration::from_millis(1);
 
 /// The reason for an exit that is not a fatal error.
 enum End {
@@ -70,22 +57,10 @@ enum End {
     NotImported(String),
 }
 
-/// Runs the process.
+/// Parses the flags and runs the member until it stops.
 pub fn main() -> ExitCode {
     let lossy = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
     let arguments: Vec<String> = std::env::args_os().skip(1).map(lossy).collect();
-    if program() == "etcdutl" {
-        return util::main("etcdutl", std::env::args_os());
-    }
-    if arguments.first().is_some_and(|first| first == "util") {
-        return util::main("evenkeel util", std::env::args_os().skip(1));
-    }
-    if arguments.first().is_some_and(|first| first == "top") {
-        return util::main("evenkeel", std::env::args_os());
-    }
-    if arguments.first().is_some_and(|first| first == "grpc-proxy" || first == "gateway") {
-        return proxies::main(std::env::args_os());
-    }
     let environment: Vec<_> = std::env::vars_os().map(|(name, value)| (lossy(name), lossy(value))).collect();
     match flags::parse(&arguments, &environment, read_file) {
         Ok(Command::Print(text)) => print(&text),
@@ -94,12 +69,12 @@ pub fn main() -> ExitCode {
             cgroup::memory_limit().into_iter().for_each(|limit| settings.fit_into_memory(limit));
             let end = run(&settings);
             match &end {
-                Err(reason) => log_lines::fatal(&settings.log, reason),
+                Err(reason) => logging::fatal(&settings.log, reason),
                 // Bitnami's scripts delete the data directory when they see a line of the level `fatal`.
-                Ok(End::NotImported(reason)) => log_lines::last(&settings.log, "error", reason),
+                Ok(End::NotImported(reason)) => logging::last(&settings.log, "error", reason),
                 Ok(_) => {}
             }
-            log_lines::finish();
+            logging::finish();
             match end {
                 Ok(End::Signaled(signal)) => die_by(signal),
                 Ok(End::Removed) => ExitCode::SUCCESS,
@@ -108,9 +83,9 @@ pub fn main() -> ExitCode {
         }
         Err(refusal) => {
             if refusal.exit == 2 {
-                log_lines::print(&refusal.message);
+                logging::print(&refusal.message);
             } else {
-                log_lines::fatal(&LogSettings::default(), &refusal.message);
+                logging::fatal(&LogSettings::default(), &refusal.message);
             }
             ExitCode::from(refusal.exit)
         }
@@ -123,20 +98,8 @@ fn print(text: &str) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// The name by which the program was called.
-fn program() -> String {
-    let path = PathBuf::from(std::env::args_os().next().unwrap_or_default());
-    path.file_name().unwrap_or_default().to_string_lossy().into_owned()
-}
-
-// Reads the configuration file and kernel files about this process, never a member's data.
-#[allow(clippy::disallowed_methods, clippy::disallowed_types)]
-fn read_file(path: &str) -> std::io::Result<Vec<u8>> {
-    std::fs::read(path)
-}
-
 fn run(settings: &Settings) -> Result<End, String> {
-    log_lines::start(&settings.log).map_err(|error| error.to_string())?;
+    logging::start(&settings.log).map_err(|error| error.to_string())?;
     let called = std::env::args_os().next().unwrap_or_default().to_string_lossy().into_owned();
     tracing::info!(args = ?[&[called], &settings.arguments[..]].concat(), "Running: ");
     for (variable_name, variable_value) in &settings.used_environment {
@@ -152,7 +115,7 @@ fn run(settings: &Settings) -> Result<End, String> {
         machine::lock_memory();
     }
     files::of_this_process().allow_clients(settings.config.capacity.client_connections);
-    let (cores, threads) = cores_and_threads();
+    let (cores, threads) = runtime::cores_and_threads();
     let (memory_limit, max_bytes_in_flight) = (settings.memory_limit, settings.config.capacity.bytes_in_flight);
     tracing::info!(
         cores,
@@ -161,27 +124,12 @@ fn run(settings: &Settings) -> Result<End, String> {
         max_bytes_in_flight,
         "sized for the available resources"
     );
-    let runtime = runtime()?;
+    let runtime = runtime::build()?;
     runtime.spawn(allocator::adapt_purge_delay());
     let end = runtime.block_on(serve(settings)).or_else(unless_removed);
     // Do not wait for threads, because one may be stuck in a system call on a failing disk.
     runtime.shutdown_background();
     end
-}
-
-/// Returns the number of CPUs, and of worker threads. The standard library takes the cgroup's CPU quota into account.
-fn cores_and_threads() -> (usize, usize) {
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    (cores, cores.clamp(THREADS_MIN, THREADS_MAX))
-}
-
-fn runtime() -> Result<tokio::runtime::Runtime, String> {
-    let (mut runtime, (_, threads)) = (tokio::runtime::Builder::new_multi_thread(), cores_and_threads());
-    runtime.on_thread_start(evenkeel_allocator::recycle).on_thread_park(allocator::collect_if_due);
-    let runtime = runtime.worker_threads(threads).thread_keep_alive(SPARE_THREAD_IDLE).enable_all().build();
-    let runtime = runtime.map_err(|error| format!("cannot start the runtime: {error}"))?;
-    runtime.spawn(allocator::keep_collecting(threads));
-    Ok(runtime)
 }
 
 /// Treats removal from the cluster as a clean exit, both at run time and at startup: there is no point in restarting a
@@ -200,7 +148,7 @@ async fn serve(settings: &Settings) -> Result<End, String> {
     let mut config = settings.config.clone();
     machine::advertise_default_host(&mut config, &settings.initial_members);
     let mut signals = Signals::new().map_err(|error| format!("cannot listen for signals: {error}"))?;
-    let etcd = match import::Pending::find(settings) {
+    let etcd = match import_staging::Pending::find(settings) {
         Ok(etcd) => etcd,
         Err(reason) => return Ok(End::NotImported(reason)),
     };
@@ -220,7 +168,7 @@ async fn serve(settings: &Settings) -> Result<End, String> {
         config.campaign_at_start = true;
     }
     let directory = member_directory(&config.data_dir)?;
-    config.release = import::release(settings);
+    config.release = import_staging::release(settings);
     let disk = Arc::new(open_disk(&directory, settings)?);
     let env = Env {
         disk: Arc::new(EmfileRetryDisk::new(disk.clone())),
@@ -259,7 +207,7 @@ async fn serve(settings: &Settings) -> Result<End, String> {
         tracing::info!(signal = name_of(*signal), "received signal; shutting down");
     }
     let timeout = server.drain_timeout() + STOP_TIMEOUT;
-    watchdog.stops(timeout + log_lines::EXIT_FLUSH_TIMEOUT);
+    watchdog.stops(timeout + logging::EXIT_FLUSH_TIMEOUT);
     let stopping = async {
         let inspector = server.inspector().clone();
         server.stop().await;
@@ -359,7 +307,7 @@ fn member_directory(data_dir: &str) -> Result<PathBuf, String> {
     // An installer may have created `snap` as an empty directory. Remove it to make way for the guard file of the same
     // name, which keeps etcd from starting on this data.
     let _ = std::fs::remove_dir(member.join("snap"));
-    if Path::new(data_dir).join(util::UNFINISHED).exists() {
+    if Path::new(data_dir).join(RESTORING).exists() {
         return Err(format!(
             "a restore into {data_dir} has not finished; wait for it, or empty the directory and restore again"
         ));
@@ -375,37 +323,12 @@ fn member_directory(data_dir: &str) -> Result<PathBuf, String> {
     Ok(member)
 }
 
-/// The signals that shut down the server.
-struct Signals {
-    interrupt: Signal,
-    terminate: Signal,
-}
-
-impl Signals {
-    fn new() -> std::io::Result<Signals> {
-        Ok(Signals { interrupt: signal(SignalKind::interrupt())?, terminate: signal(SignalKind::terminate())? })
-    }
-
-    async fn next(&mut self) -> SignalKind {
-        tokio::select! {
-            biased;
-            _ = self.terminate.recv() => SignalKind::terminate(),
-            _ = self.interrupt.recv() => SignalKind::interrupt(),
-        }
-    }
-}
-
-/// Go's name for the signal, which etcd logs.
-fn name_of(signal: SignalKind) -> &'static str {
-    if signal == SignalKind::interrupt() { "interrupt" } else { "terminated" }
-}
-
 fn die_by(signal: SignalKind) -> ExitCode {
     if std::process::id() != 1
         && let Err(error) = signal_hook::low_level::emulate_default_handler(signal.as_raw_value())
     {
         tracing::warn!(%error, "cannot terminate the process with the signal that it received");
-        log_lines::finish();
+        logging::finish();
     }
     ExitCode::SUCCESS
 }

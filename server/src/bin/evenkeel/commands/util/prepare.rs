@@ -10,10 +10,10 @@ use evenkeel::etcd_data::verify;
 
 use super::status::keys_at;
 use super::tell;
-use crate::process::import::bulk;
-use crate::process::import::files::EtcdFiles;
-use crate::process::import::layout::Layout;
-use crate::process::import::staging::Staging;
+use crate::import_staging::bulk;
+use crate::import_staging::files::EtcdFiles;
+use crate::import_staging::layout::Layout;
+use crate::import_staging::staging::Staging;
 use crate::process::progress::{Progress, ProgressFile};
 
 #[derive(clap::Args)]

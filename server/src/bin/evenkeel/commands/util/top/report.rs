@@ -8,8 +8,8 @@ use evenkeel_proto::top::{self, Row, SampleResponse};
 use serde_json::{Map, Value, json};
 
 use super::layout::{self, Screen};
-use crate::process::util::status::size;
-use crate::process::util::table::printable;
+use crate::commands::util::status::size;
+use crate::commands::util::table::printable;
 
 /// The columns that a narrow terminal omits, in this order.
 const OPTIONAL_COLUMNS: [usize; 6] = [2, 6, 8, 3, 7, 9];

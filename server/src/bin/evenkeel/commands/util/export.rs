@@ -18,9 +18,9 @@ use evenkeel_storage::without_advice;
 
 use super::status::{keys_at, size};
 use super::{directory, print, tell};
-use crate::process::import::bulk::sync_tree;
-use crate::process::import::layout::{self, EVENKEEL_GUARD, EXPORT, Layout};
-use crate::process::import::staging::remove;
+use crate::import_staging::bulk::sync_tree;
+use crate::import_staging::layout::{self, EVENKEEL_GUARD, EXPORT, Layout};
+use crate::import_staging::staging::remove;
 use crate::process::progress::Progress;
 
 /// etcd's files, while they are being written.

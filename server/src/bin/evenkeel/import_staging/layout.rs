@@ -28,6 +28,9 @@ pub const KEPT_ETCD: &str = "etcd";
 const KEPT_EVENKEEL: &str = "evenkeel";
 /// The subdirectory of a separate WAL directory in which an import stages its WAL.
 const STAGED_WAL: &str = "member.import";
+/// The staging directory of a restore. A member does not start while it exists, because the member would bootstrap an
+/// empty cluster.
+pub const RESTORING: &str = "member.restoring";
 
 /// The locations of a member's files.
 pub struct Layout {

@@ -1,0 +1,23 @@
+//! The process and its host: the allocator, the runtime, signals, cgroups, the service manager and progress output.
+
+pub mod allocator;
+pub mod cgroup;
+pub mod machine;
+pub mod notify;
+pub mod progress;
+pub mod runtime;
+pub mod signals;
+
+use std::path::PathBuf;
+
+/// The name by which the program was called.
+pub fn program() -> String {
+    let path = PathBuf::from(std::env::args_os().next().unwrap_or_default());
+    path.file_name().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+// Reads the configuration file and kernel files about this process, never a member's data.
+#[allow(clippy::disallowed_methods, clippy::disallowed_types)]
+pub fn read_file(path: &str) -> std::io::Result<Vec<u8>> {
+    std::fs::read(path)
+}
