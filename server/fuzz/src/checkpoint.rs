@@ -12,9 +12,9 @@ use evenkeel_proto::store::CheckpointMeta;
 use evenkeel_raft::Mutants;
 use evenkeel_storage::ValueLocation;
 use evenkeel_storage::checkpoint::{BlockDecoder, BlockEncoder, BlockError};
+use evenkeel_storage_fixtures::{IDENTITY, TestDisk, run};
 use prost::Message;
 
-use crate::storage::{IDENTITY, TestDisk, run};
 use crate::txn::{self, Entries};
 use crate::{Verdict, parts, plant};
 

@@ -14,9 +14,9 @@ use evenkeel::etcd_data::source::EtcdDirectory;
 use evenkeel::offline::Directory;
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_storage::bbolt::{Layout, Writer};
+use evenkeel_storage_fixtures::{TestDisk, run};
 use prost::Message;
 
-use crate::storage::{TestDisk, run};
 use crate::{Verdict, parts};
 
 const NEW_FILE: u32 = 6;

@@ -16,10 +16,8 @@ pub mod parts;
 mod peer;
 mod txn;
 
-#[path = "../../storage/tests/it/common/mod.rs"]
-mod storage;
-
 use evenkeel_storage::{Disk, OpenMode};
+use evenkeel_storage_fixtures::{TestDisk, run};
 
 /// A fuzz target: a parser and the invariants that are checked for it.
 pub struct Target {
@@ -50,8 +48,8 @@ pub static TARGETS: [Target; 9] = [
 ];
 
 /// Writes a file to an in-memory disk.
-fn plant(disk: &storage::TestDisk, path: &str, content: &[u8]) {
-    storage::run(async {
+fn plant(disk: &TestDisk, path: &str, content: &[u8]) {
+    run(async {
         disk.create_dir_all(path.rsplit_once('/').expect("the path has a directory").0).await?;
         disk.open(path, OpenMode::Create).await?.write_at_and_sync(0, content.to_vec().into()).await
     })

@@ -8,8 +8,8 @@ use bytes::BufMut;
 use crc32c::crc32c;
 use evenkeel_raft::{Index, Payload, Term};
 use evenkeel_storage::{Batch, LogStart, Wal};
+use evenkeel_storage_fixtures::{self as fixtures, IDENTITY, TestDisk, run};
 
-use crate::storage::{self, IDENTITY, TestDisk, run};
 use crate::{Verdict, parts, plant};
 
 // A part of kind 1 to 6 is the body of a WAL record of that kind.
@@ -100,7 +100,7 @@ fn disk_of(input: &[u8]) -> (TestDisk, LogStart) {
 
 pub fn check(input: &[u8]) -> Verdict {
     let (disk, start) = disk_of(input);
-    let open = || run(Wal::open(disk.shared(), storage::options(SEGMENT_BYTES as u32), start));
+    let open = || run(Wal::open(disk.shared(), fixtures::options(SEGMENT_BYTES as u32), start));
     let changes = disk.changes();
     let (mut wal, mut found) =
         open().inspect_err(|_| assert_eq!(disk.changes(), changes, "a rejected WAL was modified"))?;
@@ -108,7 +108,7 @@ pub fn check(input: &[u8]) -> Verdict {
         assert_eq!(entry.index.0, index);
         if let Payload::Data(data) = &entry.payload {
             assert_eq!(
-                storage::read(&wal.values(), *place, data).expect("the payload is at its reported location"),
+                fixtures::read(&wal.values(), *place, data).expect("the payload is at its reported location"),
                 data[..]
             );
         }
@@ -117,7 +117,7 @@ pub fn check(input: &[u8]) -> Verdict {
     assert_eq!(last.0, found.base.0.0 + found.entries.len() as u64);
     assert!((found.base.0..=last).contains(&start.index), "the log reaches its checkpoint");
 
-    let next = [storage::entry(9, last.0 + 1, 8, 0)];
+    let next = [fixtures::entry(9, last.0 + 1, 8, 0)];
     let committed =
         run(wal.commit(Batch { entries: &next, ..Batch::default() })).expect("the WAL accepts another entry");
     found.entries.extend(next.into_iter().zip(committed.places));

@@ -4,11 +4,10 @@
 //! Many parts contain protobuf messages, so one mutator handles both levels: it changes a field at any depth and keeps
 //! all enclosing lengths correct.
 
+use evenkeel_storage_fixtures::Chance;
 use prost::Message;
 use prost::encoding::{WireType, decode_key, decode_varint, encode_key, encode_varint};
 use prost_reflect::{DescriptorPool, DynamicMessage};
-
-use crate::storage::Chance;
 
 #[derive(Clone)]
 enum Field {

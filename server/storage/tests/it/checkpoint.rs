@@ -6,9 +6,8 @@ use evenkeel_raft::{Index, Term};
 use evenkeel_storage::checkpoint::{BlockDecoder, BlockEncoder, BlockError, CheckpointError, newest, prune};
 use evenkeel_storage::wal::Identity;
 use evenkeel_storage::{CheckpointHeader, CheckpointWriter, Disk, LogStart};
+use evenkeel_storage_fixtures::{Chance, IDENTITY, Keep, TestDisk, noise, run};
 use proptest::prelude::*;
-
-use crate::common::{Chance, IDENTITY, Keep, TestDisk, noise, run};
 
 type Records = Vec<(u8, Vec<u8>)>;
 

@@ -2,7 +2,6 @@
 
 mod bbolt;
 mod checkpoint;
-mod common;
 mod real_disk;
 mod wal_crash;
 mod wal_damage;

@@ -13,8 +13,7 @@ use evenkeel_storage::{
     Batch, CheckpointHeader, CheckpointWriter, Disk, LogStart, OPEN_SEGMENTS_MAX, OpenMode, Purpose, ReadPriority,
     Release, ValueRequest, Wal, value_crc,
 };
-
-use crate::common::{IDENTITY, entry, options, payload, run};
+use evenkeel_storage_fixtures::{IDENTITY, entry, options, payload, run};
 
 fn open(dir: &tempfile::TempDir) -> Arc<dyn Disk> {
     Arc::new(RealDisk::open(dir.path().join("data"), false).unwrap())

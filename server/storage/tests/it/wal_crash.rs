@@ -7,9 +7,8 @@ use std::io::ErrorKind;
 use bytes::Bytes;
 use evenkeel_raft::{Entry, HardState, Index, NodeId, Term};
 use evenkeel_storage::{Batch, LogStart, Recovered, Release, ValueLocation, Wal, WalError};
+use evenkeel_storage_fixtures::{Chance, Keep, TestDisk, entry, noise, options, payload, read, run};
 use proptest::prelude::*;
-
-use crate::common::{Chance, Keep, TestDisk, entry, noise, options, payload, read, run};
 
 /// What one batch asked for, owned.
 #[derive(Clone, Debug, Default)]

@@ -5,9 +5,8 @@ use bytes::Bytes;
 use evenkeel_raft::{Entry, HardState, Index, NodeId, Term};
 use evenkeel_storage::wal::Identity;
 use evenkeel_storage::{Batch, Disk, LogStart, Options, ValueError, ValueLocation, Wal, WalError};
+use evenkeel_storage_fixtures::{Chance, IDENTITY, Keep, TestDisk, entry, noise, options, payload, read, run};
 use proptest::prelude::*;
-
-use crate::common::{Chance, IDENTITY, Keep, TestDisk, entry, noise, options, payload, read, run};
 
 const SEGMENT_BYTES: u32 = 8192;
 const BEGINNING: LogStart = LogStart::BEGINNING;

@@ -7,9 +7,8 @@ use std::io::ErrorKind;
 use evenkeel_raft::{ConfigEntry, Entry, HardState, Index, MissingEntries, NodeId, Payload, Position, Term};
 use evenkeel_storage::wal::{END_FILE, LossKind, Salvage, Survey, segment_path};
 use evenkeel_storage::{Batch, LogStart, ValueLocation, Wal, WalError};
+use evenkeel_storage_fixtures::{Chance, IDENTITY, Keep, TestDisk, entry, options, payload, read, run};
 use proptest::prelude::*;
-
-use crate::common::{Chance, IDENTITY, Keep, TestDisk, entry, options, payload, read, run};
 
 const SEGMENT_BYTES: u32 = 64 << 10;
 const BLOCK: usize = 4096;

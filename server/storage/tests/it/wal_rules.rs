@@ -9,8 +9,7 @@ use evenkeel_storage::{
     Batch, Committed, Disk, LogStart, Options, Purpose, Release, ValueError, ValueLocation, ValueRequest, Wal,
     WalError, value_crc,
 };
-
-use crate::common::{Chance, Keep, TestDisk, entry, noise, options, payload, read, run};
+use evenkeel_storage_fixtures::{Chance, Keep, TestDisk, entry, noise, options, payload, read, run};
 
 const BEGINNING: LogStart = LogStart::BEGINNING;
 

@@ -5,8 +5,7 @@ use std::io::ErrorKind;
 use bytes::Bytes;
 use evenkeel_raft::{Entry, HardState, Index, NodeId, Term};
 use evenkeel_storage::{Batch, LogStart, Release, Wal, WalError};
-
-use crate::common::{TestDisk, entry, options, run};
+use evenkeel_storage_fixtures::{TestDisk, entry, options, run};
 
 const SEGMENT_BYTES: u32 = 64 << 10;
 
