@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
 use evenkeel_proto::etcdserverpb as pb;
+use evenkeel_raw_client::frames::{self, ACK, DATA, END_STREAM, Flood, SETTINGS, WIDE, frame};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::TcpStream;
 use tokio::time::sleep;
 
 use crate::Error;
 use crate::cluster::Cluster;
-use crate::frames::{self, ACK, DATA, END_STREAM, Flood, SETTINGS, WIDE, frame};
 use crate::measure::fill;
 use crate::options::Options;
 use crate::probe;

@@ -10,6 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::builder::PossibleValuesParser;
+use evenkeel_raw_client::frames::{self, Flood, WIDE};
+use evenkeel_raw_client::misbehavior::{self, MISBEHAVIORS, Misbehavior};
 use tokio::io::{AsyncWriteExt, Interest};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
@@ -18,9 +20,7 @@ use crate::Error;
 use crate::cluster::Cluster;
 use crate::connection::PUT;
 use crate::floods::{RECONNECT_DELAY, flood};
-use crate::frames::{self, Flood, WIDE};
 use crate::measure::fill;
-use crate::misbehavior::{self, MISBEHAVIORS, Misbehavior};
 use crate::options::Options;
 use crate::probe::{self, format_percentiles, percentile};
 

@@ -6,11 +6,11 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use evenkeel_proto::etcdserverpb as pb;
+use evenkeel_raw_client::frames::{self, DATA, END_STREAM, HEADERS, frame, message};
+use evenkeel_raw_client::misbehavior::{self, MISBEHAVIORS, Misbehavior, all, sorted, txn};
 use pb::range_request::SortTarget;
 use pb::request_op::Request;
 
-use super::frames::{self, DATA, END_STREAM, HEADERS, frame, message};
-use super::misbehavior::{self, MISBEHAVIORS, Misbehavior, all, sorted, txn};
 use super::pages::once;
 use super::pressure::{comes_to_rest, peak_mebibytes};
 use super::raw::{Client, Frame, GO_AWAY, Socket, path, put, request};

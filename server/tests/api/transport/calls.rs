@@ -4,8 +4,8 @@ use std::io::Write;
 use std::time::{Duration, Instant};
 
 use evenkeel_proto::etcdserverpb as pb;
+use evenkeel_raw_client::frames::{self, prefixed};
 
-use super::frames::{self, prefixed};
 use super::raw::{Answer, Client, WATCH, path, put, request};
 use super::{ours, ours_and_etcd};
 

@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use super::frames::{DATA, PING, WIDE, frame};
+use evenkeel_raw_client::frames::{DATA, PING, WIDE, frame};
+
 use super::ours_and_etcd;
 use super::raw::{GO_AWAY, Socket, WATCH, put, request};
 

@@ -7,11 +7,7 @@ mod accounts;
 mod budget;
 mod calls;
 mod connections;
-#[path = "../../../bench/src/frames.rs"]
-mod frames;
 mod lifetime;
-#[path = "../../../bench/src/misbehavior.rs"]
-mod misbehavior;
 mod pages;
 mod pressure;
 mod raw;

@@ -4,11 +4,11 @@
 use std::io::Write;
 
 use evenkeel_proto::etcdserverpb as pb;
+use evenkeel_raw_client::frames::{self, DATA, END_STREAM, Flood, HEADERS, WIDE, frame};
 use futures_util::future::join_all;
 use pb::kv_client::KvClient;
 
 use super::accounts::counts;
-use super::frames::{self, DATA, END_STREAM, Flood, HEADERS, WIDE, frame};
 use super::ours;
 use super::raw::{Client, Socket, path, put, request};
 use crate::support::{Cluster, TIMEOUT};

@@ -9,9 +9,9 @@ use std::time::Duration;
 use bytes::BytesMut;
 use evenkeel_http2::{Connection, Event, Limits, StreamId};
 use evenkeel_proto::etcdserverpb as pb;
+use evenkeel_raw_client::frames::{self, ACK, DATA, END_STREAM, HEADERS, PING, SETTINGS, frame};
 use prost::Message;
 
-use super::frames::{self, ACK, DATA, END_STREAM, HEADERS, PING, SETTINGS, frame};
 use super::tcp;
 use crate::support::{Cluster, rpc};
 

@@ -1,16 +1,26 @@
 //! Builds raw HTTP/2 client frames, and floods of them. This module shares no code with the server and validates
-//! nothing. The server's tests also use it.
+//! nothing.
 
+/// The frame type that carries a body.
 pub const DATA: u8 = 0;
+/// The frame type that starts a header block.
 pub const HEADERS: u8 = 1;
+/// The frame type that cancels a stream (RST_STREAM).
 pub const RESET: u8 = 3;
+/// The frame type that sets connection parameters.
 pub const SETTINGS: u8 = 4;
+/// The frame type that requests an echo.
 pub const PING: u8 = 6;
+/// The frame type that enlarges a flow-control window.
 pub const WINDOW_UPDATE: u8 = 8;
+/// The frame type that continues a header block.
 pub const CONTINUATION: u8 = 9;
 
+/// The flag of a stream's last frame.
 pub const END_STREAM: u8 = 1;
+/// The flag that acknowledges a SETTINGS or PING frame.
 pub const ACK: u8 = 1;
+/// The flag of a header block's last frame.
 pub const END_HEADERS: u8 = 4;
 
 /// The payload size that every server must accept.
@@ -19,6 +29,7 @@ pub const FRAME_BYTES: usize = 16_384;
 pub const WIDE: u32 = 1 << 30;
 const CANCEL: u32 = 8;
 
+/// Encodes one frame.
 pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
 }
@@ -67,6 +78,7 @@ pub fn prefixed(compressed: u8, bytes: &[u8]) -> Vec<u8> {
     [&[compressed][..], &(bytes.len() as u32).to_be_bytes(), bytes].concat()
 }
 
+/// Encodes an uncompressed gRPC message.
 pub fn message(message: &impl prost::Message) -> Vec<u8> {
     prefixed(0, &message.encode_to_vec())
 }
@@ -74,10 +86,15 @@ pub fn message(message: &impl prost::Message) -> Vec<u8> {
 /// An endless sequence of frames that request no useful work.
 #[derive(Clone, Copy, Debug)]
 pub enum Flood {
+    /// Requests that are reset immediately.
     Resets,
+    /// A header block that never ends.
     Continuations,
+    /// PING frames.
     Pings,
+    /// Empty SETTINGS frames.
     Settings,
+    /// Empty DATA frames on one stream.
     EmptyFrames,
 }
 

@@ -1,5 +1,4 @@
-//! Connections that try to make a member hold memory, and the data set that they request. The server's tests also use
-//! this module.
+//! Connections that try to make a member hold memory, and the data set that they request.
 
 use std::io::Write;
 
@@ -36,15 +35,18 @@ pub fn all() -> pb::RangeRequest {
     pb::RangeRequest { key: "big/".into(), range_end: "big0".into(), ..Default::default() }
 }
 
+/// Returns [`all`] in descending order of `target`.
 pub fn sorted(target: SortTarget) -> pb::RangeRequest {
     pb::RangeRequest { sort_order: SortOrder::Descend.into(), sort_target: target.into(), ..all() }
 }
 
+/// Returns an unconditional transaction.
 pub fn txn(requests: impl IntoIterator<Item = Request>) -> pb::TxnRequest {
     let success = requests.into_iter().map(|request| pb::RequestOp { request: Some(request) }).collect();
     pb::TxnRequest { success, ..Default::default() }
 }
 
+/// Encodes a compressed gRPC message.
 pub fn gzipped(message: &impl Message) -> Vec<u8> {
     let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
     encoder.write_all(&message.encode_to_vec()).expect("writing to a Vec cannot fail");
@@ -60,8 +62,11 @@ pub enum Misbehavior {
     Pages,
     /// Many gets of one key.
     Gets,
+    /// Streamed ranges of the whole store.
     RangeStreams,
+    /// Ranges of the whole store, sorted by mod revision.
     Sorted,
+    /// Ranges of 7 MB, sorted by value.
     SortedByValue,
     /// Sorted ranges whose deadline expires.
     Expiring,
@@ -79,11 +84,13 @@ pub enum Misbehavior {
     Headers,
     /// Large puts whose last bytes never come.
     Uploads,
+    /// Requests for a snapshot file.
     Snapshots,
     /// Watches of the store's whole history.
     Watches,
 }
 
+/// Every behavior, with its name on the command line.
 pub const MISBEHAVIORS: [(&str, Misbehavior); 16] = [
     ("lists", Misbehavior::Lists),
     ("pages", Misbehavior::Pages),
