@@ -13,7 +13,7 @@ use crate::connection::{COMPACT, Connection, PUT};
 use crate::kubernetes::{Resource, write_if_unchanged};
 use crate::measure::{self, BATCH, Sample, put_in_batches_with, quantile_millis};
 use crate::options::Options;
-use crate::results::Goal::{Higher, Lower};
+use crate::results::Better::{Higher, Lower};
 use crate::suite::Run;
 use crate::workload::{Operation, PAGE_KEYS, RANGE_KEYS, Random};
 use crate::{Error, bare_io};
@@ -62,18 +62,18 @@ pub async fn one_member(run: &mut Run<'_>) -> Result<(), Error> {
         PODS.read_range(&connection, first, RANGE_KEYS.min(objects - first)).await?;
     }
     let range = read_cpu_millis(&run.cluster, objects, RANGE_KEYS, duration).await?;
-    run.compare(RANGE_LABEL, Lower(Some(5.0)), range);
+    run.compare(RANGE_LABEL, Lower, range);
     let page = read_cpu_millis(&run.cluster, objects, PAGE_KEYS, duration / 2).await?;
-    run.compare(PAGE_LABEL, Lower(None), page);
+    run.compare(PAGE_LABEL, Lower, page);
     let (sample, [small, pages]) = mix(&run.cluster, revisions, duration).await?;
     run.results.note_other_load(sample);
-    run.compare(MIX_CPU_LABEL, Higher(Some(6.0)), 1e6 / sample.cpu_micros);
-    run.compare("Mix: calls per second", Higher(None), sample.operations_per_second);
-    run.compare(MIX_P99_LABEL, Lower(Some(3.0)), sample.p99_millis);
-    run.compare("Mix: p99 latency of pages (ms)", Lower(None), pages);
-    run.compare("Mix: p99 latency of the other calls (ms)", Lower(None), small);
-    run.compare("Resident memory after the mix (MiB)", Lower(Some(4.0)), run.cluster.max_mebibytes("VmRSS")?);
-    run.compare("Peak resident memory (MiB)", Lower(None), run.cluster.max_mebibytes("VmHWM")?);
+    run.compare(MIX_CPU_LABEL, Higher, 1e6 / sample.cpu_micros);
+    run.compare("Mix: calls per second", Higher, sample.operations_per_second);
+    run.compare(MIX_P99_LABEL, Lower, sample.p99_millis);
+    run.compare("Mix: p99 latency of pages (ms)", Lower, pages);
+    run.compare("Mix: p99 latency of the other calls (ms)", Lower, small);
+    run.compare("Resident memory after the mix (MiB)", Lower, run.cluster.max_mebibytes("VmRSS")?);
+    run.compare("Peak resident memory (MiB)", Lower, run.cluster.max_mebibytes("VmHWM")?);
     Ok(())
 }
 
@@ -83,8 +83,8 @@ pub async fn three_members(run: &mut Run<'_>) -> Result<(), Error> {
     let single = measure::measure(&run.cluster, Operation::Put, 1, SMALL_KEYS, duration / 2).await?;
     let many = measure::measure(&run.cluster, Operation::Put, PUT_CLIENTS, SMALL_KEYS, duration).await?;
     [single, many].into_iter().for_each(|sample| run.results.note_other_load(sample));
-    run.compare(PUT_CPU_LABEL, Higher(Some(8.0)), 1e6 / many.cpu_micros);
-    run.compare(PUT_P50_LABEL, Lower(Some(2.5)), single.p50_millis);
+    run.compare(PUT_CPU_LABEL, Higher, 1e6 / many.cpu_micros);
+    run.compare(PUT_P50_LABEL, Lower, single.p50_millis);
     Ok(())
 }
 

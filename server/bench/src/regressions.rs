@@ -47,20 +47,20 @@ pub fn report(comparisons: &[Comparison]) -> String {
 #[cfg(test)]
 mod tests {
     use crate::options::BASELINE;
-    use crate::results::{Goal, Results};
+    use crate::results::{Better, Results};
 
     #[test]
     fn only_a_result_that_is_worse_than_the_baseline_in_most_rounds_is_listed() {
         let mut results = Results::new(vec!["Evenkeel", "etcd", BASELINE]);
-        for (label, goal, own, baseline) in [
-            ("Slower", Goal::Lower(None), [12.0, 24.0, 30.0], [10.0, 20.0, 30.0]),
-            ("Lower rate", Goal::Higher(None), [10.0; 3], [15.0; 3]),
-            ("Higher rate", Goal::Higher(None), [15.0; 3], [10.0; 3]),
-            ("Tolerated", Goal::Lower(None), [10.9; 3], [10.0; 3]),
-            ("The machine slows down", Goal::Lower(None), [10.0, 20.0, 20.0], [10.0, 10.0, 20.0]),
+        for (label, better, own, baseline) in [
+            ("Slower", Better::Lower, [12.0, 24.0, 30.0], [10.0, 20.0, 30.0]),
+            ("Lower rate", Better::Higher, [10.0; 3], [15.0; 3]),
+            ("Higher rate", Better::Higher, [15.0; 3], [10.0; 3]),
+            ("Tolerated", Better::Lower, [10.9; 3], [10.0; 3]),
+            ("The machine slows down", Better::Lower, [10.0, 20.0, 20.0], [10.0, 10.0, 20.0]),
         ] {
             for (server, values) in [own, [1.0; 3], baseline].into_iter().enumerate() {
-                values.into_iter().for_each(|value| results.record_comparison(server, label, goal, value));
+                values.into_iter().for_each(|value| results.record_comparison(server, label, better, value));
             }
         }
         let report = results.regressions().unwrap();

@@ -11,11 +11,11 @@ pub enum ValueTable {
     LargeStore,
 }
 
-/// The direction in which a value is better, and the factor by which Evenkeel aims to be better than etcd.
+/// The direction in which a value is better.
 #[derive(Clone, Copy)]
-pub enum Goal {
-    Higher(Option<f64>),
-    Lower(Option<f64>),
+pub enum Better {
+    Higher,
+    Lower,
 }
 
 /// Rows in the order in which they were first recorded. Each has a label and the samples of each server.
@@ -37,7 +37,7 @@ pub struct Results {
     watches: Rows<Sample>,
     memory: Rows<f64>,
     large_store: Rows<f64>,
-    objects: Rows<(Goal, f64)>,
+    objects: Rows<(Better, f64)>,
     other_load_percent: f64,
 }
 
@@ -69,9 +69,9 @@ impl Results {
     }
 
     /// Records a number for the table of objects, and prints it as progress.
-    pub fn record_comparison(&mut self, server: usize, label: &str, goal: Goal, value: f64) {
+    pub fn record_comparison(&mut self, server: usize, label: &str, better: Better, value: f64) {
         eprintln!("  {label}: {}", rounded(value));
-        self.objects.push(label, server, self.servers.len(), (goal, value));
+        self.objects.push(label, server, self.servers.len(), (better, value));
     }
 
     pub fn note_other_load(&mut self, sample: Sample) {
@@ -96,27 +96,20 @@ impl Results {
 
     /// Returns the table of objects. Its ratio says how many times better Evenkeel is than the second server.
     pub fn objects_table(&self, bare_io: &[(&str, Vec<f64>)]) -> String {
-        let (names, alignment) = (self.servers.join(" | "), "--:|".repeat(self.servers.len() + 4));
-        let mut table =
-            format!("| Measurement | {names} | Ratio | Goal | Bare I/O | Sending only |\n|---|{alignment}\n");
+        let (names, alignment) = (self.servers.join(" | "), "--:|".repeat(self.servers.len() + 3));
+        let mut table = format!("| Measurement | {names} | Ratio | Bare I/O | Sending only |\n|---|{alignment}\n");
         for (label, samples) in &self.objects.0 {
             let values = Vec::from_iter(samples.iter().map(|samples| Vec::from_iter(samples.iter().map(|s| s.1))));
             let quotient = values.get(1).map(|other| median(&values[0]) / median(other));
-            let (ratio, goal) = match samples[0][0].0 {
-                Goal::Higher(goal) => (quotient, goal),
-                Goal::Lower(goal) => (quotient.map(f64::recip), goal),
-            };
-            let goal = match (self.servers.get(1), ratio, goal) {
-                (Some(&"etcd"), Some(ratio), Some(goal)) => {
-                    format!("{goal}x, {}", if goal <= ratio { "met" } else { "not met" })
-                }
-                _ => String::new(),
+            let ratio = match samples[0][0].0 {
+                Better::Higher => quotient,
+                Better::Lower => quotient.map(f64::recip),
             };
             let cells = Vec::from_iter(values.iter().map(|values| median_and_range(values))).join(" | ");
             let ratio = ratio.map_or(String::new(), |ratio| format!("{}x", rounded(ratio)));
             let bound = |column: usize| Some(rounded(*bare_io.iter().find(|row| row.0 == label)?.1.get(column)?));
             let bare = [0, 1].map(|column| bound(column).unwrap_or_default()).join(" | ");
-            table += &format!("| {label} | {cells} | {ratio} | {goal} | {bare} |\n");
+            table += &format!("| {label} | {cells} | {ratio} | {bare} |\n");
         }
         table
     }
@@ -138,9 +131,9 @@ impl Results {
             all.push(Comparison::new(label.clone(), &values[0], &values[baseline], |value| *value));
         }
         for (label, values) in &self.objects.0 {
-            all.push(Comparison::new(label.clone(), &values[0], &values[baseline], |(goal, value)| match goal {
-                Goal::Higher(_) => value.recip(),
-                Goal::Lower(_) => *value,
+            all.push(Comparison::new(label.clone(), &values[0], &values[baseline], |(better, value)| match better {
+                Better::Higher => value.recip(),
+                Better::Lower => *value,
             }));
         }
         (!all.is_empty()).then(|| regressions::report(&all))
@@ -219,10 +212,10 @@ mod tests {
     fn a_ratio_above_one_always_means_that_evenkeel_is_better() {
         let mut results = Results::new(vec!["Evenkeel", "etcd"]);
         for (server, value) in [(0, 2.0), (1, 8.0)] {
-            results.record_comparison(server, "Time", Goal::Lower(Some(4.0)), value);
-            results.record_comparison(server, "Rate", Goal::Higher(Some(4.0)), value);
+            results.record_comparison(server, "Time", Better::Lower, value);
+            results.record_comparison(server, "Rate", Better::Higher, value);
         }
-        let rows = "| Time | 2.00 | 8.00 | 4.00x | 4x, met | 1.00 | 0.50 |\n| Rate | 2.00 | 8.00 | 0.25x | 4x, not met |  |  |\n";
+        let rows = "| Time | 2.00 | 8.00 | 4.00x | 1.00 | 0.50 |\n| Rate | 2.00 | 8.00 | 0.25x |  |  |\n";
         assert!(results.objects_table(&[("Time", vec![1.0, 0.5])]).ends_with(rows));
     }
 

@@ -12,7 +12,7 @@ use crate::cluster::Cluster;
 use crate::connection::COMPACT;
 use crate::measure::{fill, max_put_latency, measure, measure_gateway, put_in_batches, put_round_robin};
 use crate::options::Options;
-use crate::results::{Goal, Results, ValueTable, grouped};
+use crate::results::{Better, Results, ValueTable, grouped};
 use crate::workload::{self, Load, Workload};
 use crate::{Error, backup, gateway, nodes, objects, page, watchers};
 
@@ -337,8 +337,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    pub fn compare(&mut self, label: &str, goal: Goal, value: f64) {
-        self.results.record_comparison(self.server, label, goal, value);
+    pub fn compare(&mut self, label: &str, better: Better, value: f64) {
+        self.results.record_comparison(self.server, label, better, value);
     }
 
     fn large_value(&mut self, label: &str, value: f64) {

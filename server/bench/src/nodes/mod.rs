@@ -22,7 +22,6 @@ const DURATION: Duration = Duration::from_secs(10);
 /// One server's search starts no further trial after the duration of this many trials.
 const SEARCH_DURATIONS: u32 = 40;
 const SETTLE_TIME_MAX: Duration = Duration::from_secs(4);
-const RATIO_GOAL: f64 = 5.0;
 
 /// One server's trials by the number of nodes.
 type Trials = BTreeMap<u64, Trial>;
@@ -120,7 +119,7 @@ fn capacity_table(results: &[(&str, Trials)]) -> String {
     }
     if let ([_, ("etcd", _), ..], [(_, Some(own)), (Some(_), Some(etcd)), ..]) = (results, &bounds[..]) {
         let ratio = rounded(*own as f64 / *etcd as f64);
-        table += &format!("\nEvenkeel held {ratio} times as many nodes as etcd. The goal is {RATIO_GOAL} times.\n");
+        table += &format!("\nEvenkeel held {ratio} times as many nodes as etcd.\n");
     }
     table
 }
