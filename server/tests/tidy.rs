@@ -335,6 +335,18 @@ fn every_file_belongs_to_a_crate() {
 /// below its own, but not from those above or from another module of the same layer.
 type Layers = &'static [&'static [&'static str]];
 
+const BENCH_LAYERS: Layers = &[
+    &["main"],
+    &["suite"],
+    &["modes"],
+    &["report"],
+    &["measure"],
+    &["cluster"],
+    &["options"],
+    &["client"],
+    &["error"],
+];
+
 const BINARY_LAYERS: Layers =
     &[&["main"], &["server", "commands"], &["discovery", "import_staging", "logging"], &["process"]];
 
@@ -366,6 +378,7 @@ const SIM_BASE_LAYERS: Layers = &[&["lib"], &["catalog"], &["record"], &["os"], 
 
 /// The crates that have layers: the source directory, its layers, and the file that describes them.
 const LAYERED_CRATES: &[(&str, Layers, &str)] = &[
+    ("server/bench/src/", BENCH_LAYERS, "server/bench/src/main.rs"),
     ("server/src/bin/evenkeel/", BINARY_LAYERS, "server/src/bin/evenkeel/main.rs"),
     ("server/src/", SERVER_LAYERS, "ARCHITECTURE.md"),
     ("sim/tools/src/", SIM_TOOLS_LAYERS, "sim/tools/src/lib.rs"),
@@ -423,6 +436,7 @@ fn an_import_that_runs_up_is_found_however_it_is_written() {
         ("server/src/env/old_paths.rs", "pub use crate::member::Context;", true),
         ("server/src/bin/evenkeel/logging/mod.rs", "use crate::process::program;", false),
         ("server/src/bin/evenkeel/process/mod.rs", "use crate::logging;", true),
+        ("server/bench/src/options/mod.rs", "use crate::modes::floods;", true),
         ("server/src/misc.rs", "", true),
         ("sim/tools/src/cli/commands/run.rs", "use crate::runner::plan::Plan;", false),
         ("sim/tools/src/triage/shrink/mod.rs", "use crate::cli::args::Parallel;", true),

@@ -3,46 +3,33 @@
 //! Run the benchmarks with `scripts/bench`, and the load generator with `scripts/cluster load`. `docs/benchmarks.md`
 //! describes the method. The program reaches the servers only through their command line, their API and `/proc`, so it
 //! treats Evenkeel and etcd alike.
+//!
+//! The modules form layers, and each imports only from the layers below it. From the top: `suite`, `modes`, `report`,
+//! `measure`, `cluster`, `options`, `client` and `error`.
 
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "measures real processes in real time")]
 
-mod backup;
-mod bare_io;
-mod cgroup;
+mod client;
 mod cluster;
-mod connection;
-mod environment;
-mod floods;
-mod gateway;
-mod kubernetes;
-mod large_store;
-mod load;
+mod error;
 mod measure;
-mod memory_pressure;
-mod nodes;
-mod objects;
+mod modes;
 mod options;
-mod page;
-mod probe;
-mod regressions;
-mod results;
-mod scale;
+mod report;
 mod suite;
-mod sustained;
-mod watchers;
-mod workload;
 
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser};
 
+use cluster::environment;
+use error::Error;
+use modes::{backup, floods, large_store, load, memory_pressure, scale, sustained};
 use options::{Arguments, Options};
 
 /// The load shares its cores with the servers, and the system allocator would take a sixth of its CPU time.
 #[global_allocator]
 static ALLOCATOR: evenkeel_allocator::Allocator = evenkeel_allocator::Allocator;
-
-type Error = Box<dyn std::error::Error + Send + Sync>;
 
 async fn run(options: &Options) -> Result<(), Error> {
     let environment = environment::describe(options)?;

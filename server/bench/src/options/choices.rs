@@ -1,0 +1,110 @@
+//! The values that `--table`, `--floods`, `--phases` and `--memory-pressure` accept.
+
+use clap::ValueEnum;
+use clap::builder::PossibleValuesParser;
+use evenkeel_raw_client::frames::Flood;
+use evenkeel_raw_client::misbehavior::{MISBEHAVIORS, Misbehavior};
+
+#[derive(Clone, Copy, PartialEq, ValueEnum)]
+pub enum Part {
+    /// Requests, watches and memory on one member
+    Small,
+    /// Puts, gets and memory on three members
+    Three,
+    /// Memory, ranges, restart, backup and restore of a large store
+    Large,
+    /// A full range, puts, ranges of scattered values and a compaction in a large store; takes several minutes
+    Compaction,
+    /// Gets and puts through the JSON gateway of one member
+    Gateway,
+    /// Watch events through the gRPC proxy
+    Proxy,
+    /// Ranges, a Kubernetes-like mix and memory with 4 KiB values that were rewritten in random order
+    Objects,
+    /// The rows of `objects` that need three members.
+    #[value(skip)]
+    ObjectsOnThree,
+    /// The largest Kubernetes cluster whose generated traffic one member holds; always has one round
+    Nodes,
+}
+
+impl Part {
+    /// Returns whether the part has its own generated section, which can be written without the default parts.
+    pub fn is_kubernetes(self) -> bool {
+        matches!(self, Part::Objects | Part::Nodes)
+    }
+
+    /// Returns the size of each cluster that the part needs, and what runs on it.
+    pub fn steps(self) -> Vec<(usize, Part)> {
+        match self {
+            Part::Three => vec![(3, self)],
+            Part::Objects => vec![(1, self), (3, Part::ObjectsOnThree)],
+            Part::Nodes => Vec::new(),
+            _ => vec![(1, self)],
+        }
+    }
+}
+
+pub fn has_default_parts(parts: &[Part]) -> bool {
+    [Part::Small, Part::Three, Part::Large].iter().all(|part| parts.contains(part))
+}
+
+#[derive(Clone, Copy, PartialEq, ValueEnum)]
+pub enum FloodKind {
+    /// Idle connections, for comparison
+    #[value(alias = "quiet")]
+    Idle,
+    /// Requests that are reset immediately
+    Resets,
+    /// CONTINUATION frames
+    Continuations,
+    /// PING frames
+    Pings,
+    /// SETTINGS frames
+    Settings,
+    /// Empty DATA frames
+    EmptyFrames,
+    /// Range requests with a flow-control window of zero, so that the responses stay in the server
+    #[value(alias = "shut-windows")]
+    ZeroWindow,
+    /// Range requests whose responses are never read, so that they fill the socket
+    #[value(alias = "unread-lists")]
+    UnreadRanges,
+    /// Watches whose events are never read
+    UnreadWatches,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+pub enum Phase {
+    Keys,
+    Watchers,
+    Streams,
+    Leases,
+}
+
+#[derive(Clone, Copy)]
+pub enum PressureKind {
+    Misbehavior(Misbehavior),
+    Flood(Flood),
+}
+
+const FLOODS: [(&str, Flood); 5] = [
+    ("resets", Flood::Resets),
+    ("continuations", Flood::Continuations),
+    ("pings", Flood::Pings),
+    ("settings", Flood::Settings),
+    ("empty-frames", Flood::EmptyFrames),
+];
+
+/// Returns the name of each case of `--memory-pressure` and the kinds of connections that it uses.
+pub fn pressure_cases() -> Vec<(&'static str, Vec<PressureKind>)> {
+    let requests = MISBEHAVIORS.map(|(name, misbehavior)| (name, PressureKind::Misbehavior(misbehavior)));
+    let kinds =
+        Vec::from_iter(requests.into_iter().chain(FLOODS.map(|(name, flood)| (name, PressureKind::Flood(flood)))));
+    let mixed = ("mixed", kinds.iter().map(|&(_, kind)| kind).collect());
+    kinds.into_iter().map(|(name, kind)| (name, vec![kind])).chain([mixed]).collect()
+}
+
+pub fn pressure_case_names() -> PossibleValuesParser {
+    PossibleValuesParser::new(pressure_cases().into_iter().map(|(name, _)| name))
+}

@@ -1,0 +1,206 @@
+//! Collects the samples of several servers over several rounds, and formats their medians as Markdown tables.
+
+use crate::measure::Sample;
+use crate::options::BASELINE;
+use crate::report::numbers::{median, median_and_range, rounded};
+use crate::report::regressions::{self, Comparison};
+
+/// A table with one number for each row and server.
+#[derive(Clone, Copy)]
+pub enum ValueTable {
+    Memory,
+    LargeStore,
+}
+
+/// The direction in which a value is better.
+#[derive(Clone, Copy)]
+pub enum Better {
+    Higher,
+    Lower,
+}
+
+/// Rows in the order in which they were first recorded. Each has a label and the samples of each server.
+struct Rows<T>(Vec<(String, Vec<Vec<T>>)>);
+
+impl<T: Clone> Rows<T> {
+    fn push(&mut self, label: &str, server: usize, servers: usize, sample: T) {
+        let index = self.0.iter().position(|row| row.0 == label).unwrap_or_else(|| {
+            self.0.push((label.to_owned(), vec![Vec::new(); servers]));
+            self.0.len() - 1
+        });
+        self.0[index].1[server].push(sample);
+    }
+}
+
+pub struct Results {
+    servers: Vec<&'static str>,
+    requests: Rows<Sample>,
+    watches: Rows<Sample>,
+    memory: Rows<f64>,
+    large_store: Rows<f64>,
+    objects: Rows<(Better, f64)>,
+    other_load_percent: f64,
+}
+
+impl Results {
+    pub fn new(servers: Vec<&'static str>) -> Results {
+        let (requests, watches) = (Rows(Vec::new()), Rows(Vec::new()));
+        let (memory, large_store, objects) = (Rows(Vec::new()), Rows(Vec::new()), Rows(Vec::new()));
+        Results { servers, requests, watches, memory, large_store, objects, other_load_percent: 0.0 }
+    }
+
+    /// Records the measurement of a workload, and prints it as progress.
+    pub fn record_sample(&mut self, server: usize, label: &str, sample: Sample) {
+        let [rate, p50, p99, cpu] =
+            [sample.operations_per_second, sample.p50_millis, sample.p99_millis, sample.cpu_micros].map(rounded);
+        eprintln!("  {label}: {rate} per second, p50 {p50} ms, p99 {p99} ms, {cpu} µs of CPU time each");
+        self.note_other_load(sample);
+        let rows = if sample.events_per_response.is_some() { &mut self.watches } else { &mut self.requests };
+        rows.push(label, server, self.servers.len(), sample);
+    }
+
+    /// Records a single number, and prints it as progress.
+    pub fn record_value(&mut self, server: usize, table: ValueTable, label: &str, value: f64) {
+        eprintln!("  {label}: {}", rounded(value));
+        let rows = match table {
+            ValueTable::Memory => &mut self.memory,
+            ValueTable::LargeStore => &mut self.large_store,
+        };
+        rows.push(label, server, self.servers.len(), value);
+    }
+
+    /// Records a number for the table of objects, and prints it as progress.
+    pub fn record_comparison(&mut self, server: usize, label: &str, better: Better, value: f64) {
+        eprintln!("  {label}: {}", rounded(value));
+        self.objects.push(label, server, self.servers.len(), (better, value));
+    }
+
+    pub fn note_other_load(&mut self, sample: Sample) {
+        self.other_load_percent = self.other_load_percent.max(sample.other_load_percent);
+    }
+
+    /// Returns the highest share of the machine's CPU time, in percent, that other processes used in any measurement.
+    pub fn other_load_percent(&self) -> f64 {
+        self.other_load_percent
+    }
+
+    /// Returns the name and the text of each generated section. A table without rows is empty.
+    pub fn sections(&self, environment: &str) -> [(&'static str, String); 5] {
+        [
+            ("environment", format!("{environment}\n")),
+            ("requests", self.sample_table(&self.requests, "Operations/s", "operation")),
+            ("watches", self.sample_table(&self.watches, "Events/s", "event")),
+            ("memory", self.value_table(&self.memory)),
+            ("large store", self.value_table(&self.large_store)),
+        ]
+    }
+
+    /// Returns the table of objects. Its ratio says how many times better Evenkeel is than the second server.
+    pub fn objects_table(&self, bare_io: &[(&str, Vec<f64>)]) -> String {
+        let (names, alignment) = (self.servers.join(" | "), "--:|".repeat(self.servers.len() + 3));
+        let mut table = format!("| Measurement | {names} | Ratio | Bare I/O | Sending only |\n|---|{alignment}\n");
+        for (label, samples) in &self.objects.0 {
+            let values = Vec::from_iter(samples.iter().map(|samples| Vec::from_iter(samples.iter().map(|s| s.1))));
+            let quotient = values.get(1).map(|other| median(&values[0]) / median(other));
+            let ratio = match samples[0][0].0 {
+                Better::Higher => quotient,
+                Better::Lower => quotient.map(f64::recip),
+            };
+            let cells = Vec::from_iter(values.iter().map(|values| median_and_range(values))).join(" | ");
+            let ratio = ratio.map_or(String::new(), |ratio| format!("{}x", rounded(ratio)));
+            let bound = |column: usize| Some(rounded(*bare_io.iter().find(|row| row.0 == label)?.1.get(column)?));
+            let bare = [0, 1].map(|column| bound(column).unwrap_or_default()).join(" | ");
+            table += &format!("| {label} | {cells} | {ratio} | {bare} |\n");
+        }
+        table
+    }
+
+    /// Compares all results with those of the baseline. Returns `None` if there is nothing to compare.
+    pub fn regressions(&self) -> Option<String> {
+        let baseline = self.servers.iter().position(|server| *server == BASELINE)?;
+        let mut all = Vec::new();
+        for (label, samples) in self.requests.0.iter().chain(&self.watches.0) {
+            let mut compare = |column: &str, cost: fn(&Sample) -> f64| {
+                all.push(Comparison::new(format!("{label}: {column}"), &samples[0], &samples[baseline], cost));
+            };
+            compare("throughput", |sample| sample.operations_per_second.recip());
+            compare("p50", |sample| sample.p50_millis);
+            compare("p99", |sample| sample.p99_millis);
+            compare("CPU time", |sample| sample.cpu_micros);
+        }
+        for (label, values) in self.memory.0.iter().chain(&self.large_store.0) {
+            all.push(Comparison::new(label.clone(), &values[0], &values[baseline], |value| *value));
+        }
+        for (label, values) in &self.objects.0 {
+            all.push(Comparison::new(label.clone(), &values[0], &values[baseline], |(better, value)| match better {
+                Better::Higher => value.recip(),
+                Better::Lower => *value,
+            }));
+        }
+        (!all.is_empty()).then(|| regressions::report(&all))
+    }
+
+    fn sample_table(&self, rows: &Rows<Sample>, rate: &str, unit: &str) -> String {
+        let Some((_, first)) = rows.0.first() else { return String::new() };
+        let has_events = first.iter().flatten().any(|sample| sample.events_per_response.is_some());
+        let (heading, alignment) = if has_events { (" Events per response |", "--:|") } else { ("", "") };
+        let mut table =
+            format!("| Workload | Server | {rate} | p50 (ms) | p99 (ms) | CPU per {unit} (µs) |{heading}\n");
+        table += &format!("|---|---|--:|--:|--:|--:|{alignment}\n");
+        for (label, samples) in &rows.0 {
+            for (index, (server, samples)) in self.servers.iter().zip(samples).enumerate() {
+                let column = |value: fn(&Sample) -> f64| Vec::from_iter(samples.iter().map(value));
+                let mut cells = vec![
+                    median_and_range(&column(|sample| sample.operations_per_second)),
+                    rounded(median(&column(|sample| sample.p50_millis))),
+                    rounded(median(&column(|sample| sample.p99_millis))),
+                    median_and_range(&column(|sample| sample.cpu_micros)),
+                ];
+                if has_events {
+                    cells.push(rounded(median(&column(|sample| sample.events_per_response.unwrap_or_default()))));
+                }
+                table += &format!("| {} | {server} | {} |\n", if index == 0 { label } else { "" }, cells.join(" | "));
+            }
+        }
+        table
+    }
+
+    fn value_table(&self, rows: &Rows<f64>) -> String {
+        if rows.0.is_empty() {
+            return String::new();
+        }
+        let mut table =
+            format!("| Measurement | {} |\n|---|{}\n", self.servers.join(" | "), "--:|".repeat(self.servers.len()));
+        for (label, samples) in &rows.0 {
+            let cells = Vec::from_iter(samples.iter().map(|samples| median_and_range(samples)));
+            table += &format!("| {label} | {} |\n", cells.join(" | "));
+        }
+        table
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_ratio_above_one_always_means_that_evenkeel_is_better() {
+        let mut results = Results::new(vec!["Evenkeel", "etcd"]);
+        for (server, value) in [(0, 2.0), (1, 8.0)] {
+            results.record_comparison(server, "Time", Better::Lower, value);
+            results.record_comparison(server, "Rate", Better::Higher, value);
+        }
+        let rows = "| Time | 2.00 | 8.00 | 4.00x | 1.00 | 0.50 |\n| Rate | 2.00 | 8.00 | 0.25x |  |  |\n";
+        assert!(results.objects_table(&[("Time", vec![1.0, 0.5])]).ends_with(rows));
+    }
+
+    #[test]
+    fn a_cell_has_the_median_and_the_range_of_its_own_server() {
+        let mut results = Results::new(vec!["Evenkeel", "etcd"]);
+        for (server, value) in [(1, 1_002_003.0), (0, 30.0), (0, 1.234), (1, 999.6), (0, 10.06)] {
+            results.record_value(server, ValueTable::Memory, "Idle", value);
+        }
+        let row = "| Idle | 10.1 (1.23–30.0) | 501,501 (1,000–1,002,003) |\n";
+        assert_eq!(results.sections("")[3].1, format!("| Measurement | Evenkeel | etcd |\n|---|--:|--:|\n{row}"));
+    }
+}

@@ -1,0 +1,152 @@
+//! Measures a store of Kubernetes-sized objects that have been rewritten in random order.
+
+use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use evenkeel_proto::etcdserverpb as pb;
+use pb::request_op::Request;
+use tokio::task::JoinSet;
+
+use super::rewrite_order::{rewrites, rewritten_object};
+use super::run::Run;
+use crate::client::connection::{COMPACT, Connection, PUT};
+use crate::client::kubernetes::{PODS, write_if_unchanged};
+use crate::client::workload::{Operation, PAGE_KEYS, RANGE_KEYS, Random};
+use crate::cluster::Cluster;
+use crate::error::Error;
+use crate::measure::{self, Sample, put_in_batches_with, quantile_millis};
+use crate::options::Options;
+use crate::report::results::Better::{Higher, Lower};
+use crate::suite::bare_io;
+
+const RANGE_LABEL: &str = "Range of 10,000 objects: CPU time (ms)";
+const PAGE_LABEL: &str = "Page of 500 objects: CPU time (ms)";
+const MIX_CPU_LABEL: &str = "Mix, 256 clients: calls per CPU-second";
+const MIX_P99_LABEL: &str = "Mix: p99 latency (ms)";
+const PUT_CPU_LABEL: &str = "3 members, 256-byte values, 1,000 clients: puts per CPU-second";
+const PUT_P50_LABEL: &str = "3 members, 256-byte values, 1 client: p50 latency of a put (ms)";
+/// The average number of values in a response of the mix, from its gets and its pages.
+const VALUES_PER_CALL: f64 = 0.4 + 0.05 * PAGE_KEYS as f64;
+const MIX_CLIENTS: usize = 256;
+const PUT_CLIENTS: usize = 1_000;
+/// How often all objects are read before the measurements.
+const WARM_UP_PASSES: usize = 3;
+const SMALL_KEYS: u64 = 10_000;
+/// The duration of each measurement without `--seconds`.
+pub const DURATION: Duration = Duration::from_secs(4);
+
+pub async fn one_member(run: &mut Run<'_>) -> Result<(), Error> {
+    let (objects, duration) = (run.options.objects, run.options.duration_or(DURATION));
+    let connection = run.cluster.connect(0).await?;
+    // The mod revision of each object, which an API server has in its cache.
+    let revisions = Arc::<[_]>::from_iter((0..objects).map(|_| AtomicI64::new(0)));
+    let written = |object: u64, revision| _ = revisions[object as usize].fetch_max(revision, Relaxed);
+    put_in_batches_with(&run.cluster, objects, |number| PODS.put(number, number), written).await?;
+    let rewrite = |number| PODS.put(rewritten_object(number, objects), objects + number);
+    let rewritten = |number, revision| written(rewritten_object(number, objects), revision);
+    let revision = put_in_batches_with(&run.cluster, rewrites(objects), rewrite, rewritten).await?;
+    connection.call::<()>(COMPACT, pb::CompactionRequest { revision, physical: true }).await?;
+    run.cluster.wait_until_idle(Duration::from_secs(20)).await?;
+
+    // The kernel may have evicted any part of a server's files by now, which would decide the result by chance.
+    for first in (0..WARM_UP_PASSES).flat_map(|_| (0..objects).step_by(RANGE_KEYS as usize)) {
+        PODS.read_range(&connection, first, RANGE_KEYS.min(objects - first)).await?;
+    }
+    let range = read_cpu_millis(&run.cluster, objects, RANGE_KEYS, duration).await?;
+    run.compare(RANGE_LABEL, Lower, range);
+    let page = read_cpu_millis(&run.cluster, objects, PAGE_KEYS, duration / 2).await?;
+    run.compare(PAGE_LABEL, Lower, page);
+    let (sample, [small, pages]) = mix(&run.cluster, revisions, duration).await?;
+    run.results.note_other_load(sample);
+    run.compare(MIX_CPU_LABEL, Higher, 1e6 / sample.cpu_micros);
+    run.compare("Mix: calls per second", Higher, sample.operations_per_second);
+    run.compare(MIX_P99_LABEL, Lower, sample.p99_millis);
+    run.compare("Mix: p99 latency of pages (ms)", Lower, pages);
+    run.compare("Mix: p99 latency of the other calls (ms)", Lower, small);
+    run.compare("Resident memory after the mix (MiB)", Lower, run.cluster.max_mebibytes("VmRSS")?);
+    run.compare("Peak resident memory (MiB)", Lower, run.cluster.max_mebibytes("VmHWM")?);
+    Ok(())
+}
+
+pub async fn three_members(run: &mut Run<'_>) -> Result<(), Error> {
+    let duration = run.options.duration_or(DURATION);
+    measure::fill(&run.cluster, SMALL_KEYS).await?;
+    let single = measure::measure(&run.cluster, Operation::Put, 1, SMALL_KEYS, duration / 2).await?;
+    let many = measure::measure(&run.cluster, Operation::Put, PUT_CLIENTS, SMALL_KEYS, duration).await?;
+    [single, many].into_iter().for_each(|sample| run.results.note_other_load(sample));
+    run.compare(PUT_CPU_LABEL, Higher, 1e6 / many.cpu_micros);
+    run.compare(PUT_P50_LABEL, Lower, single.p50_millis);
+    Ok(())
+}
+
+/// Returns the label of each row that has a bound, with the result of its bare system calls. The rows of reads have a second
+/// result, for values that are already in memory.
+pub fn bare_io_rows(options: &Options) -> Result<[(&'static str, Vec<f64>); 6], Error> {
+    let duration = options.duration_or(DURATION) / 2;
+    let puts = |batch| bare_io::replication::measure(&options.data, batch, duration);
+    let (single, many, costs) = (puts(1)?, puts(PUT_CLIENTS)?, bare_io::reads::costs(options, duration)?);
+    Ok([
+        (RANGE_LABEL, costs.map(|cost| cost.cpu * RANGE_KEYS as f64).into()),
+        (PAGE_LABEL, costs.map(|cost| cost.cpu * PAGE_KEYS as f64).into()),
+        (MIX_CPU_LABEL, costs.map(|cost| 1e3 / (cost.cpu * VALUES_PER_CALL)).into()),
+        // In a closed loop with fair scheduling, each call waits for one call of every other client.
+        (MIX_P99_LABEL, costs.map(|cost| cost.elapsed * VALUES_PER_CALL * MIX_CLIENTS as f64).into()),
+        (PUT_CPU_LABEL, vec![many.per_cpu_second]),
+        (PUT_P50_LABEL, vec![single.p50_millis]),
+    ])
+}
+
+/// Reads `rows` consecutive objects at random positions for `duration`, and returns the CPU time per request.
+async fn read_cpu_millis(cluster: &Cluster, objects: u64, rows: u64, duration: Duration) -> Result<f64, Error> {
+    let (connection, mut random) = (cluster.connect(0).await?, Random::new(rows));
+    let (start, before, mut requests) = (Instant::now(), cluster.cpu_micros()?, 0.0);
+    while start.elapsed() < duration {
+        PODS.read_range(&connection, random.below(objects - rows + 1), rows).await?;
+        requests += 1.0;
+    }
+    Ok((cluster.cpu_micros()? - before) / 1e3 / requests)
+}
+
+/// Measures the mix. Also returns the p99 latencies of the small calls and of the pages.
+async fn mix(cluster: &Cluster, revisions: Arc<[AtomicI64]>, duration: Duration) -> Result<(Sample, [f64; 2]), Error> {
+    let connections = measure::connect(cluster, MIX_CLIENTS).await?;
+    let (period, mut tasks) = (measure::period(duration), JoinSet::new());
+    let latencies = Arc::new(Mutex::new([Vec::new(), Vec::new()]));
+    for (client, connection) in connections.iter().cycle().take(MIX_CLIENTS).cloned().enumerate() {
+        let (revisions, latencies, period) = (revisions.clone(), latencies.clone(), period.clone());
+        let mut random = Random::new(client as u64);
+        tasks.spawn(measure::closed_loop(period.end, async move || {
+            let sent = Instant::now();
+            let is_page = send(&connection, &revisions, &mut random).await?;
+            if period.contains(&Instant::now()) {
+                latencies.lock().expect("not poisoned")[usize::from(is_page)].push(sent.elapsed().as_micros() as u32);
+            }
+            Ok(())
+        }));
+    }
+    let sample = measure::sample(cluster, period, tasks).await?;
+    let [small, pages] = &mut *latencies.lock().expect("not poisoned");
+    Ok((sample, [quantile_millis(small, 0.99)?, quantile_millis(pages, 0.99)?]))
+}
+
+/// Sends one call of the mix, and returns whether it was a page.
+async fn send(connection: &Connection, revisions: &[AtomicI64], random: &mut Random) -> Result<bool, Error> {
+    let objects = revisions.len() as u64;
+    let (percent, number, seed) = (random.below(100), random.below(objects), random.below(1 << 30));
+    let known = &revisions[number as usize];
+    match percent {
+        0..45 => {
+            let put = PODS.put(number, seed);
+            let write = write_if_unchanged(connection, put.key.clone(), known.load(Relaxed), Request::RequestPut(put));
+            known.fetch_max(write.await?.1, Relaxed);
+        }
+        45..85 => PODS.get(connection, number).await?,
+        85..95 => {
+            let response: pb::PutResponse = connection.call(PUT, PODS.put(number, seed)).await?;
+            known.fetch_max(response.header.unwrap_or_default().revision, Relaxed);
+        }
+        _ => PODS.read_range(connection, random.below(objects - PAGE_KEYS + 1), PAGE_KEYS).await?,
+    }
+    Ok(95 <= percent)
+}
