@@ -118,40 +118,41 @@ macro_rules! families {
 }
 
 families! {
-    "Whether or not a leader exists. 1 is existence, 0 is not." has_leader: IntGauge = gauge("etcd_server_has_leader");
-    "Whether or not this member is a leader. 1 if is, 0 otherwise." is_leader: IntGauge = gauge("etcd_server_is_leader");
-    "Whether or not this member is a learner. 1 if is, 0 otherwise."
+    "1 while this member knows the leader of its cluster. 0 otherwise."
+        has_leader: IntGauge = gauge("etcd_server_has_leader");
+    "1 while this member leads its cluster. 0 otherwise." is_leader: IntGauge = gauge("etcd_server_is_leader");
+    "1 while this member is a learner, which has no vote. 0 otherwise."
         is_learner: IntGauge = gauge("etcd_server_is_learner");
-    "The number of leader changes seen." leader_changes: IntCounter = counter("etcd_server_leader_changes_seen_total");
-    "The total number of leader heartbeat send failures (likely overloaded from slow disk)."
+    "Times that this member has learned of a leader after knowing a different one or none."
+        leader_changes: IntCounter = counter("etcd_server_leader_changes_seen_total");
+    "Heartbeats that this member sent more than one interval late as the leader, counted for each recipient."
         heartbeat_send_failures: IntCounter = counter("etcd_server_heartbeat_send_failures_total");
-    "The total number of consensus proposals committed."
+    "The highest Raft log index that this member knows to be committed."
         proposals_committed: IntGauge = gauge("etcd_server_proposals_committed_total");
-    "The total number of consensus proposals applied."
+    "The index of the last Raft log entry that this member has applied."
         proposals_applied: IntGauge = gauge("etcd_server_proposals_applied_total");
-    "The current number of pending proposals to commit."
+    "Proposals of this member that are waiting for their result."
         proposals_pending: IntGauge = gauge("etcd_server_proposals_pending");
     "The total number of client connections closed by this member, by reason."
         connections_closed: IntCounterVec = counters("evenkeel_connections_closed_total", &["reason"]);
-    "The total number of failed proposals seen."
+    "Proposals of this member that were rejected, timed out or were canceled before their result was known."
         proposals_failed: IntCounter = counter("etcd_server_proposals_failed_total");
-    "The total number of slow apply requests (likely overloaded from slow disk)."
+    "Applied requests and reads that took longer than --warning-apply-duration."
         slow_apply: IntCounter = counter("etcd_server_slow_apply_total");
-    "The total number of pending read indexes not in sync with leader's or timed out read index requests."
+    "ReadIndex requests that were sent again because no response arrived in time."
         slow_read_indexes: IntCounter = counter("etcd_server_slow_read_indexes_total");
-    "The total number of failed read indexes seen."
+    "Linearizable reads that timed out while waiting for a read index."
         read_indexes_failed: IntCounter = counter("etcd_server_read_indexes_failed_total");
-    "The latency distributions of apply called by backend."
-        apply_duration: Durations =
+    "Seconds to apply a committed request to the state machine, by operation and outcome." apply_duration: Durations =
         durations("etcd_server_apply_duration_seconds", (0.0001, 20), &["version", "op", "success"], &["v3"]);
-    "Time from a request to its outcome."
+    "Seconds from the start of a request until its result, by type and outcome."
         request_duration: Durations = durations("etcd_server_request_duration_seconds", (0.001, 14), &["type", "success"], &[]);
-    "Time of a range in the store, without the wait for the leader."
+    "Seconds to execute a range request in the store, excluding the wait for a read index."
         range_duration: HistogramVec = histograms("etcd_server_range_duration_seconds", 0.0001, 20, &["success"]);
     "1 if the feature gate is on." features: IntGaugeVec = gauges("etcd_server_feature_enabled", &["name", "stage"]);
-    "1 while this alarm stands for this member."
+    "1 while the alarm 'alarm_type' is active for the member 'server_id'."
         alarms: IntGaugeVec = gauges("etcd_debugging_server_alarms", &["server_id", "alarm_type"]);
-    "Promotions that this member refused as the leader."
+    "Learner promotions that failed on this member as the leader, by reason."
         learner_refusals: IntCounterVec = counters("etcd_server_learner_promote_failures", &["Reason"]);
     "1 while this member knows that its data is corrupt. 0 otherwise." damaged: IntGauge = gauge("evenkeel_data_corrupt");
     "The total number of corruption checks of this member's data, by type of check and result."
@@ -173,29 +174,34 @@ families! {
     "Memory usage in bytes, by component. The remaining resident memory is the program itself and memory retained by \
      the allocator."
         memory: IntGaugeVec = gauges("evenkeel_memory_bytes", &["part"]);
-    "The total number of successful health checks" health_success: IntCounter = counter("etcd_server_health_success");
-    "The total number of failed health checks" health_failures: IntCounter = counter("etcd_server_health_failures");
-    "The result of each kind of healthcheck."
+    "Requests to /health that reported this member as healthy."
+        health_success: IntCounter = counter("etcd_server_health_success");
+    "Requests to /health that reported this member as unhealthy."
+        health_failures: IntCounter = counter("etcd_server_health_failures");
+    "1 if this check of /livez or /readyz passed when it last ran. 0 otherwise."
         healthcheck: IntGaugeVec = gauges("etcd_server_healthcheck", &["type", "name"]);
-    "The total number of each kind of healthcheck."
+    "Runs of each check of /livez and /readyz, by outcome."
         healthchecks: IntCounterVec = counters("etcd_server_healthchecks_total", &["type", "name", "status"]);
-    "Which version is running. 1 for 'server_version' label with current version."
+    "Always 1. The label is the etcd version that this member reports."
         server_version: IntGaugeVec = gauges("etcd_server_version", &["server_version"]);
-    "Server or member ID in hexadecimal format. 1 for 'server_id' label with current ID."
+    "Always 1. The label is this member's ID, in hexadecimal."
         server_id: IntGaugeVec = gauges("etcd_server_id", &["server_id"]);
-    "Which version is running. 1 for 'cluster_version' label with current cluster version"
+    "Always 1. The label is the major and minor version that the cluster has agreed on."
         cluster_version: IntGaugeVec = gauges("etcd_cluster_version", &["cluster_version"]);
-    "Current backend storage quota size in bytes."
+    "The space quota in bytes, or -1 if it is disabled."
         quota_bytes: IntGauge = gauge("etcd_server_quota_backend_bytes");
-    "1 if the server is applying the incoming snapshot. 0 if none."
+    "1 while this member replaces its state with a Raft snapshot. 0 otherwise."
         snapshot_applying: IntGauge = gauge("etcd_server_snapshot_apply_in_progress_total");
-    "The total number of successful learner promotions while this member is leader."
+    "Learners that this member has promoted to voters as the leader."
         learner_promotions: IntCounter = counter("etcd_server_learner_promote_successes");
 
-    "Total number of puts seen by this member." puts: IntCounter = counter("etcd_mvcc_put_total");
-    "Total number of deletes seen by this member." deletes: IntCounter = counter("etcd_mvcc_delete_total");
-    "Total number of txns seen by this member." txns: IntCounter = counter("etcd_mvcc_txn_total");
-    "Total number of ranges seen by this member." ranges: IntCounter = counter("etcd_mvcc_range_total");
+    "Put operations that this member has applied, including those in transactions."
+        puts: IntCounter = counter("etcd_mvcc_put_total");
+    "DeleteRange operations that this member has applied, including those in transactions."
+        deletes: IntCounter = counter("etcd_mvcc_delete_total");
+    "Transactions in which this member executed more than one operation."
+        txns: IntCounter = counter("etcd_mvcc_txn_total");
+    "Range operations that this member has executed." ranges: IntCounter = counter("etcd_mvcc_range_total");
     "Size of the WAL on disk in bytes, including values. Garbage collection keeps it below about twice the live data \
      plus four segments."
         log_disk_bytes: IntGauge = gauge("evenkeel_wal_disk_bytes");
@@ -203,9 +209,9 @@ families! {
         disk_full: IntGauge = gauge("evenkeel_disk_full");
     "1 while this member's WAL accepts no more entries because its disk is full. 0 otherwise."
         log_full: IntGauge = gauge("evenkeel_wal_full");
-    "Total size of the database in bytes, as compared with the quota."
+    "Bytes of stored data that count toward the space quota."
         db_total_bytes: IntGauge = gauge("etcd_mvcc_db_total_size_in_bytes");
-    "Total size of the underlying database logically in use in bytes."
+    "The same value as etcd_mvcc_db_total_size_in_bytes, because the store needs no defragmentation."
         db_in_use_bytes: IntGauge = gauge("etcd_mvcc_db_total_size_in_use_in_bytes");
     "The data format version, which determines the builds that can read this member's files."
         data_format: IntGauge = gauge("evenkeel_data_format");
@@ -224,8 +230,10 @@ families! {
         certificate_expiry: IntGaugeVec = gauges("evenkeel_certificate_expiry_timestamp_seconds", &["port", "usage", "file"]);
     "The total number of snapshot files (backups) sent completely to clients."
         backups: IntCounter = counter("evenkeel_backups_sent_total");
-    "Time of a Hash." hash_duration: Histogram = histogram("etcd_mvcc_hash_duration_seconds", 0.01, 15);
-    "Time of a HashKV." hash_kv_duration: Histogram = histogram("etcd_mvcc_hash_rev_duration_seconds", 0.01, 15);
+    "Seconds to compute the response to a Hash request."
+        hash_duration: Histogram = histogram("etcd_mvcc_hash_duration_seconds", 0.01, 15);
+    "Seconds to compute the response to a HashKV request."
+        hash_kv_duration: Histogram = histogram("etcd_mvcc_hash_rev_duration_seconds", 0.01, 15);
     "Total number of values that compactions have removed."
         compacted_keys: IntCounter = counter("etcd_debugging_mvcc_db_compaction_keys_total");
     "The Unix time of the last compaction, or 0 if there has been none since the member started."
@@ -245,43 +253,52 @@ families! {
         snapshot_store_duration: Histogram = histogram("etcd_snap_db_save_total_duration_seconds", 0.1, 10);
     "Seconds that a Defragment call took. There is nothing to defragment."
         defrag_duration: Histogram = histogram("etcd_disk_backend_defrag_duration_seconds", 0.1, 13);
-    "Total number of keys." keys: IntGauge = gauge("etcd_debugging_mvcc_keys_total");
-    "The current revision of store." current_revision: IntGauge = gauge("etcd_debugging_mvcc_current_revision");
-    "The revision of the last compaction in store."
+    "Keys that exist at the latest revision." keys: IntGauge = gauge("etcd_debugging_mvcc_keys_total");
+    "The latest revision that this member has applied."
+        current_revision: IntGauge = gauge("etcd_debugging_mvcc_current_revision");
+    "The revision up to which history has been compacted."
         compact_revision: IntGauge = gauge("etcd_debugging_mvcc_compact_revision");
-    "Total number of events sent by this member." events: IntCounter = counter("etcd_debugging_mvcc_events_total");
-    "Total number of pending events to be sent."
+    "Watch events that this member has delivered, counted once for each watcher."
+        events: IntCounter = counter("etcd_debugging_mvcc_events_total");
+    "Watchers that have undelivered events and are waiting for their stream."
         pending_events: IntGauge = gauge("etcd_debugging_mvcc_pending_events_total");
-    "Total number of watchers." watchers: IntGauge = gauge("etcd_debugging_mvcc_watcher_total");
-    "Total number of unsynced slow watchers."
+    "Watchers that are registered on this member." watchers: IntGauge = gauge("etcd_debugging_mvcc_watcher_total");
+    "Watchers that have not caught up with the latest revision."
         slow_watchers: IntGauge = gauge("etcd_debugging_mvcc_slow_watcher_total");
-    "Total number of watch streams." watch_streams: IntGauge = gauge("etcd_debugging_mvcc_watch_stream_total");
-    "The total number of granted leases." leases_granted: IntCounter = counter("etcd_debugging_lease_granted_total");
-    "The total number of revoked leases." leases_revoked: IntCounter = counter("etcd_debugging_lease_revoked_total");
-    "The number of renewed leases seen by the leader."
+    "Watch streams that are open on this member."
+        watch_streams: IntGauge = gauge("etcd_debugging_mvcc_watch_stream_total");
+    "Lease grants that this member has applied."
+        leases_granted: IntCounter = counter("etcd_debugging_lease_granted_total");
+    "Lease revocations that this member has applied, including those of expired leases."
+        leases_revoked: IntCounter = counter("etcd_debugging_lease_revoked_total");
+    "Lease renewals that this member has accepted as the leader."
         leases_renewed: IntCounter = counter("etcd_debugging_lease_renewed_total");
-    "The total number of expired leases."
+    "Leases that this member has revoked as the leader because their TTL ran out."
         leases_expired: IntCounter = counter("etcd_debugging_server_lease_expired_total");
 
-    "The latency distributions of fsync called by WAL."
+    "Seconds to write and sync one batch of WAL records."
         wal_fsync: Histogram = histogram("etcd_disk_wal_fsync_duration_seconds", 0.001, 14);
-    "Time of a write to the log, its sync included: the two are one step."
+    "The same samples as etcd_disk_wal_fsync_duration_seconds, because a WAL write and its sync are one step."
         wal_write: Histogram = histogram("etcd_disk_wal_write_duration_seconds", 0.001, 14);
-    "Time to send a backup." backup_duration: Histogram = histogram("etcd_disk_backend_snapshot_duration_seconds", 0.01, 17);
-    "Seconds for which leases were granted." lease_ttl: Histogram = histogram("etcd_debugging_lease_ttl_total", 1.0, 24);
-    "Total number of bytes written in WAL." wal_bytes: Gauge = float("etcd_disk_wal_write_bytes_total");
-    "Time to make values durable: a write to the log, which holds them, with its sync."
+    "Seconds to send a snapshot file (backup) to a client."
+        backup_duration: Histogram = histogram("etcd_disk_backend_snapshot_duration_seconds", 0.01, 17);
+    "The TTLs of granted leases, in seconds."
+        lease_ttl: Histogram = histogram("etcd_debugging_lease_ttl_total", 1.0, 24);
+    "Bytes that this member has appended to its WAL and synced."
+        wal_bytes: Gauge = float("etcd_disk_wal_write_bytes_total");
+    "The same samples as etcd_disk_wal_fsync_duration_seconds, because the WAL also stores the values."
         backend_commit: Histogram = histogram("etcd_disk_backend_commit_duration_seconds", 0.001, 14);
-    "Whether or not defrag is active on the member. 1 means active, 0 means not."
+    "Always 0, because the store needs no defragmentation."
         defrag_inflight: IntGauge = gauge("etcd_disk_defrag_inflight");
 
-    "The total number of bytes sent to grpc clients."
+    "Bytes that this member has written to its client connections."
         client_sent_bytes: IntCounter = counter("etcd_network_client_grpc_sent_bytes_total");
-    "The total number of bytes received from grpc clients."
+    "Bytes that this member has read from its client connections."
         client_received_bytes: IntCounter = counter("etcd_network_client_grpc_received_bytes_total");
     "1 for each member of the cluster." known_peers: IntGaugeVec = gauges("etcd_network_known_peers", &["Local", "Remote"]);
-    "Snapshots sent to members" snapshots_sent: Snapshots = snapshots("etcd_network_snapshot_send", "To");
-    "Snapshots received from members" snapshots_received: Snapshots = snapshots("etcd_network_snapshot_receive", "From");
+    "Raft snapshot transfers to each member" snapshots_sent: Snapshots = snapshots("etcd_network_snapshot_send", "To");
+    "Raft snapshot transfers from each member"
+        snapshots_received: Snapshots = snapshots("etcd_network_snapshot_receive", "From");
 }
 
 impl Default for Metrics {

@@ -60,35 +60,39 @@ impl PeerMetrics {
             named: Arc::default(),
             sent_bytes: make.counters(
                 "etcd_network_peer_sent_bytes_total",
-                "The total number of bytes sent to peers.",
+                "Bytes of messages queued for sending to each member.",
                 &["To"],
             ),
             sent_failures: make.counters(
                 "etcd_network_peer_sent_failures_total",
-                "The total number of send failures from peers.",
+                "Dropped outgoing messages and failed connections to each member.",
                 &["To"],
             ),
             received_bytes: make.counters(
                 "etcd_network_peer_received_bytes_total",
-                "The total number of bytes received from peers.",
+                "Bytes of messages that have arrived from each member.",
                 &["From"],
             ),
             received_failures: make.counters(
                 "etcd_network_peer_received_failures_total",
-                "The total number of receive failures from peers.",
+                "Messages from each member that were dropped because this member's queue was full.",
                 &["From"],
             ),
             round_trip: make.histograms(
                 "etcd_network_peer_round_trip_time_seconds",
-                "Time to a member and back.",
+                "Seconds for a network round trip to each member.",
                 0.0001,
                 16,
                 &["To"],
             ),
-            active: make.gauges("etcd_network_active_peers", "The current number of active peer connections.", &ends),
+            active: make.gauges(
+                "etcd_network_active_peers",
+                "1 while this member is connected to the member 'Remote'. 0 otherwise.",
+                &ends,
+            ),
             disconnected: make.counters(
                 "etcd_network_disconnected_peers_total",
-                "The total number of disconnected peers.",
+                "Times that this member's last open connection to the member 'Remote' has closed.",
                 &ends,
             ),
         }

@@ -19,8 +19,8 @@ impl Metrics {
     pub fn show_process(&self) {
         let gauge = |name, help| IntGauge::new(name, help).expect("the names are constants");
         let again = [
-            ("process_open_fds", gauge("os_fd_used", "Open file descriptors.")),
-            ("process_max_fds", gauge("os_fd_limit", "Their limit.")),
+            ("process_open_fds", gauge("os_fd_used", "File descriptors that this process has open.")),
+            ("process_max_fds", gauge("os_fd_limit", "File descriptors that this process may have open at once.")),
         ];
         self.register(Box::new(Process { usual: ProcessCollector::for_self(), again }));
         let counted = self.limits.client_connections.clone();

@@ -60,18 +60,35 @@ impl Method {
 impl Methods {
     pub(super) fn new(make: &Maker<'_>) -> Methods {
         let [kind, service, method] = METHOD_LABELS;
-        let handling = HistogramOpts::new("grpc_server_handling_seconds", "Time from the start of a call to its end.");
+        let handling =
+            HistogramOpts::new("grpc_server_handling_seconds", "Seconds from the start of a gRPC call to its end.");
         Methods {
             extensive: false,
-            started: make.counters("grpc_server_started_total", "Calls begun.", &METHOD_LABELS),
-            handled: make.counters("grpc_server_handled_total", "Calls ended.", &[kind, service, method, "grpc_code"]),
-            received: make.counters("grpc_server_msg_received_total", "Messages of clients.", &METHOD_LABELS),
-            sent: make.counters("grpc_server_msg_sent_total", "Messages to clients.", &METHOD_LABELS),
+            started: make.counters(
+                "grpc_server_started_total",
+                "gRPC calls that have started, by method.",
+                &METHOD_LABELS,
+            ),
+            handled: make.counters(
+                "grpc_server_handled_total",
+                "gRPC calls that have ended, by method and status code.",
+                &[kind, service, method, "grpc_code"],
+            ),
+            received: make.counters(
+                "grpc_server_msg_received_total",
+                "gRPC request messages from clients, by method.",
+                &METHOD_LABELS,
+            ),
+            sent: make.counters(
+                "grpc_server_msg_sent_total",
+                "gRPC response messages to clients, by method.",
+                &METHOD_LABELS,
+            ),
             handling: make.add(HistogramVec::new(handling, &METHOD_LABELS)),
             known: Arc::default(),
             client_requests: make.counters(
                 "etcd_server_client_requests_total",
-                "Calls, by the version that clients say.",
+                "gRPC calls, by type and by the API version that the client reports.",
                 &["type", "client_api_version"],
             ),
             versions: Arc::default(),

@@ -19,12 +19,12 @@ impl Snapshots {
     pub(super) fn new(make: &Maker<'_>, prefix: &str, what: &str, label: &str) -> Snapshots {
         let (name, help) = (|end| format!("{prefix}_{end}"), |end| format!("{what}: {end}."));
         Snapshots {
-            whole: make.counters(&name("success"), &help("whole ones"), &[label]),
-            failed: make.counters(&name("failures"), &help("those that were given up"), &[label]),
-            under_way: make.gauges(&name("inflights_total"), &help("those under way"), &[label]),
+            whole: make.counters(&name("success"), &help("the number that have completed"), &[label]),
+            failed: make.counters(&name("failures"), &help("the number that have failed"), &[label]),
+            under_way: make.gauges(&name("inflights_total"), &help("the number in progress"), &[label]),
             duration: make.histograms(
                 &name("total_duration_seconds"),
-                &help("the time of whole ones"),
+                &help("the duration of completed ones, in seconds"),
                 0.1,
                 10,
                 &[label],
