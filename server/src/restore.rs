@@ -49,8 +49,10 @@ pub struct Restored {
     pub revision: i64,
     /// The number of keys.
     pub keys: u64,
-    /// How the restored data differs from the snapshot file.
+    /// How the restored data differs from the snapshot file, apart from the alarms.
     pub warnings: Vec<String>,
+    /// One warning for each alarm in the snapshot file, because alarms are not restored.
+    pub alarm_warnings: Vec<String>,
 }
 
 /// Why a restore failed. Whatever was written to the disk until then is unusable.
@@ -142,8 +144,10 @@ pub async fn restore(
     wal.relabel(boot::options(config, ids).identity).await.map_err(unwritten)?;
 
     let left_out = contents.alarms.iter().map(|alarm| alarm.alarm().as_str_name());
+    let alarm_warnings = Vec::from_iter(
+        left_out.map(|kind| format!("the alarm {kind} was active in the old cluster and is not restored")),
+    );
     let mut warnings = contents.dropped_grants.clone();
-    warnings.extend(left_out.map(|kind| format!("the alarm {kind} was active in the old cluster and is not restored")));
     // Leases restart with their full TTL, because their holders need time to find the new cluster.
     let store = load::index(&contents, versions, (Revision(revision), floor), (ENTRY.0.0, ENTRY.1.0), &mut warnings)?;
     let mut state = State::new(store, cluster);
@@ -157,5 +161,5 @@ pub async fn restore(
     let keys = state.store.key_count();
     // Freeing a large index takes a second, during which the caller can sync the files.
     tokio::spawn(async move { drop(state) });
-    Ok(Restored { ids, revision, keys, warnings })
+    Ok(Restored { ids, revision, keys, warnings, alarm_warnings })
 }

@@ -117,7 +117,8 @@ pub async fn exceeded_quota(side: &SideCluster<'_>) -> Result<(), String> {
     let ((_, file), disk) =
         (cluster.backup(1).await.must_succeed("a backup")?, SimDisk::new("copy", &side.nemesis.draws, QUICK_DISK));
     let restored = restore(&side.config(MACHINES[0]), &disk.mount(), &file, Options::default()).await;
-    let warnings = restored.must_succeed("a restore")?.warnings;
+    let restored = restored.must_succeed("a restore")?;
+    let warnings = [restored.warnings, restored.alarm_warnings].concat();
     require(matches!(&warnings[..], [only] if only.contains("NOSPACE")), || {
         format!("a restore must warn about the alarm, but its warnings are {warnings:?}")
     })?;

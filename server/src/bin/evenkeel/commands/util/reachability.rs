@@ -13,7 +13,7 @@ use serde_json::json;
 use super::connection::Connection;
 use super::status::Format;
 use super::table::{Align, printable, table};
-use crate::commands::http_client;
+use crate::commands::http_client::{self, StatusError};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -81,7 +81,9 @@ async fn fetch(urls: &[String], tls: &Tls) -> (Vec<Reachability>, Vec<String>) {
         let url = printable(url.as_bytes());
         match response.map(|body| serde_json::from_str(&body)) {
             Ok(Ok(page)) => pages.push(page),
-            Err(error) if !error.starts_with("404") => failures.push(format!("{url}: {error}")),
+            Err(error) if error.downcast_ref() != Some(&StatusError(hyper::StatusCode::NOT_FOUND)) => {
+                failures.push(format!("{url}: {error}"))
+            }
             _ => failures.push(format!("{url}: this is not the client URL of Evenkeel 0.3.0 or later")),
         }
     }

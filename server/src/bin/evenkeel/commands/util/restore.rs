@@ -160,7 +160,7 @@ impl Restore {
         let disk = RealDisk::open(&unfinished, true).map_err(|error| error.to_string())?;
         let restored = self.fill(&config, &file, (disk, &unfinished), self.log_apart(directory).as_deref()).await;
         drop(file);
-        let Restored { ids, revision, keys, warnings } = restored.map_err(|error| {
+        let Restored { ids, revision, keys, warnings, alarm_warnings } = restored.map_err(|error| {
             let _ =
                 fs::remove_dir_all(&unfinished).and_then(|()| if existed { Ok(()) } else { fs::remove_dir(directory) });
             match error {
@@ -172,7 +172,7 @@ impl Restore {
         let named =
             fs::rename(&unfinished, directory.join("member")).and_then(|()| fs::File::open(directory)?.sync_all());
         named.map_err(|error| format!("data-dir {shown:?}: {error}"))?;
-        warnings.iter().for_each(|warning| tell(&format!("Warning: {warning}")));
+        warnings.iter().chain(&alarm_warnings).for_each(|warning| tell(&format!("Warning: {warning}")));
         let (member, cluster, contents) = (ids.member, ids.cluster, super::status::keys_at(keys, revision));
         tell(&format!("restored snapshot into {shown}: {contents}, member {member:x} of cluster {cluster:x}"));
         Ok(())

@@ -185,8 +185,8 @@ async fn rehearse(client: &Client, scratch: &Path, report: &mut Report) -> Resul
 
     let versions = BTreeSet::from_iter(members.iter().map(|member| Release::turned_on_by(member.version)));
     let release = versions.first().copied().unwrap_or_default();
-    // Unlike a restore, an import keeps the alarms.
-    report.differences.extend(restored.warnings.into_iter().filter(|warning| !warning.starts_with("the alarm")));
+    // Unlike a restore, an import keeps the alarms, so their warnings do not apply.
+    report.differences.extend(restored.warnings);
     report.differences.extend([
         format!("Members report version {} until you delete etcd's files and restart them.", release.server()),
         format!(
