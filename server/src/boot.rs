@@ -138,7 +138,7 @@ async fn identify(config: &Config, env: &Env) -> Result<(Ids, Cluster), ServeErr
             let initial_members = bootstrap::initial_members(config)?;
             // Earlier builds derived IDs from URLs as they were spelled, not from their canonical form. The other
             // members may have bootstrapped the cluster with those IDs.
-            let spelled = bootstrap::founders_as_spelled(config)?;
+            let spelled = bootstrap::initial_members_as_spelled(config)?;
             let others = join::may_bootstrap(config, env, initial_members.0).await?;
             if others == Others::Silent
                 && spelled.0 != initial_members.0
@@ -295,7 +295,7 @@ async fn create_files(config: &Config, env: &Env, ids: Ids, state: &State) -> Re
         (bad_data(config, error), is_full)
     })?;
     let written = checkpoint::write_initial(disk, ids, state, LogStart::BEGINNING).await;
-    written.map_err(|error| (bad_data(config, &error), space::lacks_room(&error)))?;
+    written.map_err(|error| (bad_data(config, &error), space::is_checkpoint_out_of_space(&error)))?;
     Ok(wal)
 }
 

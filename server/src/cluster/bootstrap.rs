@@ -19,16 +19,16 @@ const RESOLVED_MAX: usize = 30;
 
 /// Returns this member's IDs and the initial members, according to the configuration.
 pub fn initial_members(config: &Config) -> Result<(Ids, Cluster), ServeError> {
-    founders_at(config, address::canonical_all)
+    initial_members_at(config, address::canonical_all)
 }
 
 /// Like [`initial_members`], but computes the IDs from the URLs exactly as they are written. Existing clusters may have
 /// such IDs.
-pub fn founders_as_spelled(config: &Config) -> Result<(Ids, Cluster), ServeError> {
-    founders_at(config, <[String]>::to_vec)
+pub fn initial_members_as_spelled(config: &Config) -> Result<(Ids, Cluster), ServeError> {
+    initial_members_at(config, <[String]>::to_vec)
 }
 
-fn founders_at(config: &Config, spelled: fn(&[String]) -> Vec<String>) -> Result<(Ids, Cluster), ServeError> {
+fn initial_members_at(config: &Config, spelled: fn(&[String]) -> Vec<String>) -> Result<(Ids, Cluster), ServeError> {
     own_urls(config)?;
     let (mut members, mut own) = (BTreeMap::new(), 0);
     for (name, urls) in &config.initial_cluster {
@@ -69,7 +69,7 @@ pub fn own_urls(config: &Config) -> Result<&[String], ServeError> {
 pub async fn check_own_urls(config: &Config, env: &Env) -> Result<(), ServeError> {
     let (own, advertised) = (own_urls(config)?, &config.initial_advertise_peer_urls);
     for _ in 0..RESOLVED_MAX {
-        if address::lead_to_the_same(env, own, advertised).await {
+        if address::resolve_to_same(env, own, advertised).await {
             return Ok(());
         }
         if address::are_known(env, own).await && address::are_known(env, advertised).await {
@@ -90,7 +90,7 @@ pub async fn compare(config: &Config, env: &Env, stored: Ids, known: &Cluster) -
     let (Some(own), told) = (known.members.get(&stored.member), address::advertised_peer_urls(config)) else {
         return Ok(());
     };
-    if told.is_empty() || address::lead_to_the_same(env, &own.peer_urls, told).await {
+    if told.is_empty() || address::resolve_to_same(env, &own.peer_urls, told).await {
         return Ok(());
     }
     is_elsewhere(config, stored, own, known)

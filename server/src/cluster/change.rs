@@ -158,7 +158,7 @@ impl Membership {
     ) -> Outcome {
         let mut applied = self.consensus.await_answer(change.request_id);
         self.consensus.waiters().proposed(change.request_id, term, None);
-        let mut standing = self.consensus.follow_standing();
+        let mut standing = self.consensus.subscribe_soft_state();
         // The waiter is registered now, so any later term will be noticed. Check that none has begun already.
         if standing.borrow().term != term {
             return Err(RequestError::NotLeader);

@@ -164,7 +164,7 @@ pub enum Others {
 /// voters of the running cluster confirm that it has never started.
 pub async fn may_bootstrap(config: &Config, env: &Env, ids: Ids) -> Result<Others, ServeError> {
     mutant!(config.mutants, WipedDiskAccepted => return Ok(Others::Silent));
-    let question = Query { cluster_id: ids.cluster, from: ids.member, question: Some(who_is_there()) };
+    let question = Query { cluster_id: ids.cluster, from: ids.member, question: Some(membership_query()) };
     let ask = async |url: &String| query::ask_within(env, url, &question, BOOTSTRAP_TIMEOUT).await.ok();
     for round in 0..ROUNDS {
         if 0 < round {
@@ -179,7 +179,7 @@ pub async fn may_bootstrap(config: &Config, env: &Env, ids: Ids) -> Result<Other
         }
         let judge = answers.iter().find(|answer| answer.confirmed).or_else(|| newest(&answers));
         if answers.iter().any(|answer| answer.removed) {
-            return Err(founder_was_removed(config, judge.expect("there is a response"), &answers));
+            return Err(initial_member_removed(config, judge.expect("there is a response"), &answers));
         }
         if answers.iter().any(|answer| knows_start(answer, ids.member)) {
             return Err(already_bootstrapped(ids.member));
@@ -201,7 +201,7 @@ fn is_confirmed_as_new(answers: &[QueryAnswer], own: u64) -> bool {
 }
 
 /// Builds the error for a removed bootstrap ID. The machine may still belong to the cluster under a later ID.
-fn founder_was_removed(config: &Config, judge: &QueryAnswer, answers: &[QueryAnswer]) -> ServeError {
+fn initial_member_removed(config: &Config, judge: &QueryAnswer, answers: &[QueryAnswer]) -> ServeError {
     let own = bootstrap::own_urls(config).unwrap_or_default();
     match current(judge).find(|member| address::overlap(&member.peer_urls, own)).map(|member| member.id) {
         None => ServeError::Refused(super::REMOVED.into()),
@@ -213,7 +213,7 @@ fn founder_was_removed(config: &Config, judge: &QueryAnswer, answers: &[QueryAns
     }
 }
 
-fn who_is_there() -> Question {
+fn membership_query() -> Question {
     Question::WhoIsThere(WhoIsThere {})
 }
 
@@ -343,7 +343,7 @@ struct Survey {
 /// Queries all other members at once. It does not wait for slow ones once a leader has confirmed the members, a majority
 /// has responded, and the start of this one is no longer in doubt.
 async fn survey(config: &Config, env: &Env, cluster_id: u64, timeout: Duration) -> Survey {
-    let question = &Query { cluster_id, from: 0, question: Some(who_is_there()) };
+    let question = &Query { cluster_id, from: 0, question: Some(membership_query()) };
     failpoint!(env, "membership.before_join_request");
     let mut queries = FuturesUnordered::new();
     for url in others(config).cloned() {
@@ -445,7 +445,7 @@ async fn normalize_urls(config: &Config, env: &Env, mut answer: QueryAnswer) -> 
             continue;
         }
         for told in told() {
-            if address::lead_to_the_same(env, told, &member.peer_urls).await {
+            if address::resolve_to_same(env, told, &member.peer_urls).await {
                 member.peer_urls.clone_from(told);
                 break;
             }

@@ -209,7 +209,7 @@ async fn replace(membership: &Arc<Membership>, urls: &[String], expected: u64) -
     // Prefer a literal match, because a stale DNS record may resolve a name to another member's address.
     let mut found = candidates().find(|(_, info)| address::same(&info.peer_urls, &urls));
     for (id, info) in candidates() {
-        if found.is_none() && address::lead_to_the_same(&membership.context.env, &info.peer_urls, &urls).await {
+        if found.is_none() && address::resolve_to_same(&membership.context.env, &info.peer_urls, &urls).await {
             found = Some((id, info));
         }
     }

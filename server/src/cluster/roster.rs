@@ -4,8 +4,8 @@
 //! - The network connects to all members of the latest configuration in the Raft log and all members in the applied
 //!   state, because a member that is being removed may be needed to commit its removal.
 //! - Messages from removed members are rejected, but those from unknown members are not. A lagging member must be able
-//!   to vote for and follow a leader that was added without its knowledge. Such a sender is a *guest*. Vote requests
-//!   and heartbeats include the sender's URLs, which are used for responses until the log identifies the guest.
+//!   to vote for and follow a leader that was added without its knowledge. Such a sender is an *unknown peer*. Vote
+//!   requests and heartbeats include the sender's URLs, which are used for responses until the log identifies it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,69 +23,69 @@ use crate::member::{Context, address};
 use crate::peers::contacts::Contacts;
 use crate::state::published::Published;
 
-/// The maximum number of guests. A new guest evicts the one that has been silent longest.
-const GUESTS_MAX: usize = 16;
-/// A guest heard within this time is not evicted, so that competing guests do not cause connection churn.
-const GUEST_STAY_MIN: Duration = Duration::from_secs(5);
-/// A guest that is silent for this long is dropped.
-const GUEST_STAY_MAX: Duration = Duration::from_secs(60);
-/// The maximum number of URLs accepted from a guest.
-const GUEST_URLS_MAX: usize = 8;
+/// The maximum number of unknown peers. A new one evicts the one that has been silent longest.
+const UNKNOWN_PEERS_MAX: usize = 16;
+/// An unknown peer heard within this time is not evicted, so that competing peers do not cause connection churn.
+const EVICTION_DELAY: Duration = Duration::from_secs(5);
+/// An unknown peer that is silent for this long is dropped.
+const UNKNOWN_PEER_TIMEOUT: Duration = Duration::from_secs(60);
+/// The maximum number of URLs accepted from an unknown peer.
+const UNKNOWN_PEER_URLS_MAX: usize = 8;
 /// How long responses can still be sent to a removed member.
-const FAREWELL: Duration = Duration::from_secs(5);
+const REMOVAL_GRACE: Duration = Duration::from_secs(5);
 /// The minimum interval between log lines about rejected messages.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The peers that get responses although they are in neither the Raft log nor the state.
 #[derive(Default)]
-struct Guests(BTreeMap<NodeId, Guest>);
+struct UnknownPeers(BTreeMap<NodeId, UnknownPeer>);
 
-struct Guest {
+struct UnknownPeer {
     urls: Vec<String>,
     heard: Duration,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 enum Admission {
-    /// The guest is known, and the message gives no new URLs for it.
+    /// The peer is already recorded, and the message gives no new URLs for it.
     Known,
-    /// The guest is new or has new URLs. `instead_of` is the guest that it evicted, if any.
+    /// The peer is new or has new URLs. `instead_of` is the peer that it evicted, if any.
     New {
         instead_of: Option<NodeId>,
     },
     Refused,
 }
 
-impl Guests {
-    fn came(&mut self, from: NodeId, urls: &[String], now: Duration) -> Admission {
-        let valid = urls.len() <= GUEST_URLS_MAX && super::urls_are_valid(urls);
-        if let Some(guest) = self.0.get_mut(&from) {
-            guest.heard = now;
-            if !valid || guest.urls == urls {
+impl UnknownPeers {
+    fn record_contact(&mut self, from: NodeId, urls: &[String], now: Duration) -> Admission {
+        let valid = urls.len() <= UNKNOWN_PEER_URLS_MAX && super::urls_are_valid(urls);
+        if let Some(unknown_peer) = self.0.get_mut(&from) {
+            unknown_peer.heard = now;
+            if !valid || unknown_peer.urls == urls {
                 return Admission::Known;
             }
-            guest.urls = urls.to_vec();
+            unknown_peer.urls = urls.to_vec();
             return Admission::New { instead_of: None };
         }
         if !valid {
             return Admission::Refused;
         }
         let mut instead_of = None;
-        if GUESTS_MAX <= self.0.len() {
-            let longest = self.0.iter().min_by_key(|(id, guest)| (guest.heard, **id)).expect("not empty");
-            if now < longest.1.heard + GUEST_STAY_MIN {
+        if UNKNOWN_PEERS_MAX <= self.0.len() {
+            let longest = self.0.iter().min_by_key(|(id, unknown_peer)| (unknown_peer.heard, **id)).expect("not empty");
+            if now < longest.1.heard + EVICTION_DELAY {
                 return Admission::Refused;
             }
             instead_of = Some(*longest.0);
         }
-        instead_of.iter().for_each(|guest| _ = self.0.remove(guest));
-        self.0.insert(from, Guest { urls: urls.to_vec(), heard: now });
+        instead_of.iter().for_each(|unknown_peer| _ = self.0.remove(unknown_peer));
+        self.0.insert(from, UnknownPeer { urls: urls.to_vec(), heard: now });
         Admission::New { instead_of }
     }
 
-    /// Removes the guests that have been silent for too long, and returns their IDs.
+    /// Removes the peers that have been silent for too long, and returns their IDs.
     fn expire(&mut self, now: Duration) -> Vec<NodeId> {
-        let silent = self.0.extract_if(.., |_, guest| guest.heard + GUEST_STAY_MAX <= now);
+        let silent = self.0.extract_if(.., |_, unknown_peer| unknown_peer.heard + UNKNOWN_PEER_TIMEOUT <= now);
         silent.map(|(id, _)| id).collect()
     }
 }
@@ -97,7 +97,7 @@ pub struct Roster {
     peers: Vec<Peer>,
     /// The members in the Raft log or the state, with their URLs.
     known: BTreeMap<NodeId, Vec<String>>,
-    guests: Guests,
+    unknown: UnknownPeers,
     contacts: Contacts,
     /// Since when a connection to each peer has been up. Followers send nothing to each other, so this is all that a
     /// new leader knows about their past.
@@ -135,17 +135,17 @@ impl Roster {
     pub fn refresh(&mut self, raft: &Raft, context: &Context, published: &Published, reconfigured: bool) {
         let version = published.membership_version();
         let unchanged = !reconfigured && self.version == Some(version);
-        if unchanged && self.leaving.is_empty() && self.guests.0.is_empty() {
+        if unchanged && self.leaving.is_empty() && self.unknown.0.is_empty() {
             return;
         }
         let now = context.now();
         let farewells = self.leaving.len();
         self.leaving.retain(|_, (_, until)| now < *until);
-        let silent = self.guests.expire(now);
-        silent.iter().for_each(|guest| self.contacts.lost(*guest));
+        let silent = self.unknown.expire(now);
+        silent.iter().for_each(|unknown_peer| self.contacts.lost(*unknown_peer));
         if unchanged {
             if self.leaving.len() < farewells || !silent.is_empty() {
-                self.tell(context);
+                self.publish_peers(context);
             }
             return;
         }
@@ -169,23 +169,23 @@ impl Roster {
         // A snapshot's configuration takes effect before its member list is applied. Keep the known URLs until then, so
         // that the snapshot's sender gets responses.
         for (id, urls) in self.known.iter_mut().filter(|(_, urls)| urls.is_empty()) {
-            let guest = || self.guests.0.get(id).map(|guest| &guest.urls);
-            if let Some(heard) = before.get(id).or_else(guest) {
+            let unknown_peer = || self.unknown.0.get(id).map(|unknown_peer| &unknown_peer.urls);
+            if let Some(heard) = before.get(id).or_else(unknown_peer) {
                 urls.clone_from(heard);
             }
         }
         let gone = before.into_iter().filter(|(id, _)| self.removed.contains(&id.0) && !self.known.contains_key(id));
-        self.leaving.extend(gone.map(|(id, urls)| (id, (urls, now + FAREWELL))));
-        self.guests.0.retain(|id, _| !self.known.contains_key(id) && !self.removed.contains(&id.0));
+        self.leaving.extend(gone.map(|(id, urls)| (id, (urls, now + REMOVAL_GRACE))));
+        self.unknown.0.retain(|id, _| !self.known.contains_key(id) && !self.removed.contains(&id.0));
         let known = &self.known;
         self.elsewhere.retain(|id, urls| known.get(id).is_some_and(|known| !is_part(urls, known)));
-        self.tell(context);
+        self.publish_peers(context);
     }
 
-    fn tell(&mut self, context: &Context) {
+    fn publish_peers(&mut self, context: &Context) {
         let leaving = self.leaving.iter().map(|(id, (urls, _))| (id, urls));
-        let guests = self.guests.0.iter().map(|(id, guest)| (id, &guest.urls));
-        let others = self.known.iter().chain(guests).chain(leaving).filter(|(id, _)| id.0 != context.ids.member);
+        let unknown = self.unknown.0.iter().map(|(id, unknown_peer)| (id, &unknown_peer.urls));
+        let others = self.known.iter().chain(unknown).chain(leaving).filter(|(id, _)| id.0 != context.ids.member);
         let peer = |(id, urls): (&NodeId, &Vec<String>)| {
             let elsewhere = self.elsewhere.get(id).into_iter().flatten().filter(|url| !urls.contains(url));
             Peer { id: *id, urls: urls.iter().chain(elsewhere).cloned().collect() }
@@ -205,11 +205,11 @@ impl Roster {
         }
         if self.known.contains_key(&from) {
             if self.moved(from, urls) {
-                self.tell(context);
+                self.publish_peers(context);
             }
             return true;
         }
-        match self.guests.came(from, urls, context.now()) {
+        match self.unknown.record_contact(from, urls, context.now()) {
             Admission::Refused => false,
             Admission::Known => true,
             Admission::New { instead_of } => {
@@ -218,8 +218,8 @@ impl Roster {
                     ?urls,
                     "received a message from a member that is not in the local membership yet"
                 );
-                instead_of.into_iter().for_each(|guest| self.contacts.lost(guest));
-                self.tell(context);
+                instead_of.into_iter().for_each(|unknown_peer| self.contacts.lost(unknown_peer));
+                self.publish_peers(context);
                 true
             }
         }
@@ -229,7 +229,7 @@ impl Roster {
     fn moved(&mut self, from: NodeId, urls: &[String]) -> bool {
         let Some(known) = self.known.get(&from).filter(|known| !known.is_empty()) else { return false };
         // Most messages include no URLs.
-        if urls.is_empty() || GUEST_URLS_MAX < urls.len() {
+        if urls.is_empty() || UNKNOWN_PEER_URLS_MAX < urls.len() {
             return false;
         }
         if is_part(urls, known) {
@@ -337,40 +337,44 @@ mod tests {
         vec![format!("http://10.0.0.{id}:2380")]
     }
 
-    /// Returns a full guest table, in which the first guest has been silent longest.
-    fn full() -> Guests {
-        let mut guests = Guests::default();
-        for id in 1..=GUESTS_MAX as u64 {
-            assert_eq!(guests.came(NodeId(id), &url(id), at(id)), Admission::New { instead_of: None });
+    /// Returns a full peer table, in which the first peer has been silent longest.
+    fn full() -> UnknownPeers {
+        let mut unknown = UnknownPeers::default();
+        for id in 1..=UNKNOWN_PEERS_MAX as u64 {
+            assert_eq!(unknown.record_contact(NodeId(id), &url(id), at(id)), Admission::New { instead_of: None });
         }
-        guests
+        unknown
     }
 
     #[test]
-    fn one_guest_more_takes_the_place_of_the_longest_unheard() {
-        let (mut guests, one_more) = (full(), NodeId(99));
-        // A guest's responses include no URLs.
-        assert_eq!(guests.came(NodeId(1), &[], at(17)), Admission::Known);
-        assert_eq!(guests.came(one_more, &url(99), at(6)), Admission::Refused, "all were heard a moment ago");
-        assert_eq!(guests.came(one_more, &[], at(17)), Admission::Refused, "it could not be answered");
-        assert_eq!(guests.came(one_more, &url(99), at(17)), Admission::New { instead_of: Some(NodeId(2)) });
-        assert_eq!(guests.came(NodeId(2), &url(2), at(17)), Admission::New { instead_of: Some(NodeId(3)) });
-        assert_eq!(guests.0.len(), GUESTS_MAX);
+    fn a_new_unknown_peer_evicts_the_longest_silent_one() {
+        let (mut unknown, one_more) = (full(), NodeId(99));
+        // An unknown peer's responses include no URLs.
+        assert_eq!(unknown.record_contact(NodeId(1), &[], at(17)), Admission::Known);
+        assert_eq!(
+            unknown.record_contact(one_more, &url(99), at(6)),
+            Admission::Refused,
+            "all were heard a moment ago"
+        );
+        assert_eq!(unknown.record_contact(one_more, &[], at(17)), Admission::Refused, "it could not be answered");
+        assert_eq!(unknown.record_contact(one_more, &url(99), at(17)), Admission::New { instead_of: Some(NodeId(2)) });
+        assert_eq!(unknown.record_contact(NodeId(2), &url(2), at(17)), Admission::New { instead_of: Some(NodeId(3)) });
+        assert_eq!(unknown.0.len(), UNKNOWN_PEERS_MAX);
     }
 
     #[test]
-    fn a_guest_that_moves_needs_no_more_room() {
-        let mut guests = full();
-        assert_eq!(guests.came(NodeId(1), &url(200), at(1)), Admission::New { instead_of: None });
-        assert_eq!(guests.0[&NodeId(1)].urls, url(200));
+    fn a_change_of_urls_evicts_no_peer() {
+        let mut unknown = full();
+        assert_eq!(unknown.record_contact(NodeId(1), &url(200), at(1)), Admission::New { instead_of: None });
+        assert_eq!(unknown.0[&NodeId(1)].urls, url(200));
     }
 
     #[test]
     fn the_silent_are_sent_nothing_more() {
-        let mut guests = full();
-        assert_eq!(guests.expire(at(60)), []);
-        assert_eq!(guests.expire(at(62)), [NodeId(1), NodeId(2)]);
-        assert_eq!(guests.0.len(), GUESTS_MAX - 2);
+        let mut unknown = full();
+        assert_eq!(unknown.expire(at(60)), []);
+        assert_eq!(unknown.expire(at(62)), [NodeId(1), NodeId(2)]);
+        assert_eq!(unknown.0.len(), UNKNOWN_PEERS_MAX - 2);
     }
     #[test]
     fn a_member_that_moved_is_looked_for_at_both_places_until_the_cluster_knows() {

@@ -36,7 +36,7 @@ impl Consensus {
     }
 
     /// Subscribes to changes of the term, role and leader.
-    pub fn follow_standing(&self) -> watch::Receiver<SoftState> {
+    pub fn subscribe_soft_state(&self) -> watch::Receiver<SoftState> {
         self.standing.subscribe()
     }
 
@@ -48,7 +48,7 @@ impl Consensus {
 
     /// Resolves when this member no longer leads in `term`.
     pub async fn leader_term_ended(&self, term: u64) {
-        let mut standing = self.follow_standing();
+        let mut standing = self.subscribe_soft_state();
         let ended = standing.wait_for(|standing| standing.role != Role::Leader || standing.term.0 != term);
         let _ = ended.await.is_ok();
     }
@@ -124,7 +124,7 @@ impl Consensus {
     }
 
     /// Called by the driver when the term, role or leader changes.
-    pub fn publish_standing(&self, standing: SoftState) {
+    pub fn publish_soft_state(&self, standing: SoftState) {
         if standing.leader.is_none() && self.standing.borrow().leader.is_some() {
             self.leaderless_since.store(self.context.now().as_millis() as u64, Ordering::Relaxed);
         }

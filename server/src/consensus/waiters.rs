@@ -23,7 +23,7 @@ use crate::error::RequestError;
 use crate::state::values::Pin;
 
 /// The table is not shrunk unless its capacity exceeds this many requests.
-const IDLE_ROOM: usize = 256;
+const CAPACITY_MIN: usize = 256;
 
 /// The result of an applied request.
 #[derive(Debug)]
@@ -130,8 +130,8 @@ impl Waiters {
     /// Fails the requests whose deadlines have passed, and returns the next deadline.
     pub fn time_out(&self, now: Duration) -> Duration {
         let mut open = self.open();
-        if IDLE_ROOM.max(8 * open.len()) < open.capacity() {
-            open.shrink_to(IDLE_ROOM / 2, |waiter| hash(waiter.id));
+        if CAPACITY_MIN.max(8 * open.len()) < open.capacity() {
+            open.shrink_to(CAPACITY_MIN / 2, |waiter| hash(waiter.id));
         }
         for waiter in in_order(&mut open, |waiter| waiter.deadline <= now) {
             waiter.answer(Err(RequestError::Timeout));

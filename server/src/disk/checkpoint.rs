@@ -15,7 +15,7 @@ use evenkeel_storage::{CheckpointHeader, CheckpointWriter, Disk, LogStart};
 use super::log::WeakLog;
 use super::records::{self, Rebuild};
 use super::stored::Checkpoints;
-use crate::member::space::{self, lacks_room};
+use crate::member::space::{self, is_checkpoint_out_of_space};
 use crate::member::{Ids, failpoint};
 use crate::release::{Release, Version};
 use crate::state::State;
@@ -152,7 +152,7 @@ async fn seal(
     [&metrics.checkpoint_duration, &metrics.snapshot_save_duration]
         .iter()
         .for_each(|histogram| histogram.observe(took));
-    let lacking = sealed.as_ref().err().filter(|error| lacks_room(error));
+    let lacking = sealed.as_ref().err().filter(|error| is_checkpoint_out_of_space(error));
     stored.context.space.checkpoint_lacks(lacking);
     if lacking.is_some() {
         remove_temporary_files(&**disk).await?;

@@ -31,7 +31,7 @@ use super::log::{Log, WeakLog};
 use super::stored::Checkpoints;
 use crate::env::Event;
 use crate::member::failpoint;
-use crate::member::space::{FreeSpace, lacks_room};
+use crate::member::space::{FreeSpace, is_checkpoint_out_of_space};
 use crate::state::State;
 use crate::util::blocking_drop::BlockingDrop;
 
@@ -157,7 +157,7 @@ impl Checkpointer {
     }
 
     /// When [`Checkpointer::applied`] must be called again for a deferred checkpoint, even if nothing has been applied.
-    pub fn put_off_until(&self) -> Option<Duration> {
+    pub fn deferred_until(&self) -> Option<Duration> {
         self.is_deferred.then_some(self.not_before)
     }
 
@@ -219,7 +219,7 @@ async fn take(stored: Arc<Checkpoints>, log: WeakLog, mut state: BlockingDrop<St
             if !was_swept {
                 match checkpoint::renew(&stored, &log).await {
                     Ok(()) => was_swept = true,
-                    Err(error) if lacks_room(&error) => log.give_room().await,
+                    Err(error) if is_checkpoint_out_of_space(&error) => log.yield_space().await,
                     Err(error) => return stored.context.fail(format!("a checkpoint could not be written: {error}")),
                 }
             }
@@ -237,15 +237,15 @@ async fn save(
     mut unused: BTreeSet<u32>,
 ) -> (Index, bool) {
     let mut written = checkpoint::write(stored, &state).await;
-    while written.as_ref().is_err_and(lacks_room) {
+    while written.as_ref().is_err_and(is_checkpoint_out_of_space) {
         drop(state);
-        log.give_room().await;
+        log.yield_space().await;
         stored.context.timer(CHECKS_PER_RETRY * stored.context.config.free_space_interval()).await;
         (state, unused) = stored.shared.checkpoint_state();
         written = checkpoint::write(stored, &state).await;
         // A migration has written this state meanwhile, so no release follows.
         if matches!(written, Ok(None)) {
-            log.reclaim_room().await;
+            log.reclaim_space().await;
         }
     }
     match written {

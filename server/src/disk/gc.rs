@@ -42,7 +42,7 @@ use crate::util::duty_cycle::DutyCycle;
 use crate::util::rate_limiter::RateLimiter;
 
 /// The number of rounds to skip after a scan that found nothing worth moving.
-const LOOKS_SKIPPED: u32 = 60;
+const SKIPPED_ROUNDS: u32 = 60;
 /// While a round leaves work undone, the next one follows after this fraction of the usual interval. Otherwise the
 /// limit of a round would limit the rate of collection, and a log that grows faster would grow without bound.
 const BACKLOG_SPEEDUP: u32 = 50;
@@ -78,7 +78,7 @@ pub async fn run(stored: Arc<Checkpoints>, log: WeakLog) {
             outcome = round.run() => match outcome {
                 Ok(Found::Nothing) | Err(Stuck::Stops) => {}
                 // On a full disk, any chance to free a segment is worth another scan.
-                Ok(Found::Vain) => skip = if is_full(&stored) { 0 } else { LOOKS_SKIPPED },
+                Ok(Found::Vain) => skip = if is_full(&stored) { 0 } else { SKIPPED_ROUNDS },
                 Ok(Found::Moved { values, bytes, is_at_limit }) => {
                     has_backlog = is_at_limit;
                     tracing::info!(values, bytes, "garbage collection moved live values out of WAL segments");

@@ -41,7 +41,7 @@ pub enum LogWork {
     /// checkpoint will free more than it takes.
     YieldSpace,
     /// The checkpoint no longer needs that space. [`LogWork::Release`] implies this.
-    ReclaimRoom,
+    ReclaimSpace,
     /// The leader has revealed that entries are missing from the WAL. That must be remembered across a restart.
     NoteMissing(MissingEntries),
     /// Start a new segment. The reply is the last index before that segment, and is dropped if there is no space.
@@ -110,13 +110,13 @@ impl WeakLog {
     }
 
     /// Requests disk space for a checkpoint. See [`LogWork::YieldSpace`].
-    pub async fn give_room(&self) {
+    pub async fn yield_space(&self) {
         self.send(LogWork::YieldSpace).await;
     }
 
-    /// See [`LogWork::ReclaimRoom`].
-    pub async fn reclaim_room(&self) {
-        self.send(LogWork::ReclaimRoom).await;
+    /// See [`LogWork::ReclaimSpace`].
+    pub async fn reclaim_space(&self) {
+        self.send(LogWork::ReclaimSpace).await;
     }
 
     async fn send(&self, work: LogWork) {

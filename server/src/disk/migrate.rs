@@ -22,7 +22,7 @@ use evenkeel_storage::checkpoint::CheckpointError;
 use super::checkpoint;
 use super::stored::Checkpoints;
 use crate::env::Event;
-use crate::member::space::lacks_room;
+use crate::member::space::is_checkpoint_out_of_space;
 use crate::release::Release;
 
 /// The delay before a rejected migration is retried. etcd uses the same interval.
@@ -47,8 +47,8 @@ pub async fn run(stored: Arc<Checkpoints>) {
             changed = changes.changed() => if changed.is_err() { return },
             () = stored.context.timer(RETRY), if !settled => {}
         }
-        if let Err(error) = look(&stored).await
-            && !lacks_room(&error)
+        if let Err(error) = migrate_if_needed(&stored).await
+            && !is_checkpoint_out_of_space(&error)
         {
             stored.context.fail(format!("the storage could not be migrated: {error}"));
             return;
@@ -57,7 +57,7 @@ pub async fn run(stored: Arc<Checkpoints>) {
 }
 
 /// Migrates if necessary. If newer WAL entries prevent it, forces a checkpoint and tries once more.
-async fn look(stored: &Checkpoints) -> Result<(), CheckpointError> {
+async fn migrate_if_needed(stored: &Checkpoints) -> Result<(), CheckpointError> {
     for _ in 0..2 {
         let state = stored.shared.drop_off_thread(stored.shared.state());
         match migrate(stored).await {

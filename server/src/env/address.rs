@@ -51,7 +51,7 @@ pub fn advertised_peer_urls(config: &Config) -> &[String] {
 }
 
 /// As [`same`], with names resolved.
-pub async fn lead_to_the_same(env: &Env, one: &[String], other: &[String]) -> bool {
+pub async fn resolve_to_same(env: &Env, one: &[String], other: &[String]) -> bool {
     if same(one, other) {
         return true;
     }
@@ -63,6 +63,9 @@ pub async fn lead_to_the_same(env: &Env, one: &[String], other: &[String]) -> bo
     let meet = |a: &Resolved, b: &Resolved| a.0 == b.0 && !a.1.is_disjoint(&b.1);
     one.iter().all(|a| other.iter().any(|b| meet(a, b))) && other.iter().all(|b| one.iter().any(|a| meet(a, b)))
 }
+
+#[doc(hidden)]
+pub use self::resolve_to_same as lead_to_the_same;
 
 /// A scheme and port, and the IP addresses of the host.
 type Resolved = ((String, String), BTreeSet<IpAddr>);

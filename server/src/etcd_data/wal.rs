@@ -175,7 +175,7 @@ impl Log {
         let mut offset = 0;
         loop {
             let (len, end) = match self.frame(segment, offset)? {
-                None if offset < self.segments[segment].file.size() => return Ok((offset, Some(CUT_SHORT))),
+                None if offset < self.segments[segment].file.size() => return Ok((offset, Some(TRUNCATED))),
                 None | Some((0, _)) => return Ok((offset, (offset == 0).then_some("the file is empty"))),
                 Some(frame) => frame,
             };
@@ -261,7 +261,7 @@ impl Log {
             let is_plausible = size - offset < 8
                 || self.bytes_at(segment, offset, 8)?.get_u64_le() & ((1 << 56) - 1) <= FRAME_BYTES_MAX
                     && !is_zero(size - 8, size)?;
-            return Ok(problem.or(Some(CUT_SHORT)).filter(|_| !may_grow || !is_plausible));
+            return Ok(problem.or(Some(TRUNCATED)).filter(|_| !may_grow || !is_plausible));
         };
         let mut is_torn = problem.is_none();
         let mut at = offset + 8;
@@ -288,7 +288,7 @@ impl Log {
     }
 }
 
-const CUT_SHORT: &str = "the file is truncated";
+const TRUNCATED: &str = "the file is truncated";
 
 /// Encodes one WAL file.
 pub struct Encoder {

@@ -46,7 +46,7 @@ pub(super) fn values(path: &str, bytes: Vec<u8>) -> Result<Values, ConfigError> 
 fn put(values: &mut Values, flag: &Flag, value: &Node) -> Result<(), String> {
     let text = match (value, flag.kind) {
         (Node::Text(text), _) if text.is_null() => return Ok(()),
-        (Node::Text(text), kind) => meant(text, kind),
+        (Node::Text(text), kind) => flag_text(text, kind),
         (Node::List(items), Kind::Text) => {
             let items = items.iter().map(|item| match item {
                 // The name would be split into two, and a certificate with either one would be accepted.
@@ -72,7 +72,7 @@ fn put(values: &mut Values, flag: &Flag, value: &Node) -> Result<(), String> {
 }
 
 /// Converts a YAML scalar to the text that the flag would have on the command line.
-fn meant(value: &Text, kind: Kind) -> String {
+fn flag_text(value: &Text, kind: Kind) -> String {
     let as_it_stands = || value.text.clone();
     match kind {
         Kind::Bool => value.truth().map_or_else(as_it_stands, |truth| truth.to_string()),

@@ -164,7 +164,7 @@ impl Integrity {
         };
         self.context.metrics.corruption_checks.with_label_values(&[check, result]).inc();
         match verdict {
-            Verdict::Agreed => self.name_the_damaged(poll),
+            Verdict::Agreed => self.log_corrupt_members(poll),
             Verdict::Outvoted => self.differs(poll),
             Verdict::Split => self.raise_alarm(poll).await,
             Verdict::Disputed => {
@@ -180,7 +180,7 @@ impl Integrity {
         verdict
     }
 
-    fn name_the_damaged(&self, poll: &Poll) {
+    fn log_corrupt_members(&self, poll: &Poll) {
         let members = self.shared.members();
         for id in poll.hashes.keys().filter(|id| **id != poll.own && !poll.is_healthy(**id)) {
             let name = members.iter().find(|member| member.id == *id).map(|member| member.name.as_str());

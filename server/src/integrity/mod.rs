@@ -36,7 +36,7 @@ use crate::disk::log::WeakLog;
 use crate::disk::stored::Checkpoints;
 use crate::env::Event;
 use crate::member::Context;
-use crate::member::space::{FreeSpace, lacks_room};
+use crate::member::space::{FreeSpace, is_checkpoint_out_of_space};
 use crate::peers::rpcs::PeerRpcs;
 use crate::state::shared::Shared;
 
@@ -101,7 +101,7 @@ impl Integrity {
         }
         let written = checkpoint::renew(&self.stored, log).await;
         if let Err(error) = &written
-            && !lacks_room(error)
+            && !is_checkpoint_out_of_space(error)
         {
             self.context.fail(format!("a checkpoint could not be written: {error}"));
         }

@@ -36,7 +36,7 @@ use crate::state::Cluster;
 
 /// The suffix given to the corrupt member's files.
 pub const ASIDE: &str = ".damaged";
-const STAYS: &str = "this member cannot rejoin automatically";
+const CANNOT_REJOIN: &str = "this member cannot rejoin automatically";
 const NOTE: &str = "rejoining";
 /// How many times to query the peers. They may be holding an election, if this member was the leader.
 const ROUNDS: u32 = 3;
@@ -69,11 +69,13 @@ impl Plan {
         let Some(answer) = confirmed_members(config, env, ids, &urls).await else {
             match urls.is_empty() {
                 true => {
-                    tracing::warn!("{STAYS}: it knows no other member; if there is one, add it to --initial-cluster")
+                    tracing::warn!(
+                        "{CANNOT_REJOIN}: it knows no other member; if there is one, add it to --initial-cluster"
+                    )
                 }
                 false => tracing::error!(
                     asked = ?urls,
-                    "{STAYS}: none of the other members has a leader. Start those that are down, and then start this \
+                    "{CANNOT_REJOIN}: none of the other members has a leader. Start those that are down, and then start this \
                      member again. If they are all running and wait for this member, replace it with --replace"
                 ),
             }
@@ -85,7 +87,7 @@ impl Plan {
         let is_successor = |member: &pb::Member| answer.removed && member.is_learner && member.name.is_empty();
         let mut here = answer.members.iter().filter(|member| address::same(own, &member.peer_urls));
         if !here.any(|member| member.id == ids.member || is_successor(member)) {
-            tracing::error!(urls = ?own, "{STAYS}: the others do not list it at its --initial-advertise-peer-urls");
+            tracing::error!(urls = ?own, "{CANNOT_REJOIN}: the others do not list it at its --initial-advertise-peer-urls");
             return None;
         }
         Some(Plan(QueryAnswer { from: ids.member, ..answer }))

@@ -23,8 +23,8 @@ use crate::state::shared::Move;
 
 /// The limits of one request: the number of values, and the bytes of keys and values (a single value may exceed this).
 /// They are small because these messages share a connection with heartbeats.
-const ASKED_VALUES: usize = 256;
-const ASKED_BYTES: usize = 256 << 10;
+const FETCH_VALUES_MAX: usize = 256;
+const FETCH_BYTES_MAX: usize = 256 << 10;
 /// After this many failed rounds, the member tries to fetch a Raft snapshot instead of individual values.
 const ROUNDS: u32 = 3;
 /// The bounds of the delay between rounds, which doubles after each failed round.
@@ -39,12 +39,12 @@ impl Integrity {
     pub(super) async fn run_value_repair(&self, log: &WeakLog) {
         loop {
             self.shared.values().suspected().await;
-            self.until_whole(log).await;
+            self.repair_unreadable_values(log).await;
             self.context.timer(PAUSE_MIN).await;
         }
     }
 
-    async fn until_whole(&self, log: &WeakLog) {
+    async fn repair_unreadable_values(&self, log: &WeakLog) {
         let (damage, config) = (&self.context.damage, &self.context.config);
         let (most, began, mut failed) = (config.limits.mended_values, self.context.now(), 0);
         loop {
@@ -151,7 +151,7 @@ impl Integrity {
             let row = store.get(&version.key, version.revision.max(store.compacted().0));
             row.filter(|row| version.revision <= row.modified.0).map_or(ValueRef::EMPTY, |row| row.value)
         };
-        let mut places: Vec<ValueRef> = wanted.versions.iter().take(ASKED_VALUES).map(place).collect();
+        let mut places: Vec<ValueRef> = wanted.versions.iter().take(FETCH_VALUES_MAX).map(place).collect();
         places.truncate(fitting(places.iter().map(|at| at.len as usize)));
         let values = self.shared.values().read(&places, Purpose::PassOn).await;
         peer::ValuesGiven { values: values.into_iter().map(Result::unwrap_or_default).collect() }
@@ -160,11 +160,11 @@ impl Integrity {
 
 /// How many items of these sizes fit into one message. The result is at least one.
 fn fitting(sizes: impl Iterator<Item = usize>) -> usize {
-    let sums = sizes.take(ASKED_VALUES).scan(0, |sum, size| {
+    let sums = sizes.take(FETCH_VALUES_MAX).scan(0, |sum, size| {
         *sum += size;
         Some(*sum)
     });
-    sums.take_while(|sum| *sum <= ASKED_BYTES).count().max(1)
+    sums.take_while(|sum| *sum <= FETCH_BYTES_MAX).count().max(1)
 }
 
 /// Describes the error without its advice to the operator, because the repair may need no action.

@@ -91,7 +91,7 @@ impl LeaderTransfer {
     /// Transfers leadership to `to`, or to the [`successor`], and waits until it leads.
     async fn transfer(&self, to: Option<NodeId>) -> Result<(), RequestError> {
         let leader_term = self.consensus.leader_term();
-        let mut standing = self.consensus.follow_standing();
+        let mut standing = self.consensus.subscribe_soft_state();
         let (began, chosen) = oneshot::channel();
         failpoint!(self.context, "transfer.before");
         self.consensus.try_send_input(Input::Transfer { to, began })?;

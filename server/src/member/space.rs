@@ -130,7 +130,7 @@ const ENDED: &str = "the disk is full and the WAL has run out of space: this mem
     directory; no restart is needed";
 
 /// Whether a checkpoint failed for lack of disk space, so that it can be retried later.
-pub fn lacks_room(error: &CheckpointError) -> bool {
+pub fn is_checkpoint_out_of_space(error: &CheckpointError) -> bool {
     matches!(error, CheckpointError::Io { source, .. } if is_out_of_space(source))
 }
 
@@ -170,9 +170,9 @@ mod tests {
 
     #[test]
     fn only_a_full_disk_lets_a_checkpoint_wait() {
-        assert!(lacks_room(&full()));
+        assert!(is_checkpoint_out_of_space(&full()));
         let broken = CheckpointError::Io { file: "f".into(), doing: "writing", source: std::io::Error::other("EIO") };
-        assert!(!lacks_room(&broken));
-        assert!(!lacks_room(&in_doubt(full())), "not once its name is in doubt");
+        assert!(!is_checkpoint_out_of_space(&broken));
+        assert!(!is_checkpoint_out_of_space(&in_doubt(full())), "not once its name is in doubt");
     }
 }

@@ -11,7 +11,7 @@ use super::Maker;
 pub struct Snapshots {
     whole: IntCounterVec,
     failed: IntCounterVec,
-    under_way: IntGaugeVec,
+    in_flight: IntGaugeVec,
     duration: HistogramVec,
 }
 
@@ -21,7 +21,7 @@ impl Snapshots {
         Snapshots {
             whole: make.counters(&name("success"), &help("the number that have completed"), &[label]),
             failed: make.counters(&name("failures"), &help("the number that have failed"), &[label]),
-            under_way: make.gauges(&name("inflights_total"), &help("the number in progress"), &[label]),
+            in_flight: make.gauges(&name("inflights_total"), &help("the number in progress"), &[label]),
             duration: make.histograms(
                 &name("total_duration_seconds"),
                 &help("the duration of completed ones, in seconds"),
@@ -36,13 +36,13 @@ impl Snapshots {
     pub(super) fn show(&self, peer: &str) {
         self.whole.with_label_values(&[peer]);
         self.failed.with_label_values(&[peer]);
-        self.under_way.with_label_values(&[peer]);
+        self.in_flight.with_label_values(&[peer]);
     }
 
     /// Records the start of a transfer.
     pub fn begin(&self, peer: u64, now: Duration) -> SnapshotTransfer {
         let peer = format!("{peer:x}");
-        self.under_way.with_label_values(&[&peer]).inc();
+        self.in_flight.with_label_values(&[&peer]).inc();
         SnapshotTransfer { families: self.clone(), peer, began: now, ended: None }
     }
 }
@@ -65,8 +65,8 @@ impl SnapshotTransfer {
 
 impl Drop for SnapshotTransfer {
     fn drop(&mut self) {
-        let (Snapshots { whole, failed, under_way, duration }, peer) = (&self.families, &[&self.peer]);
-        under_way.with_label_values(peer).dec();
+        let (Snapshots { whole, failed, in_flight, duration }, peer) = (&self.families, &[&self.peer]);
+        in_flight.with_label_values(peer).dec();
         let Some(ended) = self.ended else { return failed.with_label_values(peer).inc() };
         whole.with_label_values(peer).inc();
         duration.with_label_values(peer).observe(ended.saturating_sub(self.began).as_secs_f64());

@@ -181,7 +181,7 @@ impl Applier {
                         };
                         // Respond to earlier entries first, so that their clients do not wait for this entry's disk
                         // read.
-                        self.tell(&mut answers, entry.index.prev());
+                        self.publish_results(&mut answers, entry.index.prev());
                         let rest = (!std::mem::replace(&mut lacked, true)).then_some(entries.as_slice());
                         let read = self.read_for(&mut arrived, absent, rest, &mut memory).await;
                         if let Err(error) = read
@@ -198,7 +198,7 @@ impl Applier {
         }
         failpoint!(self.context, "apply.batch_applied");
         if let Some(index) = last {
-            self.tell(&mut answers, index);
+            self.publish_results(&mut answers, index);
             self.space_alarm.applied();
             self.sweep();
             self.checkpointer.applied(&self.stored, index, bytes);
@@ -208,7 +208,7 @@ impl Applier {
     }
 
     /// Delivers the pending responses and publishes `upto` as the applied index.
-    fn tell(&self, answers: &mut Vec<(u64, Answer)>, upto: Index) {
+    fn publish_results(&self, answers: &mut Vec<(u64, Answer)>, upto: Index) {
         self.consensus.waiters().answer_all(answers.drain(..));
         self.writer.publish_applied(upto);
     }
@@ -361,8 +361,11 @@ impl Applier {
         match (rest, &mut arrived.command) {
             (None, Some(Command::Txn(txn))) => lookup::prepare(&store, txn, absent, memory).await,
             (rest, command) => {
-                let own =
-                    if let Some(Command::Txn(txn)) = command { lookup::looks_at(&store, txn) } else { Vec::new() };
+                let own = if let Some(Command::Txn(txn)) = command {
+                    lookup::values_to_prefetch(&store, txn)
+                } else {
+                    Vec::new()
+                };
                 memory.read(absent, ahead::values(&store, own, rest.unwrap_or_default())).await
             }
         }

@@ -183,7 +183,7 @@ impl Driver {
         let mut first_ticks = FirstTicks::new(&self.context.config, Arc::clone(&clock), members);
         let context = self.context.clone();
         let mut stopped = PollOnWake::new(async move { context.lifecycle.stopped().await });
-        self.consensus.publish_standing(self.raft.soft_state());
+        self.consensus.publish_soft_state(self.raft.soft_state());
         self.roster.refresh(&self.raft, &self.context, self.shared.published(), true);
         loop {
             tokio::select! {

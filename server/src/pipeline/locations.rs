@@ -8,7 +8,7 @@ use evenkeel_storage::ValueLocation;
 use tokio::sync::Notify;
 
 /// The queue is not shrunk below this capacity.
-const IDLE_ROOM: usize = 4_096;
+const CAPACITY_MIN: usize = 4_096;
 
 /// A queue that the WAL task fills and the apply task drains.
 #[derive(Default)]
@@ -47,7 +47,7 @@ impl PayloadLocations {
         let mut known = self.known();
         while known.pop_front_if(|(first, _)| *first < index).is_some() {}
         if known.len() < known.capacity() / 8 {
-            let room = IDLE_ROOM.max(known.capacity() / 2);
+            let room = CAPACITY_MIN.max(known.capacity() / 2);
             known.shrink_to(room);
         }
         known.pop_front_if(|(first, _)| *first == index).map(|(_, place)| place)

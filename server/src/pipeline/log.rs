@@ -99,8 +99,8 @@ impl LogTask {
         loop {
             let outcome = match self.turn().await {
                 Turn::Work(work) if self.held.waits(&work) => self.hold(work).await,
-                Turn::Work(work) => self.carry_out(work).await,
-                Turn::Look => self.look_for_room().await,
+                Turn::Work(work) => self.execute(work).await,
+                Turn::Look => self.check_for_space().await,
                 Turn::Freed(freed) => freed.map_err(Halt::from),
                 Turn::UpdateEndFile => {
                     self.end_file_timer = None;
@@ -115,20 +115,20 @@ impl LogTask {
             };
             match outcome {
                 Ok(()) => {}
-                Err(Halt::NoRoom { left, reason }) => self.out_of_room(left, reason),
+                Err(Halt::NoRoom { left, reason }) => self.hold_for_space(left, reason),
                 Err(Halt::Failed(reason)) => {
                     self.context.fail(reason);
                     return;
                 }
             }
-            self.tell_of_room();
+            self.publish_free_space();
             if self.end_file_timer.is_none() && self.wal.end_file_lags() {
                 self.end_file_timer = Some(PollOnWake::boxed(self.context.timer(END_FILE_DELAY)));
             }
         }
     }
 
-    async fn carry_out(&mut self, work: LogWork) -> Result<(), Halt> {
+    async fn execute(&mut self, work: LogWork) -> Result<(), Halt> {
         let Limits { group_commit, group_commit_bytes, .. } = self.context.config.limits;
         match work {
             LogWork::Write { write, received: None } => {
@@ -160,7 +160,7 @@ impl LogTask {
                 let released =
                     self.wal.release(Release { keep_from: start.index.next(), start, unused: &unused }).await;
                 failpoint!(self.context, "wal.released");
-                self.held.look_at(self.context.now());
+                self.held.schedule_space_check(self.context.now());
                 released?;
                 Ok(())
             }
@@ -176,12 +176,12 @@ impl LogTask {
                 self.wal.note_missing(missing);
                 Ok(self.wal.sync_end_file().await?)
             }
-            LogWork::ReclaimRoom => {
-                self.held.look_at(self.context.now());
+            LogWork::ReclaimSpace => {
+                self.held.schedule_space_check(self.context.now());
                 Ok(())
             }
             LogWork::YieldSpace => {
-                self.held.look_at(self.context.now() + disk_full::GIVEN_FOR);
+                self.held.schedule_space_check(self.context.now() + disk_full::YIELD_DURATION);
                 self.wal.free_spare().await?;
                 Ok(())
             }
@@ -264,7 +264,7 @@ impl LogTask {
         failpoint!(self.context, "snapshot.before_install");
         let start = match checkpoint::write(&self.stored, &received.state).await {
             Ok(start) => start,
-            Err(error) if space::lacks_room(&error) => {
+            Err(error) if space::is_checkpoint_out_of_space(&error) => {
                 let left = vec![LogWork::Write { write, received: Some(received) }];
                 return Err(Halt::NoRoom { left, reason: error.to_string() });
             }

@@ -54,7 +54,7 @@ impl PeerService {
         tokio::spawn(async move {
             // A request type from a newer build is unknown here and gets no response.
             let Some(question) = asked.question else { return };
-            rpcs::reply(&service.context, from, asked.id, service.say(from, question).await);
+            rpcs::reply(&service.context, from, asked.id, service.handle(from, question).await);
         });
     }
 
@@ -77,7 +77,7 @@ impl PeerService {
         Ok(Caller::Member)
     }
 
-    async fn say(&self, from: NodeId, question: Question) -> Result<Said, RequestError> {
+    async fn handle(&self, from: NodeId, question: Question) -> Result<Said, RequestError> {
         Ok(match question {
             // A corrupt leader transfers its leadership, and the requesting member retries.
             Question::LeaseRenew(_) | Question::LeaseTimeToLive(_) if self.context.damage.differs() => {

@@ -57,7 +57,7 @@ pub(crate) async fn hash_kv(store: &Store, revision: i64, values: &impl Fetch) -
         }
         let counting: Vec<&VersionRow> = some
             .iter()
-            .filter(|version| counts(store, version, || nothing_lives || lives(store, version, revision)))
+            .filter(|version| counts(store, version, || nothing_lives || is_newest_at(store, version, revision)))
             .collect();
         let shown: Vec<ValueRequest<'_>> = counting.iter().map(|version| shown(version)).collect();
         for (version, value) in counting.into_iter().zip(values.fetch(&shown).await?) {
@@ -70,8 +70,8 @@ pub(crate) async fn hash_kv(store: &Store, revision: i64, values: &impl Fetch) -
     Ok(HashKv { hash: hasher.crc, compacted, revision })
 }
 
-fn counts<K>(store: &Store, version: &VersionRow<K>, lives: impl Fn() -> bool) -> bool {
-    store.compacted() < version.main || matches!(version.kind, VersionKind::Put(_)) && lives()
+fn counts<K>(store: &Store, version: &VersionRow<K>, is_newest_at: impl Fn() -> bool) -> bool {
+    store.compacted() < version.main || matches!(version.kind, VersionKind::Put(_)) && is_newest_at()
 }
 
 fn shown(version: &VersionRow) -> ValueRequest<'_> {
@@ -83,7 +83,7 @@ fn shown(version: &VersionRow) -> ValueRequest<'_> {
 }
 
 /// Whether the version is the newest one of its key at `revision`.
-fn lives(store: &Store, version: &VersionRow, revision: Revision) -> bool {
+fn is_newest_at(store: &Store, version: &VersionRow, revision: Revision) -> bool {
     store.get(&version.key, revision.0).is_some_and(|row| row.modified == version.main)
 }
 

@@ -224,7 +224,7 @@ pub fn compares_values(txn: &Txn) -> bool {
 }
 
 /// Returns a bounded number of the values that the transaction may compare or sort, so that they can be prefetched.
-pub fn looks_at(store: &Store, txn: &Txn) -> Vec<ValueRef> {
+pub fn values_to_prefetch(store: &Store, txn: &Txn) -> Vec<ValueRef> {
     let mut values = Vec::new();
     for compare in txn.compare.iter().filter(|compare| matches!(compare.target, CompareTarget::Value(_))) {
         let query = RangeQuery { limit: COMPARED_KEYS, ..RangeQuery::all(compare.interval.clone()) };
@@ -232,7 +232,7 @@ pub fn looks_at(store: &Store, txn: &Txn) -> Vec<ValueRef> {
     }
     for op in txn.success.iter().chain(&txn.failure) {
         match op {
-            Op::Txn(nested) => values.extend(looks_at(store, nested)),
+            Op::Txn(nested) => values.extend(values_to_prefetch(store, nested)),
             Op::Range(query) if query.target == SortTarget::Value && !query.count_only => {
                 let query = RangeQuery { limit: COMPARED_KEYS, ..query.clone() };
                 values.extend(rows(store, &query).into_iter().map(|row| row.value));

@@ -44,10 +44,10 @@ const MISSES_MAX: usize = 32;
 /// Large values that come from the disk are cached only if a batch has at most this many. More would only evict others.
 const CACHED_MISSES_MAX: usize = 16;
 /// The maximum number of rows and of bytes to copy while holding the value cache's lock.
-const ROWS_PER_LOOK: usize = 32;
-const BYTES_PER_LOOK: usize = 64 << 10;
+const ROWS_PER_LOOKUP: usize = 32;
+const BYTES_PER_LOOKUP: usize = 64 << 10;
 /// Large values are looked up together until they reach this size.
-const LARGE_BYTES_PER_LOOK: usize = 256 << 10;
+const LARGE_BYTES_PER_LOOKUP: usize = 256 << 10;
 /// The number of CPU cache lines to prefetch for each value. The hardware prefetcher loads the rest.
 const LINES_AHEAD: usize = 8;
 const LINE_BYTES: usize = 64;
@@ -181,8 +181,8 @@ fn append_from_memory(field: u8, rows: &[Row<&Key>], out: &mut Vec<u8>, shared: 
     if rows.is_empty() {
         return 0;
     }
-    let (memory, end) = (shared.values().in_memory(), out.len() + BYTES_PER_LOOK);
-    let mut values = [None; ROWS_PER_LOOK];
+    let (memory, end) = (shared.values().in_memory(), out.len() + BYTES_PER_LOOKUP);
+    let mut values = [None; ROWS_PER_LOOKUP];
     values.iter_mut().zip(rows).for_each(|(value, row)| *value = memory.get(&row.value));
     fetch(values.iter().flatten().copied());
     let mut taken = 0;
@@ -204,11 +204,11 @@ async fn append_large(field: u8, rows: &[Row<&Key>], out: &mut Vec<u8>, shared: 
             tokio::task::yield_now().await;
             turn_start = out.len();
         }
-        let (mut values, mut bytes) = (Vec::with_capacity(ROWS_PER_LOOK), 0);
-        for row in rest.iter().take(ROWS_PER_LOOK.min(MISSES_MAX - gaps.len())) {
+        let (mut values, mut bytes) = (Vec::with_capacity(ROWS_PER_LOOKUP), 0);
+        for row in rest.iter().take(ROWS_PER_LOOKUP.min(MISSES_MAX - gaps.len())) {
             values.push(wanted(&row.value));
             bytes += row.value.len as usize;
-            if LARGE_BYTES_PER_LOOK <= bytes {
+            if LARGE_BYTES_PER_LOOKUP <= bytes {
                 break;
             }
         }

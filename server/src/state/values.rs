@@ -56,7 +56,7 @@ impl ValueReader {
     /// Like [`ValueReader::read`], for callers that only copy the values.
     pub async fn gather(&self, all: &[ValueRequest], purpose: Purpose) -> ValueBatch {
         let gathered = self.log.gather(all, purpose).await;
-        for (_, value) in all.iter().enumerate().filter(|(at, _)| gathered.get(*at).is_err_and(blames_the_disk)) {
+        for (_, value) in all.iter().enumerate().filter(|(at, _)| gathered.get(*at).is_err_and(is_disk_fault)) {
             self.suspects.send_if_modified(|suspects| suspects.insert(value.place.segment));
         }
         gathered
@@ -165,10 +165,10 @@ impl std::fmt::Debug for ValueReader {
 
 /// Whether a read failed because of a disk fault, and not because the value was freed.
 pub fn is_damage(found: &Result<Bytes, ValueError>) -> bool {
-    found.as_ref().is_err_and(blames_the_disk)
+    found.as_ref().is_err_and(is_disk_fault)
 }
 
-fn blames_the_disk(error: &ValueError) -> bool {
+fn is_disk_fault(error: &ValueError) -> bool {
     matches!(error, ValueError::Damaged { .. } | ValueError::Io { .. })
 }
 

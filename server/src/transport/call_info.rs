@@ -45,13 +45,13 @@ impl std::fmt::Display for ClientName {
 }
 
 /// The values of [`CallInfo::METADATA`].
-type Said<'a> = [Option<&'a [u8]>; 5];
+type MetadataValues<'a> = [Option<&'a [u8]>; 5];
 
 /// The caller of one RPC.
 #[derive(Clone, Default)]
 pub struct CallInfo {
     /// The metadata values. Consecutive calls on a connection share them as long as they are equal.
-    said: Arc<[Option<Bytes>; 5]>,
+    values: Arc<[Option<Bytes>; 5]>,
     certified: Option<Arc<str>>,
     pub(crate) remote: Option<SocketAddr>,
     /// The time at which the connection ends the call.
@@ -76,7 +76,7 @@ impl CallInfo {
     /// Creates a caller without metadata. `known` holds the properties of its connection.
     pub fn new(known: &Extensions) -> CallInfo {
         CallInfo {
-            said: Arc::default(),
+            values: Arc::default(),
             certified: known.get::<Origin>().and_then(|origin| origin.name.clone()),
             remote: known.get().copied(),
             deadline: None,
@@ -87,10 +87,10 @@ impl CallInfo {
     }
 
     /// Sets the metadata and the deadline of the next call.
-    pub fn hear(&mut self, said: Said<'_>, deadline: Option<Duration>) {
+    pub fn hear(&mut self, values: MetadataValues<'_>, deadline: Option<Duration>) {
         self.deadline = deadline;
-        if !self.said.iter().map(Option::as_deref).eq(said) {
-            self.said = Arc::new(said.map(|value| value.map(Bytes::copy_from_slice)));
+        if !self.values.iter().map(Option::as_deref).eq(values) {
+            self.values = Arc::new(values.map(|value| value.map(Bytes::copy_from_slice)));
         }
     }
 
@@ -111,24 +111,24 @@ impl CallInfo {
     }
 
     pub(crate) fn token(&self) -> Option<&Bytes> {
-        let [token, authorization, ..] = &*self.said;
+        let [token, authorization, ..] = &*self.values;
         token.as_ref().or(authorization.as_ref())
     }
 
     /// Whether the client requires the member to have a leader.
     pub(crate) fn wants_leader(&self) -> bool {
-        let [_, _, has_leader, ..] = &*self.said;
+        let [_, _, has_leader, ..] = &*self.values;
         has_leader.as_deref() == Some(b"true")
     }
 
     pub(crate) fn api_version(&self) -> Option<&[u8]> {
-        let [.., version, _] = &*self.said;
+        let [.., version, _] = &*self.values;
         version.as_deref()
     }
 
     /// The common name in the client certificate, unless the call is made on behalf of another client.
     pub(crate) fn certified(&self) -> Option<&Arc<str>> {
-        let [.., gateway] = &*self.said;
+        let [.., gateway] = &*self.values;
         self.certified.as_ref().filter(|_| gateway.is_none())
     }
 }

@@ -95,7 +95,8 @@ impl Handshakes {
             let (_, alive, task) = self.under_way.pop_front().expect("the queue is not empty");
             if 0 < alive.strong_count() {
                 task.abort();
-                self.rules.tell(None, &io::Error::other("too many connections; aborted the oldest TLS handshake"));
+                self.rules
+                    .log_failure(None, &io::Error::other("too many connections; aborted the oldest TLS handshake"));
                 break;
             }
         }
@@ -116,7 +117,7 @@ impl Handshake {
     pub async fn complete(self, stream: Stream, from: Option<SocketAddr>) -> Option<(Stream, Origin, Transport)> {
         let address = from.map(|from| from.ip());
         let Some(tls) = &self.rules.tls else {
-            return Some((speaks(stream).await?, Origin { address, name: None }, Transport::Clear));
+            return Some((await_first_byte(stream).await?, Origin { address, name: None }, Transport::Clear));
         };
         let shaken = timeout(HANDSHAKE_TIMEOUT, async {
             // A client that disconnects without sending anything was only probing the port, so this is not an error.
@@ -130,14 +131,14 @@ impl Handshake {
             }
         });
         let shaken = shaken.await.unwrap_or_else(|_| Err(io::Error::other("the TLS handshake timed out")));
-        let (stream, name, transport) = shaken.inspect_err(|error| self.rules.tell(from, error)).ok()??;
+        let (stream, name, transport) = shaken.inspect_err(|error| self.rules.log_failure(from, error)).ok()??;
         drop(self);
-        Some((speaks(stream).await?, Origin { address, name }, transport))
+        Some((await_first_byte(stream).await?, Origin { address, name }, transport))
     }
 }
 
 /// Waits for the first byte with a timeout, so that a silent client does not hold a file descriptor indefinitely.
-async fn speaks(stream: Stream) -> Option<Stream> {
+async fn await_first_byte(stream: Stream) -> Option<Stream> {
     Some(timeout(HEADER_TIMEOUT, first_byte(stream)).await.ok()??.1)
 }
 
@@ -149,7 +150,7 @@ async fn first_byte(stream: Stream) -> Option<(u8, Stream)> {
 }
 
 impl Rules {
-    fn tell(&self, from: Option<SocketAddr>, error: &io::Error) {
+    fn log_failure(&self, from: Option<SocketAddr>, error: &io::Error) {
         let (since, count) = &mut *self.refused.lock().expect("not poisoned");
         if Duration::from_secs(1) <= since.elapsed() {
             (*since, *count) = (Instant::now(), 0);

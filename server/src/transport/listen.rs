@@ -60,7 +60,7 @@ pub async fn serve(
         let (stream, from) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                files.tell_refused(&error);
+                files.warn_open_failed(&error);
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
             }
@@ -68,7 +68,7 @@ pub async fn serve(
         let permit = match files.free_permit(class) {
             Some(permit) => permit,
             None => {
-                files.tell_full(class);
+                files.warn_limit_reached(class);
                 unidentified_peers.cut_one();
                 tokio::select! {
                     biased;

@@ -53,7 +53,7 @@ const ENCODED_EVENT_BYTES: usize = 32;
 /// While a response is built, its values exist as read, as single events, and joined.
 const RESPONSE_COPIES: usize = 3;
 /// A watcher's keys are part of its fixed cost up to this size. Longer ones are charged to the budget, for each copy.
-const USUAL_KEY_BYTES: usize = 256;
+const INCLUDED_KEY_BYTES: usize = 256;
 const KEY_COPIES: usize = 3;
 
 /// The result of one attempt to produce responses.
@@ -67,7 +67,7 @@ enum Delivered {
 }
 
 /// The response to a batch, which the next watcher may get as well.
-struct Made {
+struct BatchResponse {
     batch: Batch,
     prev_kv: bool,
     events: u64,
@@ -215,7 +215,7 @@ impl WatchStream {
         })
     }
 
-    fn say(&mut self, response: pb::WatchResponse) {
+    fn queue_response(&mut self, response: pb::WatchResponse) {
         self.outbox.push_back(response.into());
     }
 
@@ -253,7 +253,7 @@ impl WatchStream {
         mutant!(self.context.config.mutants, WatchFromNow => let spec = WatchSpec { start_revision: 0, ..spec });
         let (prev_kv, fragment, progress) = (spec.prev_kv, spec.fragment, spec.progress_notify.then_some(true));
         let keys = match request.key.len() + request.range_end.len() {
-            ..=USUAL_KEY_BYTES => Some(Reservation::default()),
+            ..=INCLUDED_KEY_BYTES => Some(Reservation::default()),
             bytes => self.account.try_charge(KEY_COPIES * bytes),
         };
         let Some(_keys) = keys else { return self.refuse(REASON_LONG_KEYS) };
@@ -282,7 +282,7 @@ impl WatchStream {
             self.progress_timer.get_or_insert_with(|| self.context.timer(self.progress_interval));
         }
         let header = self.header(revision);
-        self.say(pb::WatchResponse { header, watch_id: id, created: true, ..Default::default() });
+        self.queue_response(pb::WatchResponse { header, watch_id: id, created: true, ..Default::default() });
     }
 
     /// Returns the smallest ID that the server has not assigned before and that is not in use.
@@ -299,7 +299,7 @@ impl WatchStream {
     }
 
     fn refuse(&mut self, reason: &str) {
-        self.say(pb::WatchResponse {
+        self.queue_response(pb::WatchResponse {
             header: self.header(self.hub.head()),
             watch_id: NO_WATCH,
             created: true,
@@ -315,7 +315,13 @@ impl WatchStream {
         self.catch_up.forget(watcher);
         self.hub.cancel(self.hub_stream, watcher);
         let header = self.header(self.hub.head());
-        self.say(pb::WatchResponse { header, watch_id: id, canceled: true, cancel_reason, ..Default::default() });
+        self.queue_response(pb::WatchResponse {
+            header,
+            watch_id: id,
+            canceled: true,
+            cancel_reason,
+            ..Default::default()
+        });
     }
 
     /// Queues the next responses. It may wait for memory and for values to be read, but not for new events.
@@ -364,7 +370,12 @@ impl WatchStream {
         Ok(if self.outbox.is_empty() { Delivered::Nothing } else { Delivered::Something })
     }
 
-    async fn events(&mut self, watcher: WatcherId, batch: Batch, last: &mut Option<Made>) -> Result<(), RequestError> {
+    async fn events(
+        &mut self,
+        watcher: WatcherId,
+        batch: Batch,
+        last: &mut Option<BatchResponse>,
+    ) -> Result<(), RequestError> {
         let watching = self.watching.get_mut(&watcher).expect("the hub knows the stream's watchers only");
         let permitted = watching.right.holds(self.shared.published());
         mutant!(self.context.config.mutants, WatchOutlivesRight, when permitted.is_err() => let permitted = Ok(()));
@@ -417,7 +428,7 @@ impl WatchStream {
                 let header = Some(self.consensus.header(batch.head.0.min(batch.next.0 - 1)));
                 let response = Response { events, ..pb::WatchResponse { header, ..Default::default() }.into() };
                 let events = events_of(&batch) as u64;
-                last.insert(Made { batch, prev_kv, events, response })
+                last.insert(BatchResponse { batch, prev_kv, events, response })
             }
         };
         self.context.metrics.events.inc_by(made.events);
@@ -435,7 +446,7 @@ impl WatchStream {
         let watching = self.watching.remove(&watcher).expect("the hub knows the stream's watchers only");
         self.catch_up.forget(watcher);
         self.by_id.remove(&watching.id);
-        self.say(pb::WatchResponse {
+        self.queue_response(pb::WatchResponse {
             header: self.header(Revision(0)),
             watch_id: watching.id,
             canceled: true,
@@ -446,7 +457,7 @@ impl WatchStream {
 
     fn progress(&mut self, watch_id: i64, revision: Revision) {
         let header = self.header(revision);
-        self.say(pb::WatchResponse { header, watch_id, ..Default::default() });
+        self.queue_response(pb::WatchResponse { header, watch_id, ..Default::default() });
     }
 
     /// Sends a progress notification to each watcher that has received no events since the last timer tick.

@@ -440,7 +440,7 @@ fn a_machine_that_is_a_member_under_a_later_id_is_not_told_that_it_was_removed()
     let told = |third: Option<pb::Member>| {
         let members: Vec<pb::Member> = [listed(101, "a"), listed(102, "b")].into_iter().chain(third).collect();
         let answers = [says(101, (2, 9), &members)];
-        founder_was_removed(&config(), &answers[0], &answers).to_string()
+        initial_member_removed(&config(), &answers[0], &answers).to_string()
     };
     assert!(told(None).contains("permanently removed"));
     assert!(told(Some(listed(203, "n3"))).contains("member cb has already been bootstrapped"));

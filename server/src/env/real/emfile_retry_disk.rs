@@ -25,13 +25,13 @@ impl EmfileRetryDisk {
         EmfileRetryDisk { disk, files: files::of_this_process() }
     }
 
-    fn insist<T: 'static>(&self, call: impl Fn(&dyn Disk) -> Pending<T> + Send + 'static) -> Pending<T> {
+    fn retry<T: 'static>(&self, call: impl Fn(&dyn Disk) -> Pending<T> + Send + 'static) -> Pending<T> {
         let (disk, files) = (Arc::clone(&self.disk), Arc::clone(&self.files));
         let mut called = call(&*disk);
         Box::pin(async move {
             loop {
                 match called.await {
-                    Err(error) if OutOfFiles::of(&error).is_some() => files.tell_refused(&error),
+                    Err(error) if OutOfFiles::of(&error).is_some() => files.warn_open_failed(&error),
                     outcome => return outcome,
                 }
                 tokio::time::sleep(PAUSE).await;
@@ -48,12 +48,12 @@ impl Disk for EmfileRetryDisk {
 
     fn list(&self, dir: &str) -> Pending<Vec<String>> {
         let dir = dir.to_owned();
-        self.insist(move |disk| disk.list(&dir))
+        self.retry(move |disk| disk.list(&dir))
     }
 
     fn open(&self, path: &str, mode: OpenMode) -> Pending<Arc<dyn File>> {
         let path = path.to_owned();
-        self.insist(move |disk| disk.open(&path, mode))
+        self.retry(move |disk| disk.open(&path, mode))
     }
 
     fn rename(&self, from: &str, to: &str) -> Pending {
@@ -67,7 +67,7 @@ impl Disk for EmfileRetryDisk {
     /// Retrying is safe, because only opening the directory can run out of descriptors, never the sync itself.
     fn sync_dir(&self, dir: &str) -> Pending {
         let dir = dir.to_owned();
-        self.insist(move |disk| disk.sync_dir(&dir))
+        self.retry(move |disk| disk.sync_dir(&dir))
     }
 
     fn open_segments_max(&self) -> usize {

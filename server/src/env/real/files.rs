@@ -40,9 +40,9 @@ const QUESTIONS: usize = 16;
 /// Below this open-file limit, the reserved shares are scaled down.
 const LIMIT_MIN: usize = (OWN + MEMBERS + OPERATORS) * 4 / 3;
 /// The minimum interval between warnings that connections are waiting for a permit.
-const TELL_FULL: Duration = Duration::from_secs(3600);
+const LIMIT_WARNING_INTERVAL: Duration = Duration::from_secs(3600);
 /// The minimum interval between warnings that a file cannot be opened, which can stall the member itself.
-const TELL_REFUSED: Duration = Duration::from_secs(60);
+const OPEN_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The class of the connections on a port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,21 +93,21 @@ pub struct FdBudget {
     operators: Arc<Semaphore>,
     members: Arc<Semaphore>,
     questions: Semaphore,
-    told_full: Told,
-    told_refused: Told,
+    limit_warning: LastWarning,
+    open_warning: LastWarning,
 }
 
 /// The time at which a rate-limited warning was last logged.
 #[derive(Debug, Default)]
-struct Told(Mutex<Option<Instant>>);
+struct LastWarning(Mutex<Option<Instant>>);
 
-impl Told {
+impl LastWarning {
     /// Whether the warning should be logged again.
     fn is_due(&self, interval: Duration) -> bool {
-        let mut told = self.0.lock().expect("not poisoned");
-        let due = told.is_none_or(|at| interval <= at.elapsed());
+        let mut last = self.0.lock().expect("not poisoned");
+        let due = last.is_none_or(|at| interval <= at.elapsed());
         if due {
-            *told = Some(Instant::now());
+            *last = Some(Instant::now());
         }
         due
     }
@@ -171,8 +171,8 @@ impl FdBudget {
             operators: Arc::new(Semaphore::new(operators)),
             members: Arc::new(Semaphore::new(members)),
             questions: Semaphore::new(QUESTIONS),
-            told_full: Told::default(),
-            told_refused: Told::default(),
+            limit_warning: LastWarning::default(),
+            open_warning: LastWarning::default(),
         }
     }
 
@@ -189,8 +189,8 @@ impl FdBudget {
         ClientUsage { limit, used, waits: self.waited.load(Ordering::Relaxed) }
     }
 
-    fn own(&self, guests: ConnectionClass) -> &Arc<Semaphore> {
-        match guests {
+    fn own(&self, class: ConnectionClass) -> &Arc<Semaphore> {
+        match class {
             ConnectionClass::Clients => &self.clients,
             ConnectionClass::Operators => &self.operators,
             ConnectionClass::Members => &self.members,
@@ -198,18 +198,18 @@ impl FdBudget {
     }
 
     /// Takes a permit if one is free.
-    pub fn free_permit(&self, guests: ConnectionClass) -> Option<ConnectionPermit> {
+    pub fn free_permit(&self, class: ConnectionClass) -> Option<ConnectionPermit> {
         let take = |permits: &Arc<Semaphore>| Arc::clone(permits).try_acquire_owned().ok();
-        take(self.own(guests)).or_else(|| take(&self.clients))
+        take(self.own(class)).or_else(|| take(&self.clients))
     }
 
     /// Waits for a permit. Waiters are served in order of arrival.
-    pub async fn permit(&self, guests: ConnectionClass) -> ConnectionPermit {
+    pub async fn permit(&self, class: ConnectionClass) -> ConnectionPermit {
         let take = |permits: &Arc<Semaphore>| Arc::clone(permits).acquire_owned();
         let permit = tokio::select! {
             biased;
-            permit = take(self.own(guests)) => permit,
-            permit = take(&self.clients), if guests != ConnectionClass::Clients => permit,
+            permit = take(self.own(class)) => permit,
+            permit = take(&self.clients), if class != ConnectionClass::Clients => permit,
         };
         permit.expect("the semaphore is never closed")
     }
@@ -220,15 +220,15 @@ impl FdBudget {
     }
 
     /// Records that a connection has to wait for a permit, and logs a rate-limited warning.
-    pub fn tell_full(&self, guests: ConnectionClass) {
+    pub fn warn_limit_reached(&self, class: ConnectionClass) {
         self.waited.fetch_add(1, Ordering::Relaxed);
-        if self.told_full.is_due(TELL_FULL) {
+        if self.limit_warning.is_due(LIMIT_WARNING_INTERVAL) {
             let limit = self.limit;
             let connections = self.clients_max.load(Ordering::Relaxed);
             tracing::warn!(
                 limit,
                 connections,
-                ?guests,
+                guests = ?class,
                 "connection limit reached, so new connections wait until one closes; raise the open-file limit \
                  (ulimit -n, LimitNOFILE=) or --max-client-connections"
             );
@@ -236,8 +236,8 @@ impl FdBudget {
     }
 
     /// Logs a rate-limited warning that a file or connection could not be opened.
-    pub fn tell_refused(&self, error: &io::Error) {
-        if self.told_refused.is_due(TELL_REFUSED) {
+    pub fn warn_open_failed(&self, error: &io::Error) {
+        if self.open_warning.is_due(OPEN_WARNING_INTERVAL) {
             let remedy = match OutOfFiles::of(error) {
                 Some(OutOfFiles::System) => {
                     "; raise the system-wide limit (sysctl fs.file-max), or stop the process that exhausts it"
@@ -247,6 +247,18 @@ impl FdBudget {
             };
             tracing::warn!(limit = self.limit, %error, "cannot open a file or connection; retrying{remedy}");
         }
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `warn_limit_reached`")]
+    pub fn tell_full(&self, class: ConnectionClass) {
+        self.warn_limit_reached(class);
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `warn_open_failed`")]
+    pub fn tell_refused(&self, error: &io::Error) {
+        self.warn_open_failed(error);
     }
 }
 
@@ -304,9 +316,9 @@ mod tests {
             taken.push(permit);
         }
         assert_eq!(taken.len(), 160);
-        for (guests, permits) in [(ConnectionClass::Operators, 16), (ConnectionClass::Members, 64)] {
-            let held: Vec<_> = std::iter::from_fn(|| files.free_permit(guests)).collect();
-            assert_eq!(held.len(), permits, "{guests:?}");
+        for (class, permits) in [(ConnectionClass::Operators, 16), (ConnectionClass::Members, 64)] {
+            let held: Vec<_> = std::iter::from_fn(|| files.free_permit(class)).collect();
+            assert_eq!(held.len(), permits, "{class:?}");
             taken.extend(held);
         }
         // A waiter gets the next permit that becomes free.

@@ -14,7 +14,7 @@ use crate::config::CompactionRetention;
 /// The maximum interval between compactions in periodic mode.
 const INTERVAL_MAX: Duration = Duration::from_secs(3600);
 /// The number of checks per interval.
-const LOOKS: u32 = 10;
+const CHECKS_PER_INTERVAL: u32 = 10;
 /// The minimum time between checks.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 /// The maximum number of revision samples. Very long retention periods are sampled less precisely.
@@ -41,7 +41,7 @@ impl Plan {
     /// The time between two checks.
     pub fn pause(&self) -> Duration {
         let pause = match self.keep {
-            CompactionRetention::Time(time) => (time.min(INTERVAL_MAX) / LOOKS).max(time / NOTED_MAX),
+            CompactionRetention::Time(time) => (time.min(INTERVAL_MAX) / CHECKS_PER_INTERVAL).max(time / NOTED_MAX),
             CompactionRetention::Revisions { every, .. } => every,
         };
         pause.max(PAUSE_MIN)

@@ -202,7 +202,7 @@ impl Task {
                 self.arrived(more);
             }
             failpoint!(self.context, "snapshot.chunk_received");
-            let error = self.take_in(&meta, term).await.err().unwrap_or_default();
+            let error = self.store_chunks(&meta, term).await.err().unwrap_or_default();
             self.context.damage.state_arrives(self.assembly.received());
             if let Some(counted) = counted.take_if(|_| self.done) {
                 counted.whole(self.context.now());
@@ -235,7 +235,7 @@ impl Task {
     }
 
     /// Decodes and stores the chunks that are next in sequence.
-    async fn take_in(&mut self, meta: &pb::SnapshotMeta, term: u64) -> Result<(), String> {
+    async fn store_chunks(&mut self, meta: &pb::SnapshotMeta, term: u64) -> Result<(), String> {
         let (mut bytes, mut last) = (0, false);
         while let Some(piece) = self.assembly.pop() {
             bytes += piece.data.len();

@@ -55,7 +55,7 @@ const PIECE_BYTES_MIN: usize = 1024;
 /// The interval at which a long transfer logs its progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 /// The maximum time that a sender waits before it checks its leadership and its timeout again.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The outgoing snapshot transfers, by receiver. It routes acknowledgments to them.
 pub struct Transfers {
@@ -92,7 +92,7 @@ impl Transfers {
     /// starts at `first`, can continue from its snapshot. Returns a lower bound of the snapshot's index. It is only a
     /// bound because the caller is the driver, which must not wait for the state's lock.
     pub fn begin(self: &Arc<Self>, to: NodeId, first: Index) -> Index {
-        if let Some(index) = self.goes_on(to, first) {
+        if let Some(index) = self.running_transfer(to, first) {
             return index;
         }
         let index = self.shared.applied_index();
@@ -138,7 +138,7 @@ impl Transfers {
     }
 
     /// The snapshot index of the running transfer to `to`, if the Raft log still has all entries after that index.
-    fn goes_on(&self, to: NodeId, first: Index) -> Option<Index> {
+    fn running_transfer(&self, to: NodeId, first: Index) -> Option<Index> {
         let running = self.running.lock().expect("not poisoned");
         running.get(&to).map(|running| running.index).filter(|index| first <= index.next())
     }
@@ -308,10 +308,10 @@ impl Sender {
         Ok(())
     }
 
-    /// Waits for an acknowledgment or until `until`, but for at most `LOOK_INTERVAL`.
+    /// Waits for an acknowledgment or until `until`, but for at most `POLL_INTERVAL`.
     async fn wait(&mut self, until: Option<Duration>) -> Result<(), String> {
         let now = self.context.now();
-        let pause = until.map_or(LOOK_INTERVAL, |until| until.saturating_sub(now)).min(LOOK_INTERVAL);
+        let pause = until.map_or(POLL_INTERVAL, |until| until.saturating_sub(now)).min(POLL_INTERVAL);
         tokio::select! {
             biased;
             () = self.context.lifecycle.stopped() => Err("this member is shutting down".into()),

@@ -47,7 +47,7 @@ impl Applier {
             }
             self.checkpointer.applied(&self.stored, self.shared.applied_index(), 0);
         }
-        while let Some(at) = self.checkpointer.put_off_until() {
+        while let Some(at) = self.checkpointer.deferred_until() {
             tokio::select! {
                 biased;
                 work = self.works.recv() => return work,

@@ -43,9 +43,9 @@ const STALL_TIMEOUT_LOW_SPACE: Duration = Duration::from_secs(2);
 /// The same timeout, if this member cannot store any more entries.
 const STALL_TIMEOUT_NO_SPACE: Duration = Duration::from_secs(1);
 /// For this long after a member has stopped leading, it is not chosen as the transferee because of a full disk.
-const LED_LATELY: Duration = Duration::from_secs(300);
+const FORMER_LEADER_COOLDOWN: Duration = Duration::from_secs(300);
 /// The same period for a member that was chosen as the transferee but did not become the leader.
-const ASKED_LATELY: Duration = Duration::from_secs(20);
+const FAILED_TRANSFEREE_COOLDOWN: Duration = Duration::from_secs(20);
 /// The interval between attempts to transfer leadership.
 const TRANSFER_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -59,7 +59,7 @@ pub(super) struct DiskFull {
     inquiry: Option<JoinHandle<bool>>,
     leader: Option<NodeId>,
     /// The members to avoid as transferees.
-    passed_over: BTreeMap<NodeId, PassedOver>,
+    passed_over: BTreeMap<NodeId, TransferCooldown>,
     transfer_at: Duration,
     /// The progress at the last tick: the highest committed index that this member can apply, and a counter for the
     /// progress of lagging members.
@@ -70,7 +70,7 @@ pub(super) struct DiskFull {
 }
 
 /// Records that a member stopped leading or was chosen as a transferee.
-struct PassedOver {
+struct TransferCooldown {
     at: Duration,
     until: Duration,
 }
@@ -96,7 +96,7 @@ impl DiskFull {
         let Some(leader) = leader else { return };
         if let Some(before) = self.leader.replace(leader).filter(|before| *before != leader) {
             let at = self.context.now();
-            self.passed_over.insert(before, PassedOver { at, until: at + LED_LATELY });
+            self.passed_over.insert(before, TransferCooldown { at, until: at + FORMER_LEADER_COOLDOWN });
         }
     }
 
@@ -141,7 +141,7 @@ impl DiskFull {
         let to = if hinders { fresh.or(anybody) } else { fresh }?;
         let why = if damaged { "the data is corrupt" } else { "the disk is full" };
         tracing::warn!(%to, "{why}: transferring leadership");
-        self.passed_over.insert(to, PassedOver { at: now, until: now + ASKED_LATELY });
+        self.passed_over.insert(to, TransferCooldown { at: now, until: now + FAILED_TRANSFEREE_COOLDOWN });
         // A leader with corrupt data serves nobody, so it tries again as soon as this attempt has timed out.
         let interval = if damaged { 2 * self.context.config.election_timeout } else { TRANSFER_INTERVAL };
         self.transfer_at = now + interval.min(TRANSFER_INTERVAL);

@@ -32,7 +32,7 @@ use crate::member::{Context, address};
 const QUERY_ELECTIONS: u32 = 2;
 /// After this many inquiries without a leader, at least half an election timeout apart, an election is unlikely to
 /// succeed.
-const FUTILE_INQUIRIES: u32 = 10;
+const FAILED_INQUIRIES_MAX: u32 = 10;
 /// The interval between two warnings about an election that cannot succeed.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -161,7 +161,7 @@ impl Loss {
                      that logs this and run `evenkeel util accept-loss --force` on its directory"
                 );
             }
-            Ok(_) if self.next_warning <= now && FUTILE_INQUIRIES <= self.inquiries => {
+            Ok(_) if self.next_warning <= now && FAILED_INQUIRIES_MAX <= self.inquiries => {
                 self.next_warning = now + WARNING_INTERVAL;
                 tracing::error!(
                     missing_index = missing.last.index.0,

@@ -63,7 +63,7 @@ impl Driver {
         if soft_state.role == Role::Leader {
             self.last_term = soft_state.term.0;
         }
-        self.consensus.publish_standing(soft_state);
+        self.consensus.publish_soft_state(soft_state);
         if leader_term_began {
             self.leader_tasks.begin();
         } else if soft_state.role != Role::Leader {

@@ -20,9 +20,9 @@ use crate::member::space::FreeSpace;
 use crate::peers::message;
 
 /// The delay before the next check if the last one found space.
-const NEXT_LOOK: Duration = Duration::from_millis(10);
+const RECHECK_DELAY: Duration = Duration::from_millis(10);
 /// How long the WAL leaves space unclaimed after giving it up for a checkpoint.
-pub(super) const GIVEN_FOR: Duration = Duration::from_secs(5);
+pub(super) const YIELD_DURATION: Duration = Duration::from_secs(5);
 
 /// The WAL task's next action.
 pub(super) enum Turn {
@@ -41,7 +41,7 @@ pub struct Held {
     works: VecDeque<LogWork>,
     /// Whether the oldest item did not fit on the disk.
     stuck: bool,
-    look_at: Duration,
+    schedule_space_check: Duration,
     reason: String,
 }
 
@@ -51,7 +51,7 @@ impl Held {
         self.stuck
             && !matches!(
                 work,
-                LogWork::Release { .. } | LogWork::YieldSpace | LogWork::ReclaimRoom | LogWork::NoteMissing(_)
+                LogWork::Release { .. } | LogWork::YieldSpace | LogWork::ReclaimSpace | LogWork::NoteMissing(_)
             )
     }
 
@@ -66,8 +66,8 @@ impl Held {
     }
 
     /// Sets the time of the next check for free space.
-    pub(super) fn look_at(&mut self, at: Duration) {
-        self.look_at = at;
+    pub(super) fn schedule_space_check(&mut self, at: Duration) {
+        self.schedule_space_check = at;
     }
 }
 
@@ -101,7 +101,7 @@ impl LogTask {
             // for the queue to close.
             () = self.context.lifecycle.stopped(), if self.held.stuck => Turn::End,
             Some(()) = end_file_is_due => Turn::UpdateEndFile,
-            () = clock.sleep(self.held.look_at.saturating_sub(clock.monotonic())) => Turn::Look,
+            () = clock.sleep(self.held.schedule_space_check.saturating_sub(clock.monotonic())) => Turn::Look,
             work = self.works.recv() => work.map_or(Turn::End, Turn::Work),
         }
     }
@@ -143,25 +143,25 @@ impl LogTask {
     }
 
     /// Holds work that did not fit on the disk, at the front of the queue.
-    pub(super) fn out_of_room(&mut self, left: Vec<LogWork>, reason: String) {
+    pub(super) fn hold_for_space(&mut self, left: Vec<LogWork>, reason: String) {
         left.into_iter().rev().for_each(|work| self.held.works.push_front(work));
         self.held.stuck = true;
         self.held.reason = reason;
-        self.held.look_at = self.context.now() + self.context.config.free_space_interval();
+        self.held.schedule_space_check = self.context.now() + self.context.config.free_space_interval();
     }
 
     /// Tries to allocate space for the next segment. If that succeeds, the held work is retried.
-    pub(super) async fn look_for_room(&mut self) -> Result<(), Halt> {
+    pub(super) async fn check_for_space(&mut self) -> Result<(), Halt> {
         let found = self.wal.retry_preallocation().await?;
-        self.held.look_at =
-            self.context.now() + if found { NEXT_LOOK } else { self.context.config.free_space_interval() };
+        self.held.schedule_space_check =
+            self.context.now() + if found { RECHECK_DELAY } else { self.context.config.free_space_interval() };
         if !self.wal.lacks_next_segment() {
             self.held.stuck = false;
         }
         Ok(())
     }
 
-    pub(super) fn tell_of_room(&mut self) {
+    pub(super) fn publish_free_space(&mut self) {
         let room = match (self.held.stuck, self.wal.lacks_next_segment()) {
             (true, _) => FreeSpace::None,
             (false, true) if self.wal.is_nearly_full() => FreeSpace::Low,

@@ -227,7 +227,7 @@ impl Lane {
             Ok(_) => (false, "the peer ended the stream".to_owned()),
             // The receiver detects a cluster or member ID mismatch on the first message.
             Err(status) => {
-                (status.code() == Code::FailedPrecondition, format!("{:?}: {}", status.code(), said(&status)))
+                (status.code() == Code::FailedPrecondition, format!("{:?}: {}", status.code(), error_message(&status)))
             }
         };
         Broken { lived: Some(connected.elapsed()), refused: false, mistaken, reason }
@@ -281,7 +281,7 @@ impl Lane {
 pub(super) async fn ask(url: &str, tls: Option<&Tls>, bytes: Bytes) -> Result<Bytes, String> {
     let channel = dial_peer(url, tls, |endpoint| endpoint).await.map_err(|error| chain(&error))?;
     let answered = PeerClient::new(channel).ask(Frame { envelope: bytes }).await;
-    answered.map(|answer| answer.into_inner().envelope).map_err(|status| said(&status))
+    answered.map(|answer| answer.into_inner().envelope).map_err(|status| error_message(&status))
 }
 
 /// A guard that marks the peer as active while any stream to it is open, regardless of how the stream ends.
@@ -333,6 +333,6 @@ fn chain(error: &dyn std::error::Error) -> String {
 }
 
 /// Returns the peer's error message, or the transport error if the peer did not respond.
-fn said(status: &tonic::Status) -> String {
+fn error_message(status: &tonic::Status) -> String {
     std::error::Error::source(status).map_or_else(|| status.message().to_owned(), chain)
 }

@@ -24,7 +24,7 @@ const WAITING_MAX: usize = 4_096;
 const WAITING_OF_ONE_MAX: usize = 1_024;
 /// After this many failures, one more attempt is allowed each time a failure expires.
 const FAILURES_FREE: u32 = 10;
-const FORGIVEN_EVERY: Duration = Duration::from_secs(1);
+const FAILURE_DECAY_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of wrong passwords that are remembered for each user and address.
 const WRONG_PASSWORDS_MAX: usize = 16;
 
@@ -57,14 +57,14 @@ impl Failures {
     /// While guesses are throttled, repeats are too. Otherwise the response would reveal, at any rate, whether a guess
     /// matches another client's old or mistyped password.
     fn throttles(&self, password: PasswordTag, now: Duration) -> bool {
-        let is_used_up = |until| now + FORGIVEN_EVERY * (FAILURES_FREE - 1) < until;
+        let is_used_up = |until| now + FAILURE_DECAY_INTERVAL * (FAILURES_FREE - 1) < until;
         is_used_up(self.guesses_until) || self.wrong.contains(&password) && is_used_up(self.repeats_until)
     }
 
     fn add(&mut self, password: PasswordTag, now: Duration) {
         let is_repeat = self.wrong.contains(&password);
         let until = if is_repeat { &mut self.repeats_until } else { &mut self.guesses_until };
-        *until = now.max(*until) + FORGIVEN_EVERY;
+        *until = now.max(*until) + FAILURE_DECAY_INTERVAL;
         if !is_repeat {
             if self.wrong.len() == WRONG_PASSWORDS_MAX {
                 self.wrong.pop_front();

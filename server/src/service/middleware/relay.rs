@@ -28,7 +28,7 @@ use crate::state::shared::Shared;
 use crate::transport::Origin;
 
 /// The metadata key that marks a forwarded call.
-const HANDED_ON: &str = "evenkeel-handed-on";
+const FORWARDED: &str = "evenkeel-handed-on";
 /// The timeout for connecting to the leader.
 const CONNECT_MAX: Duration = Duration::from_secs(1);
 /// An idle connection is pinged at this interval, and is closed if the ping times out.
@@ -125,7 +125,7 @@ fn check_if_caught_up(relay: &Arc<Relay>) {
 
 /// Returns a channel to the leader if the call should be forwarded and the leader is reachable.
 pub(in crate::service) async fn to_leader<T>(relay: &Arc<Relay>, request: &Request<T>) -> Option<Channel> {
-    if !is_needed(relay) || request.metadata().contains_key(HANDED_ON) {
+    if !is_needed(relay) || request.metadata().contains_key(FORWARDED) {
         return None;
     }
     check_if_caught_up(relay);
@@ -186,7 +186,7 @@ pub(in crate::service) async fn answered<T: Relayed>(
     request: Request<T>,
 ) -> Result<Response<T::Answer>, Status> {
     let kept = KEPT.into_iter().filter_map(|name| Some((name, request.metadata().get(name)?.as_bytes())));
-    let marked = Call::write(T::PATH).with_metadata(HANDED_ON, "1");
+    let marked = Call::write(T::PATH).with_metadata(FORWARDED, "1");
     let call = kept.fold(marked, |call, (name, value)| call.with_metadata(name, value));
     let _in_flight = relay.context.lifecycle.request();
     tokio::select! {

@@ -230,7 +230,7 @@ impl Drop for Call {
             _ => {}
         }
         if kind == "unary" && !self.method.may_wait {
-            self.stats.tell(&self.context, service, name, took);
+            self.stats.log_call(&self.context, service, name, took);
         }
     }
 }

@@ -90,7 +90,7 @@ impl Stats {
     }
 
     /// Logs a unary call that lasted `took`, if it was slow or debug logging is enabled.
-    pub(in crate::service) fn tell(&mut self, context: &Context, service: &str, name: &str, took: Duration) {
+    pub(in crate::service) fn log_call(&mut self, context: &Context, service: &str, name: &str, took: Duration) {
         let expected = context.config.warning_apply_duration;
         let is_slow = context.config.warning_unary_request_duration < took;
         let is_slow_read = self.is_read && expected < took;

@@ -52,7 +52,7 @@ async fn the_leader_authorizes_each_forwarded_request_itself() {
             Question::LeaseTimeToLive(pb::LeaseTimeToLive { id: 7, keys: true, caller: caller() }),
             Question::ChangeMembership(pb::ChangeMembership { change: Some(change), term, caller: caller() }),
         ] {
-            errors.push(rig.services.peers.say(NodeId(9), question).await.err());
+            errors.push(rig.services.peers.handle(NodeId(9), question).await.err());
         }
         errors
     };

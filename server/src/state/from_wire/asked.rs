@@ -12,7 +12,7 @@ use super::{PbOp, PbResult, PbTarget, TargetUnion, delete_range, put, range_quer
 /// Converts `request`, or returns the error that etcd would return. It also normalizes `request` in place, so that
 /// every build interprets it the same way.
 pub fn validate_txn(request: &mut pb::TxnRequest, max_ops: usize) -> Result<Txn, Error> {
-    room_inside(request, max_ops)?;
+    remaining_operations(request, max_ops)?;
     spell_out(request);
     let txn = txn(request, &unplaced).or_else(|fault| first_fault(request, max_ops).and(Err(fault)))?;
     Store::check_txn(&txn, max_ops)?;
@@ -20,7 +20,7 @@ pub fn validate_txn(request: &mut pb::TxnRequest, max_ops: usize) -> Result<Txn,
 }
 
 /// How many operations remain for a nested transaction.
-fn room_inside(request: &pb::TxnRequest, max_ops: usize) -> Result<usize, Error> {
+fn remaining_operations(request: &pb::TxnRequest, max_ops: usize) -> Result<usize, Error> {
     let ops = request.compare.len().max(request.success.len()).max(request.failure.len());
     max_ops.checked_sub(ops).ok_or(Error::TooManyOps)
 }
@@ -28,7 +28,7 @@ fn room_inside(request: &pb::TxnRequest, max_ops: usize) -> Result<usize, Error>
 /// Finds the first error, in etcd's order, in a request that cannot be converted for the store. Another error may
 /// precede the part that failed to convert.
 fn first_fault(request: &pb::TxnRequest, max_ops: usize) -> Result<(), Error> {
-    let left = room_inside(request, max_ops)?;
+    let left = remaining_operations(request, max_ops)?;
     if request.compare.iter().any(|compare| compare.key.is_empty()) {
         return Err(Error::EmptyKey);
     }

@@ -193,14 +193,14 @@ impl Calls {
             Some(stream)
         });
         // Alternate between the fast path and the streams, because whichever goes first may use all the capacity.
-        self.feeds_first ^= 0 < self.room_for_responses();
+        self.feeds_first ^= 0 < self.response_capacity();
         for feeds in [self.feeds_first, !self.feeds_first] {
             match feeds {
                 true => self.feed(),
                 false => self.poll_each(CALLS_PER_TURN, |calls| calls.may_pull().then(|| calls.pulled.pop_front())?),
             }
         }
-        self.let_large_in();
+        self.admit_large_requests();
         self.shrink_window_if_short();
     }
 
@@ -252,10 +252,10 @@ impl Calls {
     }
 
     fn may_pull(&self) -> bool {
-        !self.pulled.is_empty() && 0 < self.room_for_responses()
+        !self.pulled.is_empty() && 0 < self.response_capacity()
     }
 
-    pub(super) fn room_for_responses(&self) -> usize {
+    pub(super) fn response_capacity(&self) -> usize {
         if self.in_flight.takes_responses() { PULLED_BYTES_MAX.saturating_sub(self.pulled_bytes) } else { 0 }
     }
 

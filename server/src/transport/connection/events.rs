@@ -34,7 +34,7 @@ impl MessageSink for Gatherer<'_> {
 impl Calls {
     /// Sends the fast path's pending events, as far as capacity allows.
     pub(super) fn feed(&mut self) {
-        let room = self.room_for_responses();
+        let room = self.response_capacity();
         let Some(feed) =
             self.client_info.call_info.allowance.feed.get().filter(|feed| 0 < room && feed.is_ready()).cloned()
         else {
@@ -64,6 +64,6 @@ impl Calls {
     /// wait for capacity has a timeout that must be started.
     pub(super) fn may_feed(&self, task: &Waker) -> bool {
         let feed = self.client_info.call_info.allowance.feed.get();
-        feed.is_some_and(|feed| feed.poll_ready(&Context::from_waker(task)).is_ready()) && 0 < self.room_for_responses()
+        feed.is_some_and(|feed| feed.poll_ready(&Context::from_waker(task)).is_ready()) && 0 < self.response_capacity()
     }
 }

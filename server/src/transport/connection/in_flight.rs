@@ -13,7 +13,7 @@ use super::unsent::Unsent;
 use crate::transport::ResponseAllowance;
 
 /// A connection's call limit is divided by this while the member is at its limit of calls.
-const CROWDED_PART: usize = 16;
+const OVERLOAD_DIVISOR: usize = 16;
 /// A connection's byte limit divided by this is available to admitted large requests, and the same amount to unsent
 /// small responses.
 const LARGE_PART: usize = 16;
@@ -97,7 +97,7 @@ impl InFlight {
             }
         }
         let is_crowded = capacity.calls_in_flight as i64 <= limits.calls_in_flight.used.get();
-        self.calls_max = capacity.calls_per_connection.div_ceil(if is_crowded { CROWDED_PART } else { 1 });
+        self.calls_max = capacity.calls_per_connection.div_ceil(if is_crowded { OVERLOAD_DIVISOR } else { 1 });
     }
 
     /// Releases a call's charge of `bytes`, if it was counted as running.

@@ -30,8 +30,8 @@ const FULL_TURNS_MAX: usize = 8;
 /// With more busy connections waiting for their turn, the member is overloaded.
 const QUEUED_MAX: usize = 32;
 /// The keepalive defaults of grpc-go.
-const USUAL_PING_INTERVAL: Duration = Duration::from_secs(2 * 60 * 60);
-const USUAL_PING_TIMEOUT: Duration = Duration::from_secs(20);
+const DEFAULT_PING_INTERVAL: Duration = Duration::from_secs(2 * 60 * 60);
+const DEFAULT_PING_TIMEOUT: Duration = Duration::from_secs(20);
 /// The minimum keepalive interval of grpc-go.
 const PING_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
@@ -128,7 +128,7 @@ impl ListenerConfig {
                 streams: STREAMS_MAX,
                 header_list_bytes: HEADER_LIST_BYTES,
                 ping_interval: None,
-                ping_timeout: USUAL_PING_TIMEOUT,
+                ping_timeout: DEFAULT_PING_TIMEOUT,
                 ..Limits::default()
             },
             message_bytes_max: 0,
@@ -193,7 +193,7 @@ impl ListenerConfig {
     }
 
     /// Counts a connection that the server closed because of an error. Logs at most one per second.
-    pub(super) fn tell_closed(&self, client_info: &ClientInfo, error: &Error) {
+    pub(super) fn report_closed(&self, client_info: &ClientInfo, error: &Error) {
         if let Some(context) = &self.context {
             context.metrics.connections_closed.with_label_values(&[error.name()]).inc();
         }
@@ -215,8 +215,8 @@ pub fn client_limits(config: &Config) -> Limits {
             0 | u32::MAX => CLIENT_STREAMS_MAX,
             streams => streams,
         },
-        ping_interval: Some(if usual { USUAL_PING_INTERVAL } else { interval.max(PING_INTERVAL_MIN) }),
-        ping_timeout: if usual { USUAL_PING_TIMEOUT } else { timeout },
+        ping_interval: Some(if usual { DEFAULT_PING_INTERVAL } else { interval.max(PING_INTERVAL_MIN) }),
+        ping_timeout: if usual { DEFAULT_PING_TIMEOUT } else { timeout },
         ..Limits::default()
     }
 }

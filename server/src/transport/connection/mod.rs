@@ -113,7 +113,7 @@ pub async fn resume(
     match end {
         End::Lost => return,
         End::Done => {}
-        End::Failed(error) => serving.listener.tell_closed(&serving.calls.client_info, &error),
+        End::Failed(error) => serving.listener.report_closed(&serving.calls.client_info, &error),
     }
     serving.close().await;
 }

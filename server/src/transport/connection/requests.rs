@@ -361,7 +361,7 @@ impl Calls {
     }
 
     /// Opens the windows of large requests, the oldest first, as the connection's share and the member's budget allow.
-    pub(super) fn let_large_in(&mut self) {
+    pub(super) fn admit_large_requests(&mut self) {
         while let Some(stream) = self.reserving.as_ref().map(|(stream, _)| *stream).or(self.large.first().copied()) {
             let Call { asking, waker, .. } = &mut **self.open.get_mut(&stream).expect("a waiting call is open");
             let Body::Unary { frames, .. } = &asking.body else { unreachable!("only a unary call waits for a window") };

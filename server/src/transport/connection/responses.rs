@@ -16,9 +16,9 @@ use crate::transport::call::Encoded;
 /// A message larger than this is not copied into the buffer that coalesces small messages.
 const GATHERED_BYTES_MAX: usize = 16 << 10;
 /// Compressing more than this takes milliseconds, so it runs in `block_in_place`.
-const QUICKLY_PACKED_BYTES: usize = 64 << 10;
+const QUICKLY_COMPRESSED_BYTES: usize = 64 << 10;
 /// Larger messages are not compressed, because no memory is reserved for the second copy.
-const PACKED_BYTES_MAX: usize = 4 << 20;
+const COMPRESSED_BYTES_MAX: usize = 4 << 20;
 
 type Field = (&'static [u8], &'static [u8]);
 
@@ -83,10 +83,10 @@ impl ResponseState {
         self.begin(http2);
         let Encoded { mut own, mut shared, mut memory } = message;
         let unpacked = own.len() + shared.len();
-        let is_packed = self.is_gzip && unpacked <= PACKED_BYTES_MAX;
+        let is_packed = self.is_gzip && unpacked <= COMPRESSED_BYTES_MAX;
         if is_packed {
             let rest = std::mem::take(&mut shared);
-            own = block_in_place(clock, QUICKLY_PACKED_BYTES < unpacked, move || match own.is_empty() {
+            own = block_in_place(clock, QUICKLY_COMPRESSED_BYTES < unpacked, move || match own.is_empty() {
                 true => grpc::gzip(&rest),
                 false => {
                     own.extend_from_slice(&rest);

@@ -12,10 +12,10 @@ use std::sync::{Arc, RwLock, Weak};
 use std::time::Duration;
 
 /// The interval between polls of the files.
-const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Files that failed to load are retried after this many polls, because the cause may have been a temporary lack of
 /// resources in this process.
-const RETRY_LOOKS: u64 = 20;
+const RETRY_POLLS: u64 = 20;
 /// The size limit for a TLS file. For comparison, a list of a million revoked certificates is 50 MB.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
@@ -57,10 +57,10 @@ fn follow<T>(
 ) {
     let (files, mut seen, mut refused) = (paths.join(", "), loaded.clone(), None);
     for look in 0_u64.. {
-        std::thread::sleep(LOOK_INTERVAL);
+        std::thread::sleep(POLL_INTERVAL);
         let Some(followed) = followed.upgrade() else { return };
         let before = std::mem::replace(&mut seen, stamps(paths));
-        if seen == loaded || seen != before || refused.as_ref() == Some(&seen) && !look.is_multiple_of(RETRY_LOOKS) {
+        if seen == loaded || seen != before || refused.as_ref() == Some(&seen) && !look.is_multiple_of(RETRY_POLLS) {
             continue;
         }
         match load() {

@@ -33,7 +33,7 @@ const STREAM_BYTES_MAX: usize = 32 << 10;
 /// A watcher that lags by more events than this, counted over all keys, is left to its stream.
 const BEHIND_MAX: usize = 512;
 /// The number of most recently encoded batches that are searched for one with the same events.
-const ALIKE_MAX: usize = 4;
+const RECENT_BATCHES_MAX: usize = 4;
 
 /// The state that the hub keeps for one feed.
 #[derive(Default)]
@@ -94,7 +94,7 @@ pub struct Feed {
 }
 
 /// An encoded batch of events that several watchers can share.
-struct Made {
+struct EncodedBatch {
     /// The revision of each event, and its index in that revision.
     names: Vec<(Revision, usize)>,
     prev_kv: bool,
@@ -107,7 +107,7 @@ struct Round<'a> {
     encodings: &'a Encodings,
     limit: PullLimit,
     compacted: Revision,
-    made: Vec<Made>,
+    made: Vec<EncodedBatch>,
     names: Vec<(Revision, usize)>,
     /// For each response: the HTTP/2 stream ID, the watch ID, and an index into `made`.
     responses: Vec<(u32, i64, usize)>,
@@ -236,12 +236,12 @@ impl Round<'_> {
         if self.limit.events < self.names.len() {
             return None;
         }
-        let is_alike = |made: &Made| made.prev_kv == prev_kv && made.names == self.names;
-        let made = match self.made.iter().rev().take(ALIKE_MAX).position(is_alike) {
+        let is_alike = |made: &EncodedBatch| made.prev_kv == prev_kv && made.names == self.names;
+        let made = match self.made.iter().rev().take(RECENT_BATCHES_MAX).position(is_alike) {
             Some(back) => self.made.len() - 1 - back,
             None => {
                 let events = self.encodings.without_reading(waiting()?, prev_kv, self.limit.bytes, self.shared)?;
-                self.made.push(Made { names: self.names.clone(), prev_kv, events });
+                self.made.push(EncodedBatch { names: self.names.clone(), prev_kv, events });
                 self.made.len() - 1
             }
         };

@@ -58,7 +58,7 @@ pub(super) async fn members(config: &Config, env: &Env, domain: &str, suffix: &s
 
 async fn is_own(config: &Config, env: &Env, url: &String) -> bool {
     for own in &config.initial_advertise_peer_urls {
-        if address::lead_to_the_same(env, from_ref(own), from_ref(url)).await {
+        if address::resolve_to_same(env, from_ref(own), from_ref(url)).await {
             return true;
         }
     }

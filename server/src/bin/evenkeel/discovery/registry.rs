@@ -23,7 +23,7 @@ use tonic::{Code, Request, Status};
 use super::{Members, written};
 
 /// The interval at which the registered members are polled.
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The pause after all endpoints have failed.
 const PAUSE: Duration = Duration::from_secs(2);
 /// How many times all endpoints may fail. That takes at least ten minutes.
@@ -124,7 +124,7 @@ impl Session {
                 told = first.len();
                 tracing::info!(clusterSize = size, found_peers = told, "waiting for peers from discovery service");
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 

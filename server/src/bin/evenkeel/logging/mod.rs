@@ -120,7 +120,7 @@ fn open(output: &LogOutput, format: LogFormat) -> io::Result<Output> {
     let why = |place: &str, error: io::Error| {
         io::Error::new(error.kind(), format!("cannot log to {place}: {error}; check --log-outputs"))
     };
-    let (file, manner): (OwnedFd, _) = match output {
+    let (file, sink_kind): (OwnedFd, _) = match output {
         LogOutput::Stderr => (io::stderr().as_fd().try_clone_to_owned()?, SinkKind::Plain),
         LogOutput::Stdout => (io::stdout().as_fd().try_clone_to_owned()?, SinkKind::Plain),
         LogOutput::Journal => (journal::connect().map_err(|error| why("systemd/journal", error))?, SinkKind::Journal),
@@ -133,7 +133,7 @@ fn open(output: &LogOutput, format: LogFormat) -> io::Result<Output> {
             (directory, SinkKind::Rotated(rotor))
         }
     };
-    Output::new(file, manner, move |lines| {
+    Output::new(file, sink_kind, move |lines| {
         let message = "dropped log lines because the output did not accept them in time";
         let fields = [("lines", lines.into())];
         Line {

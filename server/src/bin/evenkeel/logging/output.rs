@@ -32,11 +32,11 @@ const LAST_BYTES: usize = 768 << 10;
 const RETRY: Duration = Duration::from_secs(1);
 /// The retry interval for a full pipe that its creator has made non-blocking.
 const RETRY_FULL: Duration = Duration::from_millis(10);
-/// Waking a thread costs more than writing a line. When lines for a file arrive within [`OFTEN`] of each other, the
-/// writer thread therefore delays its write to batch them, unless `REST_BYTES` are queued.
-const REST: Duration = Duration::from_millis(20);
-const REST_BYTES: usize = QUEUE_BYTES_MAX / 8;
-const OFTEN: Duration = Duration::from_millis(100);
+/// Waking a thread costs more than writing a line. When lines for a file arrive within [`BURST_INTERVAL`] of each other, the
+/// writer thread therefore delays its write to batch them, unless `DELAYED_BYTES_MAX` are queued.
+const BATCH_DELAY: Duration = Duration::from_millis(20);
+const DELAYED_BYTES_MAX: usize = QUEUE_BYTES_MAX / 8;
+const BURST_INTERVAL: Duration = Duration::from_millis(100);
 /// A small stack is enough, because the writer thread does little more than call `write`.
 const STACK_BYTES: usize = 128 << 10;
 
@@ -55,7 +55,7 @@ pub(super) enum SinkKind {
 struct Shared {
     is_journal: bool,
     file: OwnedFd,
-    at_once: Option<AtOnce>,
+    at_once: Option<NonBlockingWrite>,
     /// Formats the line that reports how many lines were dropped.
     loss: Box<dyn Fn(u64) -> String + Send + Sync>,
     queue: Mutex<Queue>,
@@ -66,7 +66,7 @@ struct Shared {
 }
 
 /// How to write without blocking.
-enum AtOnce {
+enum NonBlockingWrite {
     /// Through a second, non-blocking open of the same file, which does not affect others that share the original
     /// descriptor.
     Reopened(OwnedFd),
@@ -117,12 +117,12 @@ impl Queue {
 impl Output {
     pub(super) fn new(
         file: OwnedFd,
-        manner: SinkKind,
+        sink_kind: SinkKind,
         loss: impl Fn(u64) -> String + Send + Sync + 'static,
     ) -> io::Result<Output> {
-        let at_once = AtOnce::find(&file);
+        let at_once = NonBlockingWrite::find(&file);
         let shared = Arc::new(Shared {
-            is_journal: matches!(manner, SinkKind::Journal),
+            is_journal: matches!(sink_kind, SinkKind::Journal),
             file,
             at_once,
             loss: Box::new(loss),
@@ -132,7 +132,7 @@ impl Output {
         });
         let thread = std::thread::Builder::new().name("log".to_owned()).stack_size(STACK_BYTES);
         let own = Arc::clone(&shared);
-        thread.spawn(move || own.run(manner))?;
+        thread.spawn(move || own.run(sink_kind))?;
         Ok(Output(shared))
     }
 
@@ -157,7 +157,7 @@ impl Output {
         queue.has_last_line = is_last;
         if queue.is_busy {
             queue.push(line);
-            if queue.is_resting && REST_BYTES <= queue.bytes {
+            if queue.is_resting && DELAYED_BYTES_MAX <= queue.bytes {
                 queue.is_resting = false;
                 shared.called.notify_one();
             }
@@ -198,7 +198,7 @@ impl Output {
     /// A non-blocking descriptor for the same file, if there is one.
     pub(super) fn reopened(&self) -> Option<&OwnedFd> {
         match &self.0.at_once {
-            Some(AtOnce::Reopened(file)) => Some(file),
+            Some(NonBlockingWrite::Reopened(file)) => Some(file),
             _ => None,
         }
     }
@@ -211,16 +211,16 @@ impl Drop for Output {
     }
 }
 
-impl AtOnce {
-    fn find(file: &OwnedFd) -> Option<AtOnce> {
+impl NonBlockingWrite {
+    fn find(file: &OwnedFd) -> Option<NonBlockingWrite> {
         match FileType::from_raw_mode(rustix::fs::fstat(file).ok()?.st_mode) {
-            FileType::Socket => Some(AtOnce::Socket),
+            FileType::Socket => Some(NonBlockingWrite::Socket),
             FileType::Fifo | FileType::CharacterDevice => {
                 let path = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(file));
                 let flags = OFlags::WRONLY | OFlags::NONBLOCK | OFlags::APPEND | OFlags::CLOEXEC | OFlags::NOCTTY;
                 // This fails without /proc, or if another user opened the file. The writer thread then writes
                 // everything.
-                rustix::fs::open(path, flags, Mode::empty()).ok().map(AtOnce::Reopened)
+                rustix::fs::open(path, flags, Mode::empty()).ok().map(NonBlockingWrite::Reopened)
             }
             _ => None,
         }
@@ -229,8 +229,8 @@ impl AtOnce {
     /// How many bytes could be written.
     fn write(&self, file: &OwnedFd, bytes: &[u8]) -> usize {
         let written = match self {
-            AtOnce::Reopened(file) => rustix::io::write(file, bytes),
-            AtOnce::Socket => rustix::net::send(file, bytes, SendFlags::DONTWAIT | SendFlags::NOSIGNAL),
+            NonBlockingWrite::Reopened(file) => rustix::io::write(file, bytes),
+            NonBlockingWrite::Socket => rustix::net::send(file, bytes, SendFlags::DONTWAIT | SendFlags::NOSIGNAL),
         };
         // If the error persists, the writer thread will encounter it too.
         written.unwrap_or(0)
@@ -242,7 +242,7 @@ impl Shared {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn run(&self, mut manner: SinkKind) {
+    fn run(&self, mut sink_kind: SinkKind) {
         let mut queue = self.queue();
         let mut written = None;
         loop {
@@ -257,13 +257,14 @@ impl Shared {
             }
             if bytes == 0 && lost == 0 {
                 (queue.is_busy, queue.is_urgent) = (false, false);
-                self.tell(&queue);
+                self.wake_waiters(&queue);
                 if queue.is_closed {
                     return;
                 }
                 let idle = |queue: &mut Queue| !queue.is_busy && !queue.is_closed;
                 queue = self.called.wait_while(queue, idle).unwrap_or_else(PoisonError::into_inner);
-                if self.at_once.is_none() && written.is_some_and(|written: Instant| written.elapsed() < OFTEN) {
+                if self.at_once.is_none() && written.is_some_and(|written: Instant| written.elapsed() < BURST_INTERVAL)
+                {
                     queue = self.rest(queue);
                 }
                 continue;
@@ -273,7 +274,7 @@ impl Shared {
                 batch.extend((self.loss)(lost).bytes());
             }
             lines.iter().for_each(|line| batch.extend(line));
-            let file = match &mut manner {
+            let file = match &mut sink_kind {
                 SinkKind::Rotated(rotor) => rotor.file_for(batch.len()),
                 SinkKind::Plain | SinkKind::Journal => self.file.as_fd(),
             };
@@ -289,13 +290,13 @@ impl Shared {
     fn rest<'a>(&self, mut queue: MutexGuard<'a, Queue>) -> MutexGuard<'a, Queue> {
         queue.is_resting = !queue.is_urgent;
         let rests = |queue: &mut Queue| queue.is_resting && !queue.is_closed;
-        let rested = self.called.wait_timeout_while(queue, REST, rests);
+        let rested = self.called.wait_timeout_while(queue, BATCH_DELAY, rests);
         let (mut queue, _) = rested.unwrap_or_else(PoisonError::into_inner);
         queue.is_resting = false;
         queue
     }
 
-    fn tell(&self, queue: &Queue) {
+    fn wake_waiters(&self, queue: &Queue) {
         if 0 < queue.waiting {
             self.settled.notify_all();
         }
@@ -316,7 +317,7 @@ impl Shared {
             let mut queue = self.queue();
             if pause == RETRY {
                 queue.is_failing = true;
-                self.tell(&queue);
+                self.wake_waiters(&queue);
             }
             let is_not_urgent = |queue: &mut Queue| !queue.is_urgent;
             let (mut queue, _) =

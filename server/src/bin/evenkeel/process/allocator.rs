@@ -39,16 +39,16 @@ const PURGE_KIB_MIN: std::ffi::c_long = 4;
 
 static ROUND: AtomicU64 = AtomicU64::new(0);
 /// The number of threads that have collected in this round.
-static HAVE_LOOKED: AtomicUsize = AtomicUsize::new(0);
+static COLLECTED_THREADS: AtomicUsize = AtomicUsize::new(0);
 
 thread_local! {
     /// The last round in which this thread collected.
-    static LOOKED: Cell<u64> = const { Cell::new(0) };
+    static LAST_COLLECTED_ROUND: Cell<u64> = const { Cell::new(0) };
 }
 
 /// Makes mimalloc return free pages sooner than it does by default. Its environment variables, such as
 /// `MIMALLOC_PURGE_DELAY`, take precedence.
-pub fn give_back_soon() {
+pub fn configure_purging() {
     for (option, value) in [
         (libmimalloc_sys::mi_option_purge_delay, PURGE_DELAY_MILLIS),
         // By default, arenas wait four times as long.
@@ -60,13 +60,13 @@ pub fn give_back_soon() {
     }
 }
 
-/// Adapts the delay of [`give_back_soon`] to the member's size at each interval.
+/// Adapts the delay of [`configure_purging`] to the member's size at each interval.
 pub async fn adapt_purge_delay() {
     let limit_bytes = super::cgroup::memory_limit().unwrap_or(u64::MAX);
     loop {
         tokio::time::sleep(INTERVAL).await;
         let delay = purge_delay_millis(resident_bytes().unwrap_or(0), limit_bytes);
-        // SAFETY: as in `give_back_soon`.
+        // SAFETY: as in `configure_purging`.
         unsafe { libmimalloc_sys::mi_option_set_default(libmimalloc_sys::mi_option_purge_delay, delay) }
     }
 }
@@ -87,8 +87,8 @@ fn resident_bytes() -> Option<u64> {
 /// Collects this thread's free memory, at most once per round. Called when the thread is about to park.
 pub fn collect_if_due() {
     let round = ROUND.load(Ordering::Relaxed);
-    if LOOKED.replace(round) != round {
-        HAVE_LOOKED.fetch_add(1, Ordering::Relaxed);
+    if LAST_COLLECTED_ROUND.replace(round) != round {
+        COLLECTED_THREADS.fetch_add(1, Ordering::Relaxed);
         evenkeel_allocator::give_back();
         // SAFETY: it takes no pointer, and may be called by any thread at any time.
         unsafe { libmimalloc_sys::mi_collect(true) }
@@ -99,9 +99,9 @@ pub fn collect_if_due() {
 pub async fn keep_collecting(threads: usize) {
     loop {
         tokio::time::sleep(INTERVAL).await;
-        HAVE_LOOKED.store(0, Ordering::Relaxed);
+        COLLECTED_THREADS.store(0, Ordering::Relaxed);
         ROUND.fetch_add(1, Ordering::Relaxed);
-        let some_sleep = move || HAVE_LOOKED.load(Ordering::Relaxed) < threads;
+        let some_sleep = move || COLLECTED_THREADS.load(Ordering::Relaxed) < threads;
         // The threads of a busy member collect on their own, so they are never blocked here.
         for _ in 0..WAKE_ATTEMPTS {
             tokio::time::sleep(WAKE_INTERVAL).await;

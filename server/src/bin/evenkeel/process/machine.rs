@@ -74,7 +74,7 @@ pub fn lock_memory() {
 
 /// Disables transparent huge pages. With them, the kernel gradually repopulates memory that the allocator has returned,
 /// and resident memory rises for hours under a steady load.
-pub fn refuse_huge_pages() {
+pub fn disable_huge_pages() {
     if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
         tracing::info!(%error, "transparent huge pages stay on: resident memory may be higher than what is in use");
     }

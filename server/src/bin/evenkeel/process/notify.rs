@@ -27,7 +27,7 @@ impl Manager {
     }
 
     /// Sends one or more `NAME=value` lines.
-    pub fn tell(&self, lines: &str) -> io::Result<()> {
+    pub fn send(&self, lines: &str) -> io::Result<()> {
         self.socket.send_to_addr(lines.as_bytes(), &self.address).map(|_| ())
     }
 }

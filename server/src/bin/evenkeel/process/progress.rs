@@ -66,7 +66,7 @@ impl Progress {
                 tracing::info!(percent, "{label}");
                 let lines =
                     format!("EXTEND_TIMEOUT_USEC={}\nSTATUS={label}: {percent} %\n", START_EXTENSION.as_micros());
-                std::env::var_os("NOTIFY_SOCKET").map_or(Ok(()), |path| Manager::at(&path)?.tell(&lines))
+                std::env::var_os("NOTIFY_SOCKET").map_or(Ok(()), |path| Manager::at(&path)?.send(&lines))
             }
         };
     }

@@ -15,9 +15,9 @@ use super::stuck_detector::{WATCHDOG_TIMEOUTS, WatchdogTimeouts};
 
 const VARIABLE: &str = "EVENKEEL_STAND_AT";
 
-struct Stand(String);
+struct FailpointFile(String);
 
-impl Observer for Stand {
+impl Observer for FailpointFile {
     fn observe(&self, _: Event<'_>) {}
 
     fn point(&self, name: &'static str) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>> {
@@ -37,7 +37,7 @@ impl Observer for Stand {
 
 /// The observer that triggers the failpoints, if the variable is set.
 pub fn observer() -> Arc<dyn Observer> {
-    std::env::var(VARIABLE).map_or_else(|_| Arc::new(NoopObserver) as _, |file| Arc::new(Stand(file)) as _)
+    std::env::var(VARIABLE).map_or_else(|_| Arc::new(NoopObserver) as _, |file| Arc::new(FailpointFile(file)) as _)
 }
 
 /// The watchdog's timeouts.

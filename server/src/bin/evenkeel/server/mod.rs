@@ -109,8 +109,8 @@ fn run(settings: &Settings) -> Result<End, String> {
         tracing::warn!("{warning}");
     }
     files::raise_limit();
-    machine::refuse_huge_pages();
-    allocator::give_back_soon();
+    machine::disable_huge_pages();
+    allocator::configure_purging();
     if settings.memory_mlock {
         machine::lock_memory();
     }
@@ -202,7 +202,7 @@ async fn serve(settings: &Settings) -> Result<End, String> {
     };
     watchdog.runs(&server);
     network.show(server.inspector().clone());
-    let end = until_the_end(&server, &mut signals, &watchdog).await.or_else(unless_removed)?;
+    let end = wait_for_exit(&server, &mut signals, &watchdog).await.or_else(unless_removed)?;
     if let End::Signaled(signal) = &end {
         tracing::info!(signal = name_of(*signal), "received signal; shutting down");
     }
@@ -266,8 +266,8 @@ fn announce(config: &Config, settings: &Settings) {
     );
 }
 
-async fn until_the_end(server: &Server, signals: &mut Signals, watchdog: &Watchdog) -> Result<End, String> {
-    let mut told = false;
+async fn wait_for_exit(server: &Server, signals: &mut Signals, watchdog: &Watchdog) -> Result<End, String> {
+    let mut is_ready = false;
     loop {
         tokio::select! {
             biased;
@@ -278,8 +278,8 @@ async fn until_the_end(server: &Server, signals: &mut Signals, watchdog: &Watchd
                     Err(reason) => reason,
                 });
             }
-            () = server.ready(), if !told => {
-                told = true;
+            () = server.ready(), if !is_ready => {
+                is_ready = true;
                 watchdog.serves(server);
             }
         }

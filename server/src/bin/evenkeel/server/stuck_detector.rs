@@ -77,16 +77,22 @@ impl StuckDetector {
         StuckDetector { timeouts, records: vec![Record::default(); tasks] }
     }
 
-    /// Evaluates samples taken `elapsed` after the previous ones. `is_toil` means that other long-running work is in
+    /// Evaluates samples taken `elapsed` after the previous ones. `is_checkpointing` means that other long-running work is in
     /// progress, which tasks may be waiting for.
-    pub fn look(&mut self, elapsed: Duration, sights: &[TaskSample], is_toil: bool, disk_answers: bool) -> Verdict {
-        let somebody = |what| sights.iter().any(|sight| !sight.is_well && sight.thread == Some(what));
+    pub fn check(
+        &mut self,
+        elapsed: Duration,
+        samples: &[TaskSample],
+        is_checkpointing: bool,
+        disk_answers: bool,
+    ) -> Verdict {
+        let somebody = |what| samples.iter().any(|sample| !sample.is_well && sample.thread == Some(what));
         let disk_answers = disk_answers && !somebody(Thread::WaitsForDisk);
-        let is_toil = is_toil || somebody(Thread::Computes);
-        for (record, sight) in self.records.iter_mut().zip(sights) {
-            if sight.is_well {
+        let is_checkpointing = is_checkpointing || somebody(Thread::Computes);
+        for (record, sample) in self.records.iter_mut().zip(samples) {
+            if sample.is_well {
                 *record = Record::default();
-            } else if is_toil {
+            } else if is_checkpointing {
                 record.toiling += elapsed;
             } else if disk_answers {
                 record.silent += elapsed;
@@ -117,9 +123,9 @@ mod tests {
 
     /// The number of samples, one per second, after which the second of two tasks is declared stuck. `None` if that
     /// does not happen within a day.
-    fn stuck_after(first: TaskSample, second: TaskSample, is_toil: bool, disk_answers: bool) -> Option<u64> {
+    fn stuck_after(first: TaskSample, second: TaskSample, is_checkpointing: bool, disk_answers: bool) -> Option<u64> {
         let mut detector = StuckDetector::new(WATCHDOG_TIMEOUTS, 2);
-        (1..86_400).find(|_| match detector.look(SECOND, &[first, second], is_toil, disk_answers) {
+        (1..86_400).find(|_| match detector.check(SECOND, &[first, second], is_checkpointing, disk_answers) {
             Verdict::Stuck(task) => {
                 assert_eq!(task, 1);
                 true
@@ -141,7 +147,7 @@ mod tests {
         assert_eq!(stuck_after(WELL, WAITS, true, true), Some(600));
         let mut detector = StuckDetector::new(WATCHDOG_TIMEOUTS, 2);
         for _ in 0..599 {
-            assert_eq!(detector.look(SECOND, &[in_turn(Thread::Computes), WAITS], false, true), Verdict::Well);
+            assert_eq!(detector.check(SECOND, &[in_turn(Thread::Computes), WAITS], false, true), Verdict::Well);
         }
     }
 
@@ -155,10 +161,10 @@ mod tests {
     #[test]
     fn a_sign_of_life_ends_all_doubt() {
         let mut detector = StuckDetector::new(WATCHDOG_TIMEOUTS, 1);
-        let mut verdicts = (0..29).map(|_| detector.look(SECOND, &[WAITS], false, true));
+        let mut verdicts = (0..29).map(|_| detector.check(SECOND, &[WAITS], false, true));
         assert!(verdicts.by_ref().take(9).all(|verdict| verdict == Verdict::Well));
         assert!(verdicts.all(|verdict| verdict == Verdict::Doubtful));
-        assert_eq!(detector.look(SECOND, &[WELL], false, true), Verdict::Well);
-        assert_eq!(detector.look(SECOND, &[WAITS], false, true), Verdict::Well);
+        assert_eq!(detector.check(SECOND, &[WELL], false, true), Verdict::Well);
+        assert_eq!(detector.check(SECOND, &[WAITS], false, true), Verdict::Well);
     }
 }

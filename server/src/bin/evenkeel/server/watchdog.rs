@@ -20,7 +20,7 @@ use crate::process::notify::{self, Manager};
 use crate::process::read_file;
 
 /// The interval at which the member's tasks are sampled.
-const LOOK: Duration = Duration::from_secs(1);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// The minimum interval between watchdog pings.
 const PING_MIN: Duration = Duration::from_millis(5);
 /// While startup makes progress, the start timeout is extended by this much, at the interval below.
@@ -75,7 +75,7 @@ impl Watchdog {
         self.enter(Stage::Stopping);
         let Some(manager) = &self.manager else { return };
         let lines = format!("STOPPING=1\nEXTEND_TIMEOUT_USEC={}\nSTATUS=shutting down\n", timeout.as_micros());
-        if let Err(error) = manager.tell(&lines) {
+        if let Err(error) = manager.send(&lines) {
             tracing::warn!(%error, "cannot notify the service manager of the shutdown");
         }
     }
@@ -136,7 +136,7 @@ struct Seen {
 
 /// What is wrong.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Trouble {
+enum Problem {
     Disk,
     Stuck(&'static str),
 }
@@ -150,16 +150,16 @@ struct Watcher {
     seen: Vec<Seen>,
     /// Whether the last disk probe has completed.
     asked: Option<Arc<AtomicBool>>,
-    trouble: Option<Trouble>,
+    problem: Option<Problem>,
     manager: Option<Arc<Manager>>,
     /// The interval between watchdog pings, if the service manager expects them.
     ping: Option<Duration>,
-    told: Told,
+    notified: Notified,
 }
 
 /// What has been reported to the service manager.
 #[derive(Default)]
-struct Told {
+struct Notified {
     is_ready: bool,
     status: String,
     ping: Option<Instant>,
@@ -190,10 +190,10 @@ impl Watcher {
             detector: StuckDetector::new(timeouts, 0),
             seen: Vec::new(),
             asked: None,
-            trouble: None,
+            problem: None,
             manager,
             ping: interval.map(|interval| (interval / 2).max(PING_MIN)),
-            told: Told::default(),
+            notified: Notified::default(),
         }
     }
 
@@ -211,33 +211,37 @@ impl Watcher {
                 self.detector = StuckDetector::new(self.timeouts, stage.task_probes().len());
             }
             // If the whole process was suspended, count only a small part of that time.
-            let trouble = self.look(&stage, now.duration_since(last).min(2 * LOOK));
+            let problem = self.check(&stage, now.duration_since(last).min(2 * SAMPLE_INTERVAL));
             last = now;
-            if trouble != self.trouble {
-                self.trouble = trouble;
+            if problem != self.problem {
+                self.problem = problem;
                 if !matches!(stage, Stage::Stopping) {
-                    report(trouble);
+                    report(problem);
                 }
             }
-            self.speak(&stage, now);
+            self.notify_manager(&stage, now);
             drop(stage);
-            let pause = match (self.ping, self.told.ping) {
+            let pause = match (self.ping, self.notified.ping) {
                 (Some(ping), Some(last)) if now < last + ping => last + ping - now,
                 // No ping has been sent yet, or the service manager could not be reached.
                 (Some(ping), _) => ping / 4,
-                (None, _) => LOOK,
+                (None, _) => SAMPLE_INTERVAL,
             };
             let seen = |(_, is_new): &mut (Stage, bool)| !*is_new;
-            drop(self.shared.entered.wait_timeout_while(self.shared.stage(), pause.clamp(PING_MIN, LOOK), seen));
+            drop(self.shared.entered.wait_timeout_while(
+                self.shared.stage(),
+                pause.clamp(PING_MIN, SAMPLE_INTERVAL),
+                seen,
+            ));
         }
     }
 
-    fn look(&mut self, stage: &Stage, elapsed: Duration) -> Option<Trouble> {
-        let sights: Vec<TaskSample> =
-            stage.task_probes().iter().zip(&mut self.seen).map(|(task_probe, seen)| sight(task_probe, seen)).collect();
+    fn check(&mut self, stage: &Stage, elapsed: Duration) -> Option<Problem> {
+        let samples: Vec<TaskSample> =
+            stage.task_probes().iter().zip(&mut self.seen).map(|(task_probe, seen)| sample(task_probe, seen)).collect();
         let disk_answers = self.asked.as_ref().is_none_or(|answered| answered.load(Ordering::Acquire));
-        let is_toil = sights.iter().any(|sight| !sight.is_well) && stage.is_at_checkpoint();
-        let verdict = self.detector.look(elapsed, &sights, is_toil, disk_answers);
+        let is_checkpointing = samples.iter().any(|sample| !sample.is_well) && stage.is_at_checkpoint();
+        let verdict = self.detector.check(elapsed, &samples, is_checkpointing, disk_answers);
         if verdict == Verdict::Well {
             self.asked = None;
             return None;
@@ -246,26 +250,26 @@ impl Watcher {
             self.asked = ask(&self.disk);
         }
         match verdict {
-            Verdict::Stuck(task) => Some(Trouble::Stuck(stage.task_probes()[task].name())),
-            _ if !disk_answers => Some(Trouble::Disk),
+            Verdict::Stuck(task) => Some(Problem::Stuck(stage.task_probes()[task].name())),
+            _ if !disk_answers => Some(Problem::Disk),
             // A completed disk probe does not yet mean that the tasks make progress.
-            _ => self.trouble.filter(|trouble| *trouble == Trouble::Disk),
+            _ => self.problem.filter(|problem| *problem == Problem::Disk),
         }
     }
 
-    fn speak(&mut self, stage: &Stage, now: Instant) {
+    fn notify_manager(&mut self, stage: &Stage, now: Instant) {
         let Some(manager) = &self.manager else { return };
         let is_due = |last: Option<Instant>, every| last.is_none_or(|last| every <= now.duration_since(last));
-        let is_stuck = matches!(self.trouble, Some(Trouble::Stuck(_)));
-        let status = match self.trouble {
-            Some(Trouble::Stuck(task)) => format!("stuck: its {task} task makes no progress"),
-            Some(Trouble::Disk) => "waiting for its disk".into(),
-            None => stage.status().unwrap_or_else(|| self.told.status.clone()),
+        let is_stuck = matches!(self.problem, Some(Problem::Stuck(_)));
+        let status = match self.problem {
+            Some(Problem::Stuck(task)) => format!("stuck: its {task} task makes no progress"),
+            Some(Problem::Disk) => "waiting for its disk".into(),
+            None => stage.status().unwrap_or_else(|| self.notified.status.clone()),
         };
-        let is_ready = matches!(stage, Stage::Serving(..)) && !self.told.is_ready;
-        let is_alive = !is_stuck && self.ping.is_some_and(|ping| is_due(self.told.ping, ping));
+        let is_ready = matches!(stage, Stage::Serving(..)) && !self.notified.is_ready;
+        let is_alive = !is_stuck && self.ping.is_some_and(|ping| is_due(self.notified.ping, ping));
         let is_starting = matches!(stage, Stage::Starting(_) | Stage::Running(..)) && !is_stuck;
-        let is_extended = is_starting && is_due(self.told.extension, START_EXTENSION_EVERY);
+        let is_extended = is_starting && is_due(self.notified.extension, START_EXTENSION_EVERY);
         let mut lines = String::new();
         for (is_due, line) in [(is_ready, "READY=1\n"), (is_alive, "WATCHDOG=1\n")] {
             lines += if is_due { line } else { "" };
@@ -273,38 +277,38 @@ impl Watcher {
         if is_extended {
             let _ = writeln!(lines, "EXTEND_TIMEOUT_USEC={}", START_EXTENSION.as_micros());
         }
-        if status != self.told.status {
+        if status != self.notified.status {
             let _ = writeln!(lines, "STATUS={status}");
         }
         if lines.is_empty() {
             return;
         }
         // If sending fails, the same lines are sent again after the next sample.
-        if let Err(error) = manager.tell(&lines) {
-            if !std::mem::replace(&mut self.told.is_failing, true) {
+        if let Err(error) = manager.send(&lines) {
+            if !std::mem::replace(&mut self.notified.is_failing, true) {
                 tracing::warn!(%error, "cannot reach the service manager");
             }
             return;
         }
-        self.told.is_failing = false;
-        self.told.is_ready |= is_ready;
-        self.told.status = status;
-        self.told.ping = if is_alive { Some(now) } else { self.told.ping };
-        self.told.extension = if is_extended { Some(now) } else { self.told.extension };
+        self.notified.is_failing = false;
+        self.notified.is_ready |= is_ready;
+        self.notified.status = status;
+        self.notified.ping = if is_alive { Some(now) } else { self.notified.ping };
+        self.notified.extension = if is_extended { Some(now) } else { self.notified.extension };
     }
 }
 
-fn report(trouble: Option<Trouble>) {
-    match trouble {
-        Some(Trouble::Stuck(task)) => {
+fn report(problem: Option<Problem>) {
+    match problem {
+        Some(Problem::Stuck(task)) => {
             tracing::error!(task, "a task makes no progress; restart this member");
         }
-        Some(Trouble::Disk) => tracing::warn!("the disk is not responding; the member is waiting for it"),
+        Some(Problem::Disk) => tracing::warn!("the disk is not responding; the member is waiting for it"),
         None => tracing::info!("the member makes progress again"),
     }
 }
 
-fn sight(task_probe: &TaskProbe, seen: &mut Seen) -> TaskSample {
+fn sample(task_probe: &TaskProbe, seen: &mut Seen) -> TaskSample {
     let sign = task_probe.look();
     let was = std::mem::replace(&mut seen.turns, sign.turns);
     let is_well = was != sign.turns || (sign.thread.is_none() && !sign.has_work);

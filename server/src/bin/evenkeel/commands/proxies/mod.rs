@@ -155,7 +155,7 @@ async fn listen_url(scheme: &str, address: &str) -> Result<String, String> {
 /// Reports to systemd that the proxy is listening, and resolves at a stop signal.
 async fn until_stopped(mut signals: Signals) {
     if let Some(path) = std::env::var_os("NOTIFY_SOCKET")
-        && let Err(error) = notify::Manager::at(&path).and_then(|manager| manager.tell("READY=1"))
+        && let Err(error) = notify::Manager::at(&path).and_then(|manager| manager.send("READY=1"))
     {
         tracing::warn!(%error, "failed to notify systemd for readiness");
     }

@@ -111,7 +111,7 @@ pub(super) async fn serve(flags: Flags, signals: Signals) -> Result<(), String> 
                     });
                 }
                 Err(error) => {
-                    files.tell_refused(&error);
+                    files.warn_open_failed(&error);
                     sleep(ACCEPT_PAUSE).await;
                 }
             }

@@ -12,7 +12,7 @@ use serde_json::json;
 use super::directory::{fields, open};
 use super::status::Format;
 use super::table::{Align, printable, table};
-use super::{print, tell};
+use super::{print, print_stderr};
 
 const PROGRESS_EVERY: Duration = Duration::from_secs(3);
 const REPLACE: &str =
@@ -32,7 +32,7 @@ pub async fn run(dir: &Path, format: Format) -> Result<(), String> {
             let progress = |line: &dyn Fn() -> String| {
                 if PROGRESS_EVERY <= told.elapsed() {
                     told = Instant::now();
-                    tell(&line());
+                    print_stderr(&line());
                 }
             };
             let report = directory.check(progress).await.map_err(|why| format!("{}: {why}", dir.display()))?;

@@ -17,7 +17,7 @@ use evenkeel_storage::wal::WAL_DIR;
 use evenkeel_storage::without_advice;
 
 use super::status::{keys_at, size};
-use super::{directory, print, tell};
+use super::{directory, print, print_stderr};
 use crate::import_staging::bulk::sync_tree;
 use crate::import_staging::layout::{self, EVENKEEL_GUARD, EXPORT, Layout};
 use crate::import_staging::staging::remove;
@@ -78,7 +78,7 @@ pub async fn run(dir: &Path) -> Result<(), String> {
     switched.map_err(|error| format!("cannot replace {}: {error}; repeat the command", layout.member.display()))?;
     let kept = layout.finish().map_err(unfinished)?.unwrap_or_default();
     if DEFAULT_QUOTA_BYTES / 4 * 3 < bytes {
-        tell(&format!(
+        print_stderr(&format!(
             "Warning: the database file has {}; set etcd's --quota-backend-bytes well above that",
             size(bytes)
         ));

@@ -125,14 +125,14 @@ enum Command {
         dir: PathBuf,
     },
     #[command(hide = true)]
-    Migrate(Anything),
+    Migrate(IgnoredArguments),
     #[command(hide = true, aliases = ["list-bucket", "iterate-bucket", "hash"])]
-    Backup(Anything),
+    Backup(IgnoredArguments),
 }
 
 /// The arguments of an unsupported command, which only prints what to use instead.
 #[derive(clap::Args)]
-struct Anything {
+struct IgnoredArguments {
     #[arg(allow_hyphen_values = true, trailing_var_arg = true, hide = true)]
     rest: Vec<OsString>,
 }
@@ -169,7 +169,7 @@ pub fn main(called: &'static str, arguments: impl Iterator<Item = OsString>) -> 
     if let Command::Snapshot(Snapshot::Restore(restore)) = &command
         && let Some(why) = restore.contradiction()
     {
-        tell(&format!("Error: {why}"));
+        print_stderr(&format!("Error: {why}"));
         return EXIT_BAD_ARGUMENTS.into();
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
@@ -179,7 +179,7 @@ pub fn main(called: &'static str, arguments: impl Iterator<Item = OsString>) -> 
     {
         Ok(()) => ExitCode::SUCCESS,
         Err(why) => {
-            tell(&format!("Error: {why}"));
+            print_stderr(&format!("Error: {why}"));
             ExitCode::FAILURE
         }
     }
@@ -223,6 +223,6 @@ fn print(text: &str) -> Result<(), String> {
 }
 
 /// Prints a line to standard error. A write error is ignored, so that the command continues if the stream is closed.
-fn tell(line: &str) {
+fn print_stderr(line: &str) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }

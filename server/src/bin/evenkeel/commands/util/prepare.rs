@@ -8,8 +8,8 @@ use evenkeel::etcd_data::import::prepare;
 use evenkeel::etcd_data::source::{Database, EtcdDirectory};
 use evenkeel::etcd_data::verify;
 
+use super::print_stderr;
 use super::status::keys_at;
-use super::tell;
 use crate::import_staging::bulk;
 use crate::import_staging::files::EtcdFiles;
 use crate::import_staging::layout::Layout;
@@ -54,7 +54,7 @@ impl Prepare {
         let prepared = prepared.and_then(|it| staging.mark_prepared(index).map(|()| it).map_err(|it| it.to_string()));
         let shown = staging.dir.display().to_string();
         let prepared = prepared.inspect_err(|_| staging.discard())?;
-        prepared.warnings.iter().for_each(|warning| tell(&format!("Warning: {warning}")));
+        prepared.warnings.iter().for_each(|warning| print_stderr(&format!("Warning: {warning}")));
         let contents = keys_at(prepared.state.store.key_count(), prepared.state.store.revision().0);
         super::print(&format!(
             "prepared {shown}: {contents}. Switch to Evenkeel soon, because the import has to \

@@ -53,7 +53,7 @@ pub async fn run(connection: &Connection, format: Format) -> Result<(), String> 
     let (more_pages, more_failures) = fetch(&Vec::from_iter(urls.cloned()), &tls).await;
     pages.extend(more_pages.into_iter().filter(|page| page.cluster_id == first.cluster_id));
     failures.extend(more_failures);
-    failures.iter().for_each(|failure| super::tell(&format!("Warning: cannot query {failure}")));
+    failures.iter().for_each(|failure| super::print_stderr(&format!("Warning: cannot query {failure}")));
 
     let cluster = merge(first, &pages);
     let links = links(&cluster);

@@ -14,7 +14,7 @@ use evenkeel_storage::Disk;
 use evenkeel_storage::real::RealDisk;
 use evenkeel_storage::wal::WAL_DIR;
 
-use super::tell;
+use super::print_stderr;
 use crate::import_staging::bulk;
 use crate::import_staging::layout::RESTORING;
 use crate::process::progress::{Progress, ProgressFile};
@@ -74,7 +74,7 @@ impl Restore {
     }
 
     /// `--wal-dir` as an absolute path, unless it names the default location of the WAL.
-    fn log_apart(&self, directory: &Path) -> Option<PathBuf> {
+    fn separate_wal_dir(&self, directory: &Path) -> Option<PathBuf> {
         let usual = std::path::absolute(directory.join("member").join(WAL_DIR)).ok();
         std::path::absolute(self.wal_dir.as_ref()?).ok().filter(|dir| Some(dir) != usual.as_ref())
     }
@@ -124,7 +124,7 @@ impl Restore {
             && initial_cluster.iter().any(|(name, urls)| *name == self.name && !address::same(urls, &own))
         {
             // This is only a warning, because one URL may be a DNS name for the other.
-            tell(&format!(
+            print_stderr(&format!(
                 "Warning: other members will connect to this member at its URL in --initial-cluster, which differs \
                  from {told}"
             ));
@@ -158,7 +158,8 @@ impl Restore {
         };
         let unfinished = directory.join(RESTORING);
         let disk = RealDisk::open(&unfinished, true).map_err(|error| error.to_string())?;
-        let restored = self.fill(&config, &file, (disk, &unfinished), self.log_apart(directory).as_deref()).await;
+        let restored =
+            self.fill(&config, &file, (disk, &unfinished), self.separate_wal_dir(directory).as_deref()).await;
         drop(file);
         let Restored { ids, revision, keys, warnings, alarm_warnings } = restored.map_err(|error| {
             let _ =
@@ -172,9 +173,9 @@ impl Restore {
         let named =
             fs::rename(&unfinished, directory.join("member")).and_then(|()| fs::File::open(directory)?.sync_all());
         named.map_err(|error| format!("data-dir {shown:?}: {error}"))?;
-        warnings.iter().chain(&alarm_warnings).for_each(|warning| tell(&format!("Warning: {warning}")));
+        warnings.iter().chain(&alarm_warnings).for_each(|warning| print_stderr(&format!("Warning: {warning}")));
         let (member, cluster, contents) = (ids.member, ids.cluster, super::status::keys_at(keys, revision));
-        tell(&format!("restored snapshot into {shown}: {contents}, member {member:x} of cluster {cluster:x}"));
+        print_stderr(&format!("restored snapshot into {shown}: {contents}, member {member:x} of cluster {cluster:x}"));
         Ok(())
     }
 }

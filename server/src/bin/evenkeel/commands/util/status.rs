@@ -44,7 +44,7 @@ pub async fn print(path: &Path, format: Format) -> Result<(), String> {
     let named = |fault: Fault| format!("{}: {fault}", path.display());
     match read::verify(&file) {
         Err(Fault::NoChecksum) => {
-            super::tell("Warning: the file has no sha256 hash; restoring it requires --skip-hash-check")
+            super::print_stderr("Warning: the file has no sha256 hash; restoring it requires --skip-hash-check")
         }
         verified => verified.map_err(named)?,
     }

@@ -78,7 +78,7 @@ impl Top {
             interval_ms: self.interval.as_millis() as u32,
         };
         if is_live {
-            super::tell(&format!("Observing the cluster for {:?}. Press Ctrl-C to exit.", self.interval));
+            super::print_stderr(&format!("Observing the cluster for {:?}. Press Ctrl-C to exit.", self.interval));
         }
         let mut members = Members { client, list: Vec::new(), given: self.connection.endpoints(), open: Vec::new() };
         for number in 0..self.count.unwrap_or(if is_live { u64::MAX } else { 1 }) {
