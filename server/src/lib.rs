@@ -24,6 +24,7 @@ pub mod leader;
 pub mod member;
 pub mod metrics;
 pub mod offline;
+mod old_paths;
 pub mod peers;
 pub mod pipeline;
 pub mod ports;
@@ -65,6 +66,7 @@ use crate::watch::hub::Hub;
 
 pub use error::ServeError;
 pub use evenkeel_types::release;
+pub use old_paths::*;
 
 /// How long clients have to read their remaining responses after a member has stopped.
 const CLIENT_READ_GRACE: Duration = Duration::from_secs(1);

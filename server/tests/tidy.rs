@@ -352,6 +352,7 @@ const BINARY_LAYERS: Layers =
 
 const SERVER_LAYERS: Layers = &[
     &["lib"],
+    &["old_paths"],
     &["etcd_data", "flags"],
     &["restore", "offline"],
     &["boot"],
@@ -386,6 +387,13 @@ const LAYERED_CRATES: &[(&str, Layers, &str)] = &[
     ("sim/base/src/", SIM_BASE_LAYERS, "sim/base/src/lib.rs"),
 ];
 
+/// The re-exports with which `env` keeps the released paths of items that have moved to a higher layer.
+const OLD_PATHS: &[(&str, &str)] = &[
+    ("server/src/env/old_paths.rs", "pub use crate::metrics::"),
+    ("server/src/env/old_paths.rs", "pub use crate::member::failpoints::"),
+    ("server/src/env/real/mod.rs", "pub use crate::ports::peers::RealNetwork;"),
+];
+
 fn layer_of(layers: Layers, module: &str) -> Option<usize> {
     layers.iter().position(|modules| modules.contains(&module))
 }
@@ -402,7 +410,8 @@ fn imports_that_do_not_run_down(source: &Source, report: &mut dyn FnMut(usize, &
         return report(1, &format!("this file is in no layer: move it, or add `{importer}` here and in {document}"));
     };
     let roots = ["crate::".to_owned(), "super::".repeat(module.len())];
-    for (number, line) in source.production() {
+    let is_old_path = |line: &str| OLD_PATHS.iter().any(|(file, text)| *file == source.path && line.contains(text));
+    for (number, line) in source.production().filter(|(_, line)| !is_old_path(line)) {
         for after in roots.iter().flat_map(|root| line.split(root.as_str()).skip(1)) {
             // The name is empty for `crate::{` and `crate::*`, which hide the imported module.
             let imported = after.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap();

@@ -50,6 +50,9 @@ pub fn advertised_peer_urls(config: &Config) -> &[String] {
     if *urls == [DEFAULT_PEER_URL] { &[] } else { urls }
 }
 
+#[doc(hidden)]
+pub use self::advertised_peer_urls as told;
+
 /// As [`same`], with names resolved.
 pub async fn resolve_to_same(env: &Env, one: &[String], other: &[String]) -> bool {
     if same(one, other) {

@@ -66,6 +66,11 @@ pub trait Clock: Send + Sync {
     /// Calls `wait`, which may block this thread. In production, the thread's other tasks move to another thread in the
     /// meantime. The simulator has only one thread, so it just calls `wait`.
     fn block_in_place(&self, wait: &mut dyn FnMut()) {
+        self.blocked(wait);
+    }
+    /// The name under which a clock written for release 0.1 implements [`Clock::block_in_place`].
+    #[doc(hidden)]
+    fn blocked(&self, wait: &mut dyn FnMut()) {
         wait();
     }
 }

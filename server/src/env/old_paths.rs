@@ -1,4 +1,7 @@
-//! The paths under which release 0.2 exported what a caller of [`crate::serve`] uses.
+//! The paths under which releases 0.1 and 0.2 exported what a caller of [`crate::serve`] uses.
+
+#[doc(hidden)]
+pub use crate::env::block_in_place as apart;
 
 #[cfg(not(madsim))]
 #[doc(hidden)]
@@ -19,4 +22,19 @@ pub mod patient_disk {
 #[doc(hidden)]
 pub mod pulse {
     pub use crate::env::task_probe::{ProbeSample as Sign, TaskProbe as Pulse};
+}
+
+#[doc(hidden)]
+pub mod metrics {
+    pub use crate::metrics::{SnapshotTransfer as SnapshotUnderWay, *};
+}
+
+#[doc(hidden)]
+pub mod points {
+    pub use crate::member::failpoints::{POINTS, Point};
+}
+
+#[doc(hidden)]
+pub mod space {
+    pub use crate::metrics::facts::FreeSpace as Room;
 }

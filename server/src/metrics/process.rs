@@ -24,12 +24,15 @@ impl Metrics {
         ];
         self.register(Box::new(Process { usual: ProcessCollector::for_self(), again }));
         let counted = self.limits.client_connections.clone();
-        self.before_each_scrape(move || {
-            let usage = files::of_this_process().client_usage();
-            counted.set(usage.limit);
-            counted.used.set(usage.used as i64);
-            counted.reached.inc_by(usage.waits.saturating_sub(counted.reached.get()));
-        });
+        self.before_each_scrape(move || counted.set_client_usage(&files::of_this_process().client_usage()));
+    }
+}
+
+impl super::limits::LimitMetrics {
+    pub(crate) fn set_client_usage(&self, usage: &files::ClientUsage) {
+        self.set(usage.limit);
+        self.used.set(usage.used as i64);
+        self.reached.inc_by(usage.waits.saturating_sub(self.reached.get()));
     }
 }
 

@@ -36,6 +36,18 @@ pub struct StateHash {
 }
 
 impl StateHash {
+    #[doc(hidden)]
+    #[deprecated(note = "use `holds`")]
+    pub fn applied(
+        &mut self,
+        at: Moment,
+        member: MemberId,
+        applied: &crate::observation::Applied,
+        hash: u64,
+    ) -> Verdict {
+        self.holds(at, member, applied.index, applied.revision, hash)
+    }
+
     /// Checks the hash of a member's state after entry `index` against the first report for that index.
     pub fn holds(&mut self, at: Moment, member: MemberId, index: Index, revision: Revision, hash: u64) -> Verdict {
         if self.seen.is_empty() {

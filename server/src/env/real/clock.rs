@@ -40,6 +40,10 @@ impl Clock for RealClock {
         Box::pin(tokio::time::sleep(duration))
     }
 
+    fn blocked(&self, wait: &mut dyn FnMut()) {
+        self.block_in_place(wait);
+    }
+
     fn block_in_place(&self, wait: &mut dyn FnMut()) {
         let flavor = tokio::runtime::Handle::try_current().map(|runtime| runtime.runtime_flavor());
         match flavor {
