@@ -4,36 +4,54 @@
 //! ([`env::Env`]) and accesses the outside world only through them. It creates the components of a member, connects
 //! them and starts their tasks. No other file knows all components.
 //!
-//! The modules form layers, and each imports only from the layers below it. From the top: [`ports`] and [`proxy`]; [`service`] and
-//! [`pipeline`]; [`leader`] and [`integrity`]; [`cluster`]; [`peers`]; [`watch`] and [`disk`]; [`consensus`];
-//! [`state`] and [`transport`]; [`member`]; [`metrics`] and [`util`]; [`mod@env`]. All of them may import [`config`], [`error`] and [`release`].
+//! The modules that are hidden from this documentation are internal and may change in any release. They are `pub` only for
+//! the binary, the simulator and the tests. `docs/releases.md` defines the public API, and `ARCHITECTURE.md` describes the
+//! layers that the modules form.
 
+#[doc(hidden)]
 pub mod boot;
+#[doc(hidden)]
 pub mod cluster;
 pub mod config;
+#[doc(hidden)]
 pub mod consensus;
+#[doc(hidden)]
 pub mod disk;
 pub mod env;
 pub mod error;
+#[doc(hidden)]
 pub mod etcd_data;
 #[cfg(not(madsim))]
 #[doc(hidden)]
 pub mod flags;
+#[doc(hidden)]
 pub mod integrity;
+#[doc(hidden)]
 pub mod leader;
+#[doc(hidden)]
 pub mod member;
 pub mod metrics;
+#[doc(hidden)]
 pub mod offline;
 mod old_paths;
+#[doc(hidden)]
 pub mod peers;
+#[doc(hidden)]
 pub mod pipeline;
 pub mod ports;
+#[doc(hidden)]
 pub mod proxy;
+#[doc(hidden)]
 pub mod restore;
+#[doc(hidden)]
 pub mod service;
+#[doc(hidden)]
 pub mod state;
+#[doc(hidden)]
 pub mod transport;
+#[doc(hidden)]
 pub mod util;
+#[doc(hidden)]
 pub mod watch;
 
 use std::sync::Arc;
@@ -60,13 +78,15 @@ use crate::member::Context;
 use crate::peers::rpcs::PeerRpcs;
 use crate::pipeline::{Owned, Pipeline};
 use crate::ports::Listeners;
-use crate::service::{Inspector, Services};
+use crate::service::Services;
 use crate::state::shared::Shared;
 use crate::watch::hub::Hub;
 
 pub use error::ServeError;
 pub use evenkeel_types::release;
 pub use old_paths::*;
+#[doc(inline)]
+pub use service::inspect::{Inspect, Inspector};
 
 /// How long clients have to read their remaining responses after a member has stopped.
 const CLIENT_READ_GRACE: Duration = Duration::from_secs(1);

@@ -15,8 +15,10 @@ mod browsers;
 #[cfg(not(madsim))]
 mod client;
 #[cfg(not(madsim))]
+#[doc(hidden)]
 pub mod gateway;
 #[cfg(not(madsim))]
+#[doc(hidden)]
 pub mod http;
 #[cfg(not(madsim))]
 pub mod peers;
