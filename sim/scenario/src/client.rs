@@ -283,13 +283,15 @@ pub(crate) fn read(cx: &mut Cx<'_>, node: &Node) -> Option<ClientSpec> {
     let mut reader = Reader::new(cx, node, "[[client]]")?;
     let id = reader.need(cx, "id").and_then(|node| cx.ident(node, "client id"));
     let knobs = ClientKnobsSpec::read_keys(cx, &mut reader);
-    if let Some(entry) = reader.entry("location") {
+    if let Some(entry) = reader.entry("location")
+        && let Tree::Text(text) = &entry.value.tree
+        && let Err(error) = Selector::try_parse(text, cx.names.nodes, &cx.names.bound)
+        && let Some(name) = error.unrelated_name()
+    {
         // The general message suggests roles, which a location cannot be.
-        let line = cx.source.line_of(entry.value.span.start);
-        for problem in cx.problems.iter_mut().filter(|problem| problem.line == line) {
-            if let Some((unknown, _)) = problem.message.split_once(", expected one of: leader") {
-                problem.message = format!("{unknown}: {LOCATION_ADVICE}");
-            }
+        let general = cx.source.problem(entry.value.span.clone(), error.to_string());
+        for problem in cx.problems.iter_mut().filter(|problem| **problem == general) {
+            problem.message = format!("unknown selector \"{name}\": {LOCATION_ADVICE}");
         }
     }
     if let Some(knobs) = &knobs {

@@ -3,7 +3,7 @@
 //! A selector is evaluated each time its step fires. To keep the result, a `bind` step can give it a name.
 
 use crate::field::{Field, Plain, ResolveContext, Word, plain_fields, quote};
-use crate::problem::unknown;
+use crate::problem::{nearest, unknown};
 use crate::read::{Cx, Reader};
 use crate::tree::{Node, Tree};
 use serde_json::{Value, json};
@@ -72,19 +72,54 @@ pub(crate) fn node_number(text: &str) -> Option<u64> {
     if digits.is_empty() || !digits.bytes().all(|b| b.is_ascii_digit()) { None } else { digits.parse().ok() }
 }
 
+/// The reason why a text is not a selector.
+pub(crate) enum SelectorError {
+    /// The selector needs more members than the cluster may have.
+    TooFewMembers { what: String, nodes: u64 },
+    /// The argument of `random` is invalid.
+    BadRandom(String),
+    /// The name is not one of the valid ones.
+    Unknown { name: String, valid: Vec<String> },
+}
+
+impl SelectorError {
+    /// Returns the unknown name, unless it looks like a typo of a valid one.
+    pub(crate) fn unrelated_name(&self) -> Option<&str> {
+        let SelectorError::Unknown { name, valid } = self else { return None };
+        nearest(name, valid.iter().map(String::as_str)).is_none().then_some(name.as_str())
+    }
+}
+
+impl fmt::Display for SelectorError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::TooFewMembers { what, nodes } => {
+                write!(f, "there is no {what}: the cluster may have only {nodes} members")
+            }
+            Self::BadRandom(text) => write!(f, "bad selector \"{text}\": write random(follower) or random(2)"),
+            Self::Unknown { name, valid } => f.write_str(&unknown("selector", name, valid.iter().map(String::as_str))),
+        }
+    }
+}
+
 impl Selector {
     /// Parses a selector. `nodes` is the smallest cluster size, and `bound` lists the names that `bind` steps define.
     pub fn parse(text: &str, nodes: u64, bound: &[Bound]) -> Result<Selector, String> {
+        Selector::try_parse(text, nodes, bound).map_err(|error| error.to_string())
+    }
+
+    /// Like [`Selector::parse`], for callers that depend on the kind of error.
+    pub(crate) fn try_parse(text: &str, nodes: u64, bound: &[Bound]) -> Result<Selector, SelectorError> {
         let text = text.trim();
         if text.contains(',') {
-            let parts = text.split(',').map(|part| Selector::parse(part, nodes, bound));
+            let parts = text.split(',').map(|part| Selector::try_parse(part, nodes, bound));
             return parts.collect::<Result<_, _>>().map(Selector::Several);
         }
         let exists = |number: u64, what: &str| {
             if (1..=nodes).contains(&number) {
                 Ok(number)
             } else {
-                Err(format!("there is no {what}: the cluster may have only {nodes} members"))
+                Err(SelectorError::TooFewMembers { what: what.to_owned(), nodes })
             }
         };
         if let Some((_, selector)) = NAMED.iter().find(|(name, _)| *name == text) {
@@ -98,7 +133,7 @@ impl Selector {
                 "follower" => Ok(Selector::RandomFollower),
                 number => match number.parse() {
                     Ok(count) => exists(count, &format!("set of {count}")).map(Selector::Random),
-                    Err(_) => Err(format!("bad selector \"{text}\": write random(follower) or random(2)")),
+                    Err(_) => Err(SelectorError::BadRandom(text.to_owned())),
                 },
             };
         }
@@ -106,11 +141,11 @@ impl Selector {
             return Ok(Selector::Bound(bound.clone()));
         }
         if is_reserved(&text.to_ascii_lowercase()) && text.contains(|c: char| c.is_ascii_uppercase()) {
-            return Selector::parse(&text.to_ascii_lowercase(), nodes, bound);
+            return Selector::try_parse(&text.to_ascii_lowercase(), nodes, bound);
         }
         let own = bound.iter().map(|bound| bound.name.as_str());
         let names = NAMED.iter().map(|(name, _)| *name).chain(["n1", "random(2)"]).chain(own);
-        Err(unknown("selector", text, names))
+        Err(SelectorError::Unknown { name: text.to_owned(), valid: names.map(str::to_owned).collect() })
     }
 
     /// Returns whether the selector `text` of a `bind` step can select several members. An invalid selector is reported

@@ -8,7 +8,7 @@ use super::{
     ScriptedWatch, Txn, WATCH_FOR,
 };
 use crate::problem::unknown;
-use crate::select::{Bound, Selector};
+use crate::select::{Bound, Selector, SelectorError};
 use crate::time::Nanos;
 
 type Words<'t> = Peekable<SplitWhitespace<'t>>;
@@ -42,13 +42,13 @@ impl Op {
             return Err("the time of an operation must not be negative".to_owned());
         }
         // A word that is neither an operation nor a selector is reported as a misspelled operation.
-        let on = match words.peek().map(|word| (*word, Selector::parse(word, nodes, bound))) {
+        let on = match words.peek().map(|word| (*word, Selector::try_parse(word, nodes, bound))) {
             Some((word, _)) if VERBS.contains(&word) => Selector::Any,
             Some((_, Ok(selector))) => {
                 words.next();
                 selector
             }
-            Some((_, Err(message))) if message.starts_with("there is no") => return Err(message),
+            Some((_, Err(error @ SelectorError::TooFewMembers { .. }))) => return Err(error.to_string()),
             _ => Selector::Any,
         };
         let ask = ScriptedRequest::read(&mut words)?;
