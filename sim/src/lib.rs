@@ -18,6 +18,14 @@ pub mod catalog {
     pub use evenkeel_sim_base::catalog::*;
     pub use evenkeel_sim_engine::cluster::mutant_config;
 
+    pub mod mutant_gate {
+        use super::mutants::{Mutant, find};
+
+        pub fn expected_detection(mutant: Mutant) -> Option<(u64, &'static str)> {
+            find(mutant.name())?.gate
+        }
+    }
+
     pub mod limits {
         pub use evenkeel_sim_base::catalog::limits::*;
         #[cfg(madsim)]

@@ -10,8 +10,7 @@ use std::process::{Command, Output};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use evenkeel_sim::catalog::mutant_gate::expected_detection;
-use evenkeel_sim::catalog::mutants::{CATALOG, Origin};
+use evenkeel_sim::catalog::mutants::{CATALOG, ScenarioTest};
 use serde_json::Value;
 
 /// A scenario, a change to it, and the check that detects the change.
@@ -58,46 +57,9 @@ enum Change {
 
 use Change::{Mutant, Replace};
 
+/// The cases that change a setting. Those that enable a mutant are in `server/mutants/src/table.rs`.
 const CASES: &[MutationCase] = &[
     case("damage-is-repaired", Replace(&[("corrupt_check = \"1s\"", "")]), "availability"),
-    case("users-among-faults", Mutant("auth-not-at-apply"), "access"),
-    case("users-among-faults", Mutant("watch-outlives-permission"), "access"),
-    case("users-among-faults", Mutant("auth-cache-stale"), "access"),
-    case(
-        "client-leaves-partitioned-member",
-        Mutant("client-stays-on-partitioned"),
-        "no call fails once that could be known",
-    )
-    .seeds(1..2),
-    case("client-leaves-black-hole", Mutant("client-keeps-black-hole"), "no call fails once that could be known"),
-    case("watch-leaves-leaderless-member", Mutant("client-watch-hangs"), "no watch waits for the cut to heal"),
-    case("connections-break-under-load", Mutant("client-repeats-write"), "linearizable"),
-    case("recovery-from-a-copied-disk", Mutant("force-new-drops-log"), "recovery"),
-    case("corrupt-member-rejoins", Mutant("rejoin-keeps-marker"), "resources"),
-    case("misbehaving-clients", Mutant("stalled-upload-stays"), "protocol"),
-    case("slow-readers", Mutant("unread-response-stays"), "protocol"),
-    case("slow-readers", Mutant("status-inside-message"), "protocol"),
-    case("recovery-drills", Mutant("contradiction-forgotten"), "recovery"),
-    case("recovery-drills", Mutant("split-raises-no-alarm"), "recovery"),
-    case("restore-under-load", Mutant("restore-forgets-ttl"), "backup"),
-    case("restore-under-load", Mutant("restore-disables-auth"), "backup"),
-    case("corruption-is-detected", Mutant("leader-trusts-own-hash"), "detection").cell("what=write"),
-    case("corruption-is-detected", Mutant("scrub-skips-periodic"), "detection").seeds(1..2).cell("what=value"),
-    case("corruption-is-detected", Mutant("repair-not-durable"), "converged").cell("what=value"),
-    case("locks-with-paused-clients", Mutant("lock-skips-recheck"), "locks"),
-    case("locks-with-paused-clients", Mutant("session-ignores-pause"), "locks"),
-    case("lock-services", Mutant("waiter-wins-without-key"), "locks"),
-    case("proxy-among-faults", Mutant("proxy-reads-locally"), "linearizable"),
-    case("proxy-among-faults", Mutant("proxy-resume-skips-revision"), "watch"),
-    case("proxy-among-faults", Mutant("proxy-progress-overtakes"), "watch"),
-    case("move-among-faults", Mutant("import-drops-tail"), "ledger"),
-    case("move-among-faults", Mutant("import-forgets-vote"), "ledger"),
-    case("move-among-faults", Mutant("import-not-synced"), "ledger"),
-    case("move-among-faults", Mutant("import-applies-tail"), "recovery"),
-    case("move-among-faults", Mutant("import-ignores-change"), "recovery"),
-    case("move-among-faults", Mutant("import-dates-leases"), "state-hash"),
-    case("backup-among-faults", Mutant("backup-ignores-compaction"), "panic"),
-    case("backup-among-faults", Mutant("backup-without-deletions"), "backup"),
     case(
         "isolated-member-returns",
         Replace(&[
@@ -154,75 +116,22 @@ const CASES: &[MutationCase] = &[
     )
     .seeds(0..10)
     .cell("nodes=3"),
-    case("corrupt-tail-on-single-member", Mutant("tail-corruption-as-torn"), "ledger"),
-    case("corrupt-tail-on-bare-majority", Mutant("votes-after-loss"), "raft").seeds(2..3),
-    case("follower-disk-rolled-back", Mutant("lost-entries-ignored"), "converged").seeds(3..4),
-    case("full-disk-misses-auth-enable", Mutant("stale-auth-serves"), "access"),
-    case("power-loss-at-points", Mutant("ack-before-fsync"), "ledger").cell("point=wal-before"),
-    case("leader-loses-unsynced-tail", Mutant("ack-before-fsync"), "ledger"),
-    case("power-loss-of-all", Mutant("ack-before-fsync"), "ledger"),
-    case("slow-disk-on-leader", Mutant("sync-in-driver"), "the leader stays"),
-    case("lagging-member-snapshot", Mutant("no-snapshots"), "converged"),
-    case("snapshot-over-flapping-link", Mutant("snapshot-restart"), "the snapshot arrives while the link flaps"),
-    case("snapshot-outlives-its-leader", Mutant("snapshot-no-takeover"), "converged"),
-    case("snapshot-under-compaction", Mutant("snapshot-no-hold"), "trust"),
-    case("snapshot-under-compaction", Mutant("snapshot-no-retention"), "availability"),
-    case("half-snapshots-are-stored-once", Mutant("snapshot-values-stored-twice"), "disk use is bounded"),
-    case("half-dead-segments", Mutant("no-garbage-collection"), "disk use is bounded"),
-    case("half-dead-segments", Mutant("collect-without-checkpoint"), "trust").seeds(2..3).controls(0..10),
     case(
         "healthy-cluster-is-quiet",
         Replace(&[("at = \"14s\"", "at = \"9s\""), ("at = \"15s\"", "at = \"10s\"")]),
         "a healthy cluster is quiet",
     ),
-    case("reads-write-nothing", Mutant("read-through-log"), "nothing is appended"),
-    case("watch-survives-leader-change", Mutant("watch-from-now"), "watch"),
-    case("quiet-watches-are-told", Mutant("no-periodic-progress"), "watch"),
-    case("lease-over-leader-change", Mutant("lease-no-grace"), "lease").cell("how=kill"),
-    case("clock-drift-and-jumps", Mutant("lease-by-wall-clock"), "lease"),
     case(
         "lease-time-survives-leaders",
         Replace(&[("lease_checkpoint = \"1s\"", "lease_checkpoint = \"0s\"")]),
         "forgotten leases end although leaders change",
     ),
-    case("lease-storm", Mutant("lease-no-grace"), "lease"),
-    case("old-leader-wakes", Mutant("old-leader-revokes"), "lease"),
-    case("revocation-waits-for-transfer", Mutant("parked-forgets-term"), "lease").seeds(3..4).controls(0..10),
-    case("keep-alive-against-expiry", Mutant("renew-after-revoke"), "lease"),
-    case("watchers-behind-a-snapshot", Mutant("watch-time-travel"), "watch"),
-    case("watchers-behind-a-snapshot", Mutant("future-watch"), "watch"),
-    case("stale-leader-reads", Mutant("read-without-confirm"), "linearizable").seeds(22..23).controls(20..30),
-    case("clean-restart-hands-over", Mutant("no-leadership-transfer"), "writing goes on at once"),
-    case("rolling-restart", Mutant("no-leadership-transfer"), "reads are answered throughout"),
-    case("killed-leader-loses-no-request", Mutant("retry-in-doubt"), "linearizable"),
-    case("everything-at-once", Mutant("readindex-no-term-commit"), "linearizable").seeds(6..7).controls(10..20),
-    case("everything-at-once", Mutant("trunc-on-stale-append"), "ledger"),
-    case("everything-at-once", Mutant("async-append-aba"), "panic").seeds(128..129).controls(120..130),
-    case("everything-at-once", Mutant("prevote-term-echo"), "availability"),
-    case("power-loss-after-failed-sync", Mutant("snap-wal-order"), "ledger"),
-    case("handovers-among-faults", Mutant("fsync-retry"), "ledger").seeds(7..8),
-    case("leaders-come-and-go", Mutant("commit-old-term"), "raft"),
-    case("everything-at-once", Mutant("commit-old-term"), "raft").seeds(2..3),
-    case("old-rounds-confirm-nothing", Mutant("readindex-reuse"), "linearizable"),
-    case("changes-at-elections", Mutant("confchange-unapplied"), "raft"),
-    case("learner-does-not-vote", Mutant("learner-counts"), "writes go on").cell("gone=learner-and-voter"),
-    case("promoted-too-early", Mutant("promote-unready"), "rejections"),
-    case("joint-change-interrupted", Mutant("leave-not-reproposed"), "the change is over").cell("lost=killed"),
-    case("replaced-under-load", Mutant("no-snapshots"), "converged"),
-    case("downgrade-cancelled", Mutant("downgrade-unchecked"), "two levels at once are refused"),
-    case("everything-at-once", Mutant("vote-not-durable"), "ledger"),
-    case("everything-at-once", Mutant("ack-before-fsync"), "ledger"),
-    case("everything-at-once", Mutant("read-without-confirm"), "linearizable").seeds(3..4),
-    case("large-values-on-thin-links", Mutant("heartbeats-behind-entries"), "the leader stays"),
     case("snapshot-over-thin-link", Replace(&[("\"256KiB\"", "\"100KiB\"")]), "the snapshot arrives"),
-    case("large-values-on-thin-links", Mutant("probe-repeats-entries"), "the value is sent once"),
     case(
         "clients-behind-a-partition",
         Replace(&[("location = \"n1\"\nbalanced", "balanced")]),
         "the minority site cannot write",
     ),
-    case("lease-storm", Mutant("leases-all-at-once"), "it is spread over seconds"),
-    case("killed-leader-is-suspected", Mutant("no-fast-failover"), "five times without an election timeout"),
     case(
         "resets-and-slow-networks",
         Replace(&[("[cluster]\n", "[cluster]\npre_vote = false\n")]),
@@ -238,30 +147,6 @@ const CASES: &[MutationCase] = &[
     .seeds(34..35)
     .controls(30..40)
     .cell("seems=gone"),
-    case("steady-load", Mutant("ack-before-fsync"), "ledger"),
-    case("failing-disk", Mutant("ack-before-fsync"), "ledger"),
-    case("power-loss-in-migration", Mutant("gate-by-release"), "panic").cell("place=before_checkpoint"),
-    case("rolling-upgrade-downgrade-crash", Mutant("snapshot-at-sender-version"), "trust").seeds(1..2),
-    case("everything-and-membership", Mutant("vote-not-durable"), "ledger"),
-    case("everything-else", Mutant("ack-before-fsync"), "ledger"),
-    case(
-        "transfer-during-partition",
-        Mutant("transfer-never-times-out"),
-        "it is given up within an election timeout, and nobody else leads",
-    )
-    .cell("cut=target-before"),
-    case("wiped-disk-under-old-id", Mutant("wiped-disk-accepted"), "ledger"),
-    case("addition-is-dropped", Mutant("stays-after-dropped-add"), "converged").seeds(1..2),
-    case("addition-is-retried", Mutant("retried-add-keeps-id"), "converged").seeds(9..10),
-    case("disk-lost-before-the-name", Mutant("start-not-recorded"), "ledger"),
-    case("learner-is-replaced", Mutant("replaced-learner-votes"), "roles"),
-    case("added-while-a-voter-is-down", Mutant("add-needs-all-voters"), "admission"),
-    case("added-while-a-voter-is-down", Mutant("election-resets-contact"), "admission"),
-    case("changes-during-joint", Mutant("joint-one-half"), "ledger").cell("change=join"),
-    case("snapshot-crosses-versions", Mutant("snapshot-at-sender-version"), "trust"),
-    case("snapshot-crosses-versions", Mutant("gate-by-release"), "panic"),
-    case("snapshot-crosses-versions", Mutant("version-without-all"), "no version without all").seeds(1..2),
-    case("downgrade-refused", Mutant("downgrade-unchecked"), "refused, and why"),
     case("store-is-full", Replace(&[("quota = \"200KiB\"", "quota = \"0B\"")]), "undecided"),
     case(
         "leader-out-of-space",
@@ -282,27 +167,16 @@ const CASES: &[MutationCase] = &[
     )
     .cell("full=two"),
     case("full-disk-still-votes", Replace(&[("error = \"enospc\"", "fsync = \"1ms\"")]), "one member with room is not"),
-    case("space-runs-out-among-faults", Mutant("fsync-retry"), "ledger").seeds(1..2),
     case(
         "outages/half-dead-switch",
         Replace(&[("[cluster]\n", "[cluster]\npre_vote = false\ncheck_quorum = false\nindirect_paths = false\n")]),
         "the leader stays",
     ),
-    case("topologies-of-three", Mutant("relay-reverses-links"), "n1 serves its clients").cell("cuts=12-23-31"),
-    case("topologies-of-five", Mutant("relay-route-stays"), "resources").cell("cuts=12"),
     case(
         "one-way-cuts-of-five",
         Replace(&[("[cluster]\n", "[cluster]\nindirect_paths = false\n")]),
         "n1 serves its clients",
     ),
-    case("hub-with-an-outdated-log", Mutant("relay-counts-as-sender"), "writes resume").cell("indirect_paths=true"),
-    case("outages/forty-three-seconds", Mutant("read-without-confirm"), "linearizable").seeds(3..4),
-    case("outages/wrong-disk-removed", Mutant("wiped-disk-accepted"), "ledger"),
-    case("outages/power-blip", Mutant("ack-before-fsync"), "ledger"),
-    case("outages/index-ahead-of-the-data", Mutant("ci-ahead"), "state-hash").seeds(10..11),
-    case("outages/leap-second", Mutant("lease-by-wall-clock"), "lease"),
-    case("outages/everything-rebooted", Mutant("rev-decrease"), "state-hash").seeds(1..2),
-    case("outages/network-gone-everywhere", Mutant("lease-no-grace"), "lease"),
     case(
         "outages/stalled-members",
         // The probes of the restarted leader would also show that it no longer leads.
@@ -310,7 +184,6 @@ const CASES: &[MutationCase] = &[
         "there is a leader soon",
     )
     .seeds(4..5),
-    case("outages/coordinator-overrun", Mutant("leases-all-at-once"), "not all at once"),
     case(
         "outages/poison-packets",
         Replace(&[("[cluster]\n", "[cluster]\nlimits = { following_patience = 600000 }\n")]),
@@ -321,8 +194,6 @@ const CASES: &[MutationCase] = &[
         Replace(&[("lease_ttl = \"3s\"", "lease_ttl = \"3s\"\nlease_renew_at = 1.1")]),
         "no lease is lost",
     ),
-    case("learner-does-not-vote", Mutant("learner-ack-in-quorum"), "ledger").cell("gone=learner-and-voter"),
-    case("lease-time-survives-leaders", Mutant("renewal-keeps-remaining"), "lease"),
 ];
 
 fn scenarios() -> PathBuf {
@@ -340,22 +211,26 @@ fn played(scenario: &str, options: &[&str]) -> Output {
     sim(&[&["run", file.path().to_str().expect("a plain path")], options].concat())
 }
 
-#[test]
-fn every_mutant_has_a_test() {
-    let has_case = |name| CASES.iter().any(|case| matches!(case.change, Mutant(listed) if listed == name));
-    // The gate runs the harmless changes and the canary without a recorded seed.
-    let bugs = CATALOG.iter().filter(|info| !matches!(info.origin, Origin::Benign | Origin::Canary));
-    let untested = bugs.filter(|info| !has_case(info.name) && expected_detection(info.mutant).is_none());
-    let untested: Vec<&str> = untested.map(|info| info.name).collect();
-    assert!(untested.is_empty(), "add a case here or a seed to sim/base/src/catalog/mutant_gate.rs for {untested:?}");
+/// Returns a case for each scenario in the table of mutants.
+fn mutant_cases() -> Vec<MutationCase> {
+    let mut cases = Vec::new();
+    for info in CATALOG {
+        for ScenarioTest { scenario, check, seed, controls, cell, .. } in info.scenarios.iter().cloned() {
+            let (change, seeds) = (Mutant(info.name), seed..seed + 1);
+            cases.push(MutationCase { scenario, change, check, seeds, controls, cell });
+        }
+    }
+    cases
 }
 
 #[test]
 fn every_scenario_fails_when_its_mechanism_is_off() {
+    let mutant_cases = mutant_cases();
+    let cases: Vec<&MutationCase> = CASES.iter().chain(&mutant_cases).collect();
     let (next, controls) = (AtomicUsize::new(0), Mutex::new(BTreeSet::new()));
     // Most cases need only one run, so several cases execute in parallel.
     let work = || {
-        while let Some(case) = CASES.get(next.fetch_add(1, Ordering::Relaxed)) {
+        while let Some(case) = cases.get(next.fetch_add(1, Ordering::Relaxed)) {
             let path = scenarios().join(format!("{}.toml", case.scenario));
             let source = std::fs::read_to_string(path).expect("a scenario");
             let seeds = detecting_seeds(case, &source);

@@ -2,13 +2,12 @@
 //!
 //! A change to the generator changes the scenario of each seed, so a recorded seed may stop detecting its bug. The gate
 //! therefore tries a bounded number of seeds, starting at the recorded one. If only a later seed detects the bug, the
-//! table shows that seed; record it in `catalog/mutant_gate.rs`. The expected check must fail, and the same run must
+//! table shows that seed; record it in the mutant's row. The expected check must fail, and the same run must
 //! pass without the mutant.
 
 use std::io::Write;
 use std::time::Duration;
 
-use evenkeel_sim_base::catalog::mutant_gate::expected_detection;
 use evenkeel_sim_base::catalog::mutants::{CATALOG, MutantInfo, Origin};
 use evenkeel_sim_base::error::Error;
 use evenkeel_sim_base::record::World;
@@ -37,7 +36,7 @@ pub fn gate(parallel: usize, source: Source<'_>, world: &World, out: &mut dyn Wr
     for plant in CATALOG {
         match plant.origin {
             Origin::Known { .. } | Origin::Own => {
-                let Some((first, expected)) = expected_detection(plant.mutant) else { continue };
+                let Some((first, expected)) = plant.gate else { continue };
                 let effort = Effort { trials: 1, budget: Duration::MAX, runs: RUNS, first, parallel };
                 let score = run_trials(plant, CheckerMode::White, effort, source, world)?;
                 let (spent, find) = &score.trials[0];
