@@ -32,11 +32,10 @@ use std::fmt::{Debug, Display};
 use std::ops::RangeBounds;
 
 use evenkeel::error::RequestError;
-use evenkeel_check::suite::RECOVERY;
 use evenkeel_scenario::Word;
 use evenkeel_scenario::verb::{self, Incident};
 use evenkeel_sim_base::record::trace::Value;
-use evenkeel_sim_base::record::{DRILL_ACTION, DRILL_BEGINS, DRILL_FAILURE};
+use evenkeel_sim_base::record::{DRILL_ACTION, DRILL_BEGINS};
 use evenkeel_sim_engine::nemesis::recover::require;
 use evenkeel_sim_engine::nemesis::side_cluster::SideCluster;
 use evenkeel_sim_engine::nemesis::steps::Nemesis;
@@ -167,7 +166,7 @@ async fn drill(nemesis: &Nemesis, step: &verb::Drill, id: &str) {
         () = nemesis.run_log.time().sleep(timeout) => Err(format!("an action has not ended after {timeout:?}")),
     };
     if let Err(wrong) = outcome {
-        nemesis.run_log.report(RECOVERY, format!("{DRILL_FAILURE}{}`, {wrong}", step.incident.name()));
+        nemesis.run_log.report_drill(format!("in the drill `{}`, {wrong}", step.incident.name()));
     }
     side.kill_all();
 }

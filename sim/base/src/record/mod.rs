@@ -42,8 +42,8 @@ pub const CLIENT_OUTCOME: &str = "client ";
 /// A client that continues without waiting for a response adds this to its ID, so that each ID has at most one
 /// outstanding operation.
 pub const CLIENT_ID_STRIDE: u64 = 10_000;
-/// The words with which the message of a failed drill begins.
-pub const DRILL_FAILURE: &str = "in the drill `";
+/// The detail of the `violation` event that says whether a drill has reported it.
+pub const IN_DRILL: &str = "in_drill";
 /// The kind of the events that describe the actions of a drill. The first action of each drill is [`DRILL_BEGINS`].
 pub const DRILL_ACTION: &str = "drill";
 /// See [`DRILL_ACTION`].

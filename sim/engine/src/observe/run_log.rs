@@ -11,11 +11,12 @@ use std::time::Duration;
 use evenkeel_check::access::{AuthEvent, Fact};
 use evenkeel_check::history::{Body, Outcome, QuorumRequest, Request};
 use evenkeel_check::observation::Observation;
+use evenkeel_check::suite::RECOVERY;
 use evenkeel_check::{Checkers, ClientId, MemberId, Moment, OpId, Rollback, Violation};
 use evenkeel_scenario::Nanos;
 use evenkeel_scenario::expr::Event;
-use evenkeel_sim_base::record::SharedRecorder;
 use evenkeel_sim_base::record::trace::{Field, Value};
+use evenkeel_sim_base::record::{IN_DRILL, SharedRecorder};
 use serde_json::{Value as Json, json};
 
 use super::api::ApiUse;
@@ -82,6 +83,8 @@ pub struct Inner {
     healed: Option<Duration>,
     /// Whether a violation has been written to the event log.
     broken: bool,
+    /// Whether a drill has reported the first violation.
+    pub failed_in_drill: bool,
     /// Whether the scenario refers to the branches that transactions take.
     pub tells_branches: bool,
     /// For the key of each lock waiter, whether the network has lost a proposal with that key since the waiter last looked.
@@ -124,6 +127,7 @@ impl RunLog {
             operations: 0,
             healed: None,
             broken: false,
+            failed_in_drill: false,
             tells_branches: false,
             lost_proposals: BTreeMap::new(),
         };
@@ -201,6 +205,19 @@ impl RunLog {
         self.log_violation(&mut inner);
     }
 
+    /// Reports a failed drill as a violation of the `recovery` check.
+    pub fn report_drill(&self, message: String) {
+        let mut inner = self.lock();
+        let moment = inner.moment(self.now());
+        let is_first = inner.oracles.violations().is_empty();
+        inner.oracles.report(moment, RECOVERY, message);
+        // Nothing is recorded if the scenario has disabled the check.
+        if is_first && !inner.oracles.violations().is_empty() {
+            inner.failed_in_drill = true;
+        }
+        self.log_violation(&mut inner);
+    }
+
     /// Passes what the response to an Auth RPC, which was sent at `sent`, says to the access checker.
     pub fn stated(&self, sent: Duration, fact: Fact) {
         if self.is_checked(sent) {
@@ -264,7 +281,8 @@ impl RunLog {
             inner.broken = true;
             let related: Vec<String> = violation.related.iter().map(ToString::to_string).collect();
             let (oracle, at) = (violation.oracle, violation.at.nanos);
-            self.violated(oracle, || json!({"at_ns": at, "message": violation.message, "related": related}));
+            let (message, in_drill) = (&violation.message, inner.failed_in_drill);
+            self.violated(oracle, || json!({"at_ns": at, "message": message, "related": related, IN_DRILL: in_drill}));
         }
     }
 

@@ -91,6 +91,8 @@ impl RunFailure {
 pub struct Ended {
     /// The first failure, if any.
     pub broken: Option<RunFailure>,
+    /// Whether a drill has reported that failure.
+    pub failed_in_drill: bool,
     /// The elapsed simulated time.
     pub simulated: Duration,
     /// The outcome of each expectation.
@@ -107,8 +109,8 @@ impl Ended {
     /// Returns the result for a scenario that cannot be run.
     fn rejected(message: String) -> Ended {
         let broken = Some(RunFailure { what: "not simulated yet".into(), at: Duration::ZERO, message });
-        let (simulated, outcomes, metrics, counters, coverage) = Default::default();
-        Ended { broken, simulated, outcomes, metrics, counters, coverage }
+        let (failed_in_drill, simulated, outcomes, metrics, counters, coverage) = Default::default();
+        Ended { broken, failed_in_drill, simulated, outcomes, metrics, counters, coverage }
     }
 }
 
@@ -527,7 +529,9 @@ impl Run {
         let counters = self.counters();
         let coverage = self.run_log.coverage().places();
         self.record_ending(broken.as_ref(), &outcomes);
-        Ended { broken, simulated, outcomes, metrics, counters, coverage }
+        let is_recovery = broken.as_ref().is_some_and(|failure| failure.what == evenkeel_check::suite::RECOVERY);
+        let failed_in_drill = is_recovery && self.run_log.lock().failed_in_drill;
+        Ended { broken, failed_in_drill, simulated, outcomes, metrics, counters, coverage }
     }
 
     /// Returns, for each step, whether it fired and affected a member. If not, the expectations about it were not

@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use evenkeel_sim_base::catalog::{limits, mutants};
-use evenkeel_sim_base::record::{DRILL_ACTION, DRILL_FAILURE, RunEnd, RunInput, Verdict, World};
+use evenkeel_sim_base::record::{DRILL_ACTION, RunEnd, RunInput, Verdict, World};
 
 use super::lifecycle;
 use crate::env::runtime::{self, RuntimeOptions};
@@ -64,7 +64,7 @@ pub fn run(input: RunInput, drills: Drills) -> RunEnd {
         None => Verdict::Pass,
         Some(broken) => {
             // The events of the scenario's own cluster say nothing about a drill.
-            let is_drill = broken.message.contains(DRILL_FAILURE);
+            let is_drill = ended.failed_in_drill;
             let is_shown = |line: &str| {
                 if is_drill { line.split_whitespace().nth(1) == Some(DRILL_ACTION) } else { relevant(line) }
             };

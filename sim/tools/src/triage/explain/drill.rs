@@ -1,13 +1,19 @@
 //! Explains a failed drill. Its cluster is separate, so the faults and the clients of the scenario cannot be the cause.
 
 use evenkeel_sim_base::record::trace_reader::Line;
-use evenkeel_sim_base::record::{DRILL_ACTION, DRILL_BEGINS, SIDE_WARNING};
+use evenkeel_sim_base::record::{DRILL_ACTION, DRILL_BEGINS, IN_DRILL, SIDE_WARNING};
 
 use super::{Explanation, Setup, seconds};
 
 /// The maximum number of actions, and of different warnings, that are shown.
 const ACTIONS_MAX: usize = 8;
 const WARNINGS_MAX: usize = 4;
+
+/// Returns whether a drill has reported the failure of `check`.
+pub(super) fn has_failed(trace: &[Line], check: &str) -> bool {
+    let violation = trace.iter().find(|line| line.kind() == "violation");
+    violation.is_some_and(|line| line.text("what") == check && line.get(IN_DRILL).as_bool() == Some(true))
+}
 
 /// Returns the last actions of the drill, the last warnings of its members, and the requirement that was not met.
 pub(super) fn explain(trace: &[Line], setup: &Setup, at_ns: u64, message: &str) -> Explanation {

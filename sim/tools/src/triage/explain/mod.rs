@@ -124,7 +124,7 @@ pub fn explain(trace: &[Line], report: &RunReport, setup: &Setup) -> Explanation
     let evidence = Evidence::of(trace);
     let at_ns = failed_ns.unwrap_or_else(|| trace.last().map_or(0, |line| line.at_ns));
     let trace = &trace[..trace.partition_point(|line| line.at_ns <= at_ns)];
-    if message.contains(evenkeel_sim_base::record::DRILL_FAILURE) {
+    if drill::has_failed(trace, what) {
         return drill::explain(trace, setup, at_ns, &plain(message));
     }
     if !setup.instances.is_empty() {
