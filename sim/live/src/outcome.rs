@@ -9,8 +9,8 @@ use evenkeel_scenario::{Decisions, Resolved};
 use evenkeel_sim_base::error::Error;
 use evenkeel_sim_base::os::output::unwritable;
 use evenkeel_sim_base::record::program::ProgramSummary;
-use evenkeel_sim_base::record::real_outcome::{RealRunResult, Skipped};
-use evenkeel_sim_base::record::{RunReport, Verdict, trace_reader, wire};
+use evenkeel_sim_base::record::real_outcome::{Part, RealRunResult, Skipped};
+use evenkeel_sim_base::record::{RunReport, STEP_MISSED, STEP_NEVER_FIRED, Verdict, trace_reader, wire};
 use evenkeel_sim_engine::cluster::process::child::tail;
 use evenkeel_sim_engine::run::lifecycle::STEP_CLAIM;
 use evenkeel_sim_engine::run::real::WORLD;
@@ -60,9 +60,10 @@ pub fn resolve(job: &Job) -> Result<Resolved, Error> {
 /// Returns whether the absence of this part makes a run incomplete. The default checks of the members' internal state
 /// never apply to real processes, and a setting that is ignored leaves a valid test with other parameters.
 pub fn is_essential(skipped: &Skipped, resolved: &Resolved) -> bool {
-    match skipped.what.split_once(' ') {
-        Some(("expectation", id)) => resolved.expects.iter().any(|expect| expect.id == id),
-        Some(("setting", setting)) => setting.starts_with("mutants ") || setting.starts_with("switches "),
+    match &skipped.part {
+        Part::Expectation(id) => resolved.expects.iter().any(|expect| expect.id == *id),
+        Part::Conditions(_) => false,
+        Part::Setting(key, _) => key == "mutants" || key == "switches",
         _ => true,
     }
 }
@@ -111,9 +112,9 @@ impl Outcome {
         for step in &resolved.steps {
             match report.outcomes.iter().find(|(id, _)| id.strip_prefix(STEP_CLAIM) == Some(&step.id)) {
                 Some((_, wire::Outcome::Untested(why))) if job.origin != Origin::Random => {
-                    let why = if step.action.instance().is_some() && why.contains("no member") {
+                    let why = if step.action.instance().is_some() && why == STEP_MISSED {
                         "nothing matched it"
-                    } else if summary.exited_after_ms.is_some() && why.contains("never fired") {
+                    } else if summary.exited_after_ms.is_some() && why == STEP_NEVER_FIRED {
                         "the program exited before it"
                     } else {
                         why
@@ -183,9 +184,9 @@ impl Outcome {
 
     /// Returns the end of the output of the instance whose exit has failed the run.
     pub fn last_output(&self) -> Vec<String> {
-        let Some(("exit", message)) = self.failure() else { return Vec::new() };
-        let mut names = self.job.programs.iter().flat_map(|spec| spec.instances()).map(|(.., name)| name);
-        let name = names.find(|name| message.contains(&format!(", {name} failed"))).unwrap_or_default();
+        let (Some(("exit", _)), Some(name)) = (self.failure(), &self.summary.failed_instance) else {
+            return Vec::new();
+        };
         let text = tail(&self.directory.path().join(format!("{name}.log"))).unwrap_or_default();
         let lines = text.lines().skip(text.lines().count().saturating_sub(OUTPUT_LINES));
         lines.map(|line| inert(&line.replace('\t', "    "))).collect()

@@ -37,6 +37,10 @@ pub const INCONCLUSIVE: &str = "inconclusive";
 pub const UNDECIDED: &str = "undecided";
 /// The prefix of the name of a step's outcome. The step ID follows it.
 pub const STEP_CLAIM: &str = "step ";
+/// The reason in the untested outcome of a step whose trigger did not occur.
+pub const STEP_NEVER_FIRED: &str = "it never fired";
+/// The reason in the untested outcome of a step that found no target.
+pub const STEP_MISSED: &str = "it affected no member";
 /// The prefix of the name of the outcome of a client group that has a `start`. The group's ID follows it.
 pub const CLIENT_OUTCOME: &str = "client ";
 /// A client that continues without waiting for a response adds this to its ID, so that each ID has at most one

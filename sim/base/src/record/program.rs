@@ -14,6 +14,8 @@ const METRIC: &str = "program";
 pub struct ProgramSummary {
     /// Why the run could not be checked, if it could not.
     pub obstacle: Option<String>,
+    /// The instance that the first failure is about.
+    pub failed_instance: Option<String>,
     /// The name and the message of each warning.
     pub warnings: Vec<(String, String)>,
     /// For each `sometimes` assertion, whether it was ever true.

@@ -17,13 +17,49 @@ pub struct RealRunRequest {
     pub seed: u64,
 }
 
+/// The part of a scenario that was skipped.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Part {
+    /// The step with this ID.
+    Step(String),
+    /// The expectation with this ID.
+    Expectation(String),
+    /// Some conditions of the expectation with this ID.
+    Conditions(String),
+    /// The client group with this ID, or one of its options.
+    Client(String),
+    /// The gRPC proxy of the client group with this ID.
+    Proxy(String),
+    /// The key and the value of a cluster setting.
+    Setting(String, String),
+}
+
 /// A step or setting that was skipped, or an expectation that was not evaluated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Skipped {
-    /// The skipped item, such as `step cut1`.
+    /// The skipped part.
+    pub part: Part,
+    /// That part in words, such as `step cut1`.
     pub what: String,
     /// The reason.
     pub why: String,
+}
+
+impl Skipped {
+    /// Records that `part` was skipped for the reason `why`.
+    pub fn new(part: Part, why: String) -> Skipped {
+        let what = match &part {
+            Part::Step(id) => format!("step {id}"),
+            Part::Expectation(id) => format!("expectation {id}"),
+            Part::Conditions(id) => format!("expectation {id}, in part"),
+            Part::Client(id) => format!("client {id}"),
+            Part::Proxy(id) => format!("the proxy of client {id}"),
+            Part::Setting(key, value) => format!("setting {key} = {value}"),
+        };
+        Skipped { part, what, why }
+    }
 }
 
 /// The result of a run against real servers.

@@ -38,8 +38,10 @@ impl Programs {
             }),
         };
         let unfired = state.faults.unfired.values().next().map(|text| format!("nothing matched the step {text}"));
+        let failed_process = failure.as_ref().and_then(|it| history.processes.get(it.process));
         let summary = ProgramSummary {
             obstacle: state.obstacle.clone().or(is_unused).or(unfired).map(|why| program::inert(&why)),
+            failed_instance: failed_process.map(|process| process.instance.clone()),
             warnings: report.warnings.into_iter().map(|it| (it.check.to_owned(), it.message)).collect(),
             sometimes: report.sometimes,
             calls: (history.calls.len() + history.watches.len()) as u64,

@@ -14,7 +14,7 @@ use evenkeel_scenario::step::Step;
 use evenkeel_scenario::verb::Corruption;
 use evenkeel_scenario::{Action, Decisions, Monitor, Resolved, RunLength, Value, monitor};
 pub use evenkeel_sim_base::record::{CLIENT_OUTCOME, STEP_CLAIM, UNDECIDED};
-use evenkeel_sim_base::record::{INCONCLUSIVE, SharedRecorder};
+use evenkeel_sim_base::record::{INCONCLUSIVE, STEP_MISSED, STEP_NEVER_FIRED, SharedRecorder};
 use serde_json::json;
 
 use self::setup::{not_simulated, oracle_config};
@@ -550,9 +550,9 @@ impl Run {
             }
             let why = match own.next() {
                 None if broke_off => BROKE_OFF,
-                None => "it never fired",
+                None => STEP_NEVER_FIRED,
                 Some(first) if first.fields.contains_key(MISSED) && own.all(|it| it.fields.contains_key(MISSED)) => {
-                    "it affected no member"
+                    STEP_MISSED
                 }
                 Some(_) if is_early => "it ended before the `start` of its clients",
                 Some(_) => return monitor::Outcome::Held,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use evenkeel_scenario::{Action, ExpectKind, Outcome, Value};
 use evenkeel_sim_base::catalog::{limits, mutants};
-use evenkeel_sim_base::record::real_outcome::Skipped;
+use evenkeel_sim_base::record::real_outcome::{Part, Skipped};
 use evenkeel_sim_base::record::{RunEnd, RunInput, Verdict, World};
 
 use super::lifecycle;
@@ -80,7 +80,7 @@ pub fn run_in(input: RunInput, mut env: ProcessEnv, programs: Option<Spec>) -> (
             ended.outcomes.push((expect.id, Outcome::Held));
         } else {
             let why = "it does not hold, but parts of the scenario were skipped".to_owned();
-            skipped.push(Skipped { what: format!("expectation {}", expect.id), why });
+            skipped.push(Skipped::new(Part::Expectation(expect.id), why));
         }
     }
     let verdict = match ended.broken {

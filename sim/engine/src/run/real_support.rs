@@ -15,7 +15,7 @@ use evenkeel_scenario::registry::POINT;
 use evenkeel_scenario::step::{Step, Trigger};
 use evenkeel_scenario::verb::{Action, Cut, MemberChange, RestartKind, Slow};
 use evenkeel_scenario::{EventFilter, Expect, ExpectKind, Expr, Resolved};
-use evenkeel_sim_base::record::real_outcome::Skipped;
+use evenkeel_sim_base::record::real_outcome::{Part, Skipped};
 
 use crate::cluster::process::members::ProcessEnv;
 use crate::program::Spec;
@@ -42,7 +42,7 @@ pub fn fit(mut resolved: Resolved, env: &ProcessEnv, programs: Option<&Spec>) ->
     for group in resolved.clients.iter_mut().filter(|group| group.knobs.proxy && env.store.proxy_binary().is_none()) {
         group.knobs.proxy = false;
         let why = "it needs the program `evenkeel` on the PATH".to_owned();
-        skipped.push(Skipped { what: format!("the proxy of client {}", group.id), why });
+        skipped.push(Skipped::new(Part::Proxy(group.id.clone()), why));
     }
     let mut missing = Missing::default();
     let all = std::mem::take(&mut resolved.steps);
@@ -54,7 +54,7 @@ pub fn fit(mut resolved: Resolved, env: &ProcessEnv, programs: Option<&Spec>) ->
                 && let Some(why) = why_not(step, &missing, env, programs)
             {
                 missing.steps.insert(step.id.clone());
-                skipped.push(Skipped { what: format!("step {}", step.id), why });
+                skipped.push(Skipped::new(Part::Step(step.id.clone()), why));
             }
         }
         if missing.steps.len() == before {
@@ -70,26 +70,28 @@ pub fn fit(mut resolved: Resolved, env: &ProcessEnv, programs: Option<&Spec>) ->
     for default in resolved.default_expects() {
         let reason = default.expressions().into_iter().find_map(|expr| missing.of(expr));
         if let Some(why) = reason {
-            skipped.push(Skipped { what: format!("expectation {}", default.id), why });
+            skipped.push(Skipped::new(Part::Expectation(default.id.clone()), why));
             resolved.opt_out.push(default.id);
         }
     }
     let mut doubtful = Vec::new();
     for expect in std::mem::take(&mut resolved.expects) {
-        let what = format!("expectation {}", expect.id);
+        let id = expect.id.clone();
         match judged(expect, &missing) {
             (Some(expect), why) => {
-                skipped.extend(why.map(|why| Skipped { what: format!("{what}, in part"), why }));
+                skipped.extend(why.map(|why| Skipped::new(Part::Conditions(id.clone()), why)));
                 match expect.kind {
                     ExpectKind::Sometimes(_) | ExpectKind::Ratio { .. } if !whole => {
                         let why = "some steps of the scenario are skipped".to_owned();
-                        skipped.push(Skipped { what, why });
+                        skipped.push(Skipped::new(Part::Expectation(id), why));
                     }
                     ExpectKind::AtEnd(_) if !exact => doubtful.push(expect),
                     _ => resolved.expects.push(expect),
                 }
             }
-            (None, why) => skipped.push(Skipped { what, why: why.expect("a skipped expectation has a reason") }),
+            (None, why) => {
+                skipped.push(Skipped::new(Part::Expectation(id), why.expect("a skipped expectation has a reason")))
+            }
         }
     }
     Fit { resolved, doubtful, skipped }
@@ -162,7 +164,7 @@ fn unseen(name: &str) -> Option<String> {
 fn clients(resolved: &mut Resolved) -> Vec<Skipped> {
     let mut skipped = Vec::new();
     resolved.clients.retain_mut(|group| {
-        let mut skip = |why: &str| skipped.push(Skipped { what: format!("client {}", group.id), why: why.to_owned() });
+        let mut skip = |why: &str| skipped.push(Skipped::new(Part::Client(group.id.clone()), why.to_owned()));
         if group.knobs.location.is_some() {
             skip("`location` is ignored, because all real clients reach the members directly");
         }
@@ -312,8 +314,7 @@ fn settings(cluster: &Cluster, env: &ProcessEnv) -> Vec<Skipped> {
         let is_lacking = PLACEHOLDERS.iter().any(|(key, placeholder)| *key == name && !env.store.uses(placeholder));
         let unsupported = UNSUPPORTED_SETTINGS.iter().find(|(key, _)| *key == name).map(|(_, why)| *why);
         let why = unsupported.or(is_lacking.then_some("the store has no such setting"))?;
-        let what = format!("setting {name} = {}", value.unwrap_or_default());
-        Some(Skipped { what, why: why.to_owned() })
+        Some(Skipped::new(Part::Setting(name.to_owned(), value.unwrap_or_default()), why.to_owned()))
     })
     .collect()
 }

@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use evenkeel_sim_base::record::counters::{
     ELECTIONS, FAILOVERS, FAILOVERS_WRITE, HANDOVERS, LATENCIES, OPERATIONS, UNAVAILABLE, UNWRITTEN,
 };
+use evenkeel_sim_base::record::real_outcome::Part;
 use evenkeel_sim_base::record::{RunReport, Verdict};
 use serde::Serialize;
 
@@ -125,22 +126,21 @@ impl Row {
     /// Builds the row of a pair of runs.
     pub fn of(pair: &Pair) -> Row {
         let report = &pair.real.report;
-        let names = |step: bool| {
-            let skipped =
-                pair.real.skipped.iter().map(|skipped| skipped.what.strip_prefix("step ").ok_or(&skipped.what));
-            skipped
-                .filter(|what| what.is_ok() == step)
-                .map(|what| what.map_or_else(String::clone, str::to_owned))
-                .collect()
-        };
+        let (mut steps, mut others) = (Vec::new(), Vec::new());
+        for skipped in &pair.real.skipped {
+            match &skipped.part {
+                Part::Step(id) => steps.push(id.clone()),
+                _ => others.push(skipped.what.clone()),
+            }
+        }
         Row {
             scenario: report.file.clone(),
             cell: report.cell.clone(),
             seed: report.seed,
             simulated: pair.simulated.as_ref().map(Shown::of),
             real: Shown::of(report),
-            steps_skipped: names(true),
-            else_skipped: names(false),
+            steps_skipped: steps,
+            else_skipped: others,
         }
     }
 
