@@ -19,6 +19,11 @@ use super::verdict::{Moment, Poll, Verdict};
 use crate::disk::log::WeakLog;
 use crate::env::Event;
 
+/// The reason of [`Event::Distrusted`] when a majority has another hash than this member.
+pub const DIFFERS_FROM_PEERS: &str = "found data inconsistency with peers";
+/// The reason of [`Event::Distrusted`] when no hash has a majority.
+pub const NO_MAJORITY: &str = "members differ, and no majority has the same data";
+
 /// The minimum interval, in election timeouts, between comparisons that other members trigger.
 const DOUBT_PAUSE_ELECTIONS: u32 = 10;
 
@@ -193,18 +198,17 @@ impl Integrity {
     }
 
     fn differs(&self, poll: &Poll) {
-        const REASON: &str = "found data inconsistency with peers";
         if !self.context.damage.differs() {
             self.differed.send_replace(poll.at);
             self.context.damage.set_differs(true);
-            self.context.observe(Event::Distrusted { reason: REASON });
+            self.context.observe(Event::Distrusted { reason: DIFFERS_FROM_PEERS });
             let (id, name) = (format!("{:x}", poll.own), &self.context.config.name);
             tracing::error!(
                 local_member_id = id,
                 name,
                 index = poll.at.index,
                 hashes = hashes(poll),
-                "{REASON}: this member serves no data until a majority confirms its hash"
+                "{DIFFERS_FROM_PEERS}: this member serves no data until a majority confirms its hash"
             );
         }
     }
@@ -212,12 +216,11 @@ impl Integrity {
     /// Raises a CORRUPT alarm for member 0, which stops all writes. etcd does the same when it cannot identify the
     /// corrupt member.
     async fn raise_alarm(&self, poll: &Poll) {
-        const REASON: &str = "members differ, and no majority has the same data";
         mutant!(self.context.config.mutants, SplitRaisesNoAlarm => return);
-        self.context.observe(Event::Distrusted { reason: REASON });
+        self.context.observe(Event::Distrusted { reason: NO_MAJORITY });
         tracing::error!(
             hashes = hashes(poll),
-            "{REASON}: stopping writes; choose the member whose data to keep, and rebuild the cluster from it"
+            "{NO_MAJORITY}: stopping writes; choose the member whose data to keep, and rebuild the cluster from it"
         );
         if !self.shared.state().cluster().alarmed(pb::AlarmType::Corrupt) {
             let action = pb::alarm_request::AlarmAction::Activate.into();

@@ -30,6 +30,7 @@ use std::time::Duration;
 use evenkeel_raft::mutant;
 use tokio::sync::{Mutex, Notify, watch};
 
+pub use self::compare::{DIFFERS_FROM_PEERS, NO_MAJORITY};
 use crate::consensus::Consensus;
 use crate::disk::checkpoint;
 use crate::disk::log::WeakLog;

@@ -12,6 +12,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use evenkeel::ServeError;
 use evenkeel::config::Config;
 use evenkeel::env::{Event, Observer, Occasion, StateView};
 use evenkeel::offline::Directory;
@@ -234,7 +235,7 @@ impl Rehearsal<'_> {
         disk.crash(Crash::Kill);
         self.side.kill(self.member);
         match started {
-            Err(error) if error.to_string().contains(evenkeel::cluster::REMOVED) => Ok(()),
+            Err(ServeError::Refused(reason)) if reason == evenkeel::cluster::REMOVED => Ok(()),
             started => require(started.is_err() == (verdict == Verdict::Unusable), || {
                 format!("`check` reports the data as {verdict:?}, but a start ends with {started:?}")
             }),

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use evenkeel::config::Config;
+use evenkeel::integrity::{DIFFERS_FROM_PEERS, NO_MAJORITY};
 use evenkeel_check::configurations::Configuration;
 use evenkeel_check::observation::{Observation, Stored};
 use evenkeel_check::rejections::Condition;
@@ -119,11 +120,9 @@ impl MemberObserver {
         self.condition(Condition::Corrupt, true);
         self.run_log.happened("corruption_detected", Some(member));
         let is_explained = match reason {
-            _ if reason.contains("inconsistency with peers") => self.run_log.divergence().detected(now, member),
+            DIFFERS_FROM_PEERS => self.run_log.divergence().detected(now, member),
             // With fewer than three voters, one divergence leaves no majority.
-            _ if reason.contains("no majority") => {
-                self.names.voters().len() < 3 && self.run_log.divergence().detected(now, member)
-            }
+            NO_MAJORITY => self.names.voters().len() < 3 && self.run_log.divergence().detected(now, member),
             _ => self.run_log.divergence().got_bad_snapshot(member),
         };
         if !is_explained {
