@@ -42,10 +42,10 @@ pub(crate) const KEPT: usize = 64;
 pub fn agree(at: Moment, answers: &[HashKv]) -> Verdict {
     let mut first: BTreeMap<(Revision, Revision), &HashKv> = BTreeMap::new();
     for answer in answers {
-        let twin = first.entry((answer.revision, answer.compacted)).or_insert(answer);
-        if twin.hash != answer.hash {
+        let earlier = first.entry((answer.revision, answer.compacted)).or_insert(answer);
+        if earlier.hash != answer.hash {
             let HashKv { member, revision, compacted, hash } = answer;
-            let (other, others) = (twin.member, twin.hash);
+            let (other, others) = (earlier.member, earlier.hash);
             let message = format!(
                 "HashKV at {revision} with compact revision {compacted} is {hash:08x} on {member} and {others:08x} on \
                  {other}"

@@ -234,13 +234,13 @@ impl Watches {
         let stream = watch.stream;
         let siblings = self.streams.entry(stream).or_default();
         siblings.insert(key);
-        let twin = siblings.iter().find(|other| **other != key && self.watches[other].watch_id == Some(watch_id));
-        match twin {
+        let duplicate = siblings.iter().find(|other| **other != key && self.watches[other].watch_id == Some(watch_id));
+        match duplicate {
             None => Ok(()),
-            Some(twin) => Err(fail(
+            Some(duplicate) => Err(fail(
                 at,
                 key,
-                format!("was assigned watch_id {watch_id}, but {twin} on the same stream already has that ID"),
+                format!("was assigned watch_id {watch_id}, but {duplicate} on the same stream already has that ID"),
             )),
         }
     }

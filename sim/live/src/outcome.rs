@@ -206,7 +206,7 @@ impl Outcome {
             setup: &Setup::of(resolved, &trace),
             latency_ns: LATENCY_NS,
             build: &build,
-            twin: serde_json::Value::Null,
+            nearest_pass: serde_json::Value::Null,
             curve: serde_json::Value::Null,
         })
     }

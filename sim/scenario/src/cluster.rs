@@ -224,9 +224,11 @@ impl MutantList {
 
     /// Returns an error for each name that is not in `known`.
     pub fn check(&self, source: &Source, what: &str, known: &[&str]) -> Vec<Problem> {
-        let strangers = self.0.iter().filter(|plant| !known.contains(&plant.name.as_str()));
+        let strangers = self.0.iter().filter(|selection| !known.contains(&selection.name.as_str()));
         strangers
-            .map(|plant| source.problem(plant.span.clone(), unknown(what, &plant.name, known.iter().copied())))
+            .map(|selection| {
+                source.problem(selection.span.clone(), unknown(what, &selection.name, known.iter().copied()))
+            })
             .collect()
     }
 }
@@ -245,7 +247,7 @@ impl Plain for MutantList {
     }
     fn read_plain(cx: &mut Cx<'_>, node: &Node) -> Option<MutantList> {
         let Tree::List(items) = &node.tree else { return cx.wrong_type(node, Self::KIND) };
-        let plants: Vec<Option<MutantSelection>> = items
+        let selections: Vec<Option<MutantSelection>> = items
             .iter()
             .map(|item| match &item.tree {
                 Tree::Text(name) => {
@@ -266,17 +268,17 @@ impl Plain for MutantList {
                 }
             })
             .collect();
-        plants.into_iter().collect::<Option<Vec<MutantSelection>>>().map(MutantList)
+        selections.into_iter().collect::<Option<Vec<MutantSelection>>>().map(MutantList)
     }
     fn toml_plain(&self) -> Option<String> {
         if self.0.is_empty() {
             return None;
         }
-        let plants = self.0.iter().map(|plant| match plant.on {
-            Selector::All => quote(&plant.name),
-            _ => format!("{{ name = {}, on = {} }}", quote(&plant.name), quote(&plant.on.to_string())),
+        let selections = self.0.iter().map(|selection| match selection.on {
+            Selector::All => quote(&selection.name),
+            _ => format!("{{ name = {}, on = {} }}", quote(&selection.name), quote(&selection.on.to_string())),
         });
-        Some(format!("[{}]", plants.collect::<Vec<_>>().join(", ")))
+        Some(format!("[{}]", selections.collect::<Vec<_>>().join(", ")))
     }
 }
 

@@ -146,18 +146,18 @@ impl Scenario {
     ///
     /// This check is separate from `parse` because a saved run may contain such steps after it has been shrunk.
     pub fn check_unreachable_steps(&self) -> Vec<Problem> {
-        let is_calm = |step: &&StepSpec| matches!(step.action, ActionSpec::Quiesce(_)) && step.only.is_none();
-        let calms: Vec<&StepSpec> = self.steps.iter().filter(is_calm).collect();
+        let is_quiesce = |step: &&StepSpec| matches!(step.action, ActionSpec::Quiesce(_)) && step.only.is_none();
+        let quiesce_steps: Vec<&StepSpec> = self.steps.iter().filter(is_quiesce).collect();
         let ends = |step: &&StepSpec| match &step.trigger {
             TriggerSpec::At(at) => at.extremes().into_iter().max().copied(),
             TriggerSpec::After(..) | TriggerSpec::When { .. } => None,
         };
-        let end = calms.iter().filter_map(ends).min();
+        let end = quiesce_steps.iter().filter_map(ends).min();
         let never = |step: &&StepSpec| match &step.trigger {
             TriggerSpec::At(at) => at.extremes().into_iter().min().zip(end.as_ref()).is_some_and(|(at, end)| end < at),
-            TriggerSpec::After(event, _) => {
-                calms.iter().any(|calm| event.name == calm.action.verb() || event.step.as_ref() == Some(&calm.id))
-            }
+            TriggerSpec::After(event, _) => quiesce_steps
+                .iter()
+                .any(|quiesce| event.name == quiesce.action.verb() || event.step.as_ref() == Some(&quiesce.id)),
             TriggerSpec::When { .. } => false,
         };
         let problem = |step: &StepSpec| {
@@ -262,7 +262,7 @@ fn read(cx: &mut Cx<'_>, node: &Node) -> Option<Scenario> {
     };
     check_ids(cx, clients, steps, expects);
     check_users(cx, clients, steps);
-    check_planted_selectors(cx, cluster_node);
+    check_mutant_selectors(cx, cluster_node);
     cluster::check_direct_only(cx, cluster_node, &base);
 
     let seeds = root.get("seeds").map_or(Some(SEEDS_DEFAULT), |node| read_seeds(cx, node));
@@ -346,7 +346,7 @@ fn read_cluster(cx: &mut Cx<'_>, node: &Node, version: i64) -> Option<ClusterSpe
 }
 
 /// Parses `mutants` and `switches` again, now that the smallest cluster size is known.
-fn check_planted_selectors(cx: &mut Cx<'_>, cluster: &Node) {
+fn check_mutant_selectors(cx: &mut Cx<'_>, cluster: &Node) {
     let before = cx.problems.len();
     let Tree::Table(entries) = &cluster.tree else { return };
     for entry in entries.iter().filter(|entry| entry.key == "mutants" || entry.key == "switches") {

@@ -41,9 +41,9 @@ pub fn diverged_counter(name: &str) -> String {
 /// Returns both counters of each mutant that this process has reached.
 pub fn counters() -> BTreeMap<String, u64> {
     let mut counters = BTreeMap::new();
-    for plant in CATALOG.iter().filter(|plant| 0 < plant.mutant.reached()) {
-        counters.insert(reached_counter(plant.name), plant.mutant.reached());
-        counters.insert(diverged_counter(plant.name), plant.mutant.diverged());
+    for info in CATALOG.iter().filter(|info| 0 < info.mutant.reached()) {
+        counters.insert(reached_counter(info.name), info.mutant.reached());
+        counters.insert(diverged_counter(info.name), info.mutant.diverged());
     }
     counters
 }

@@ -272,14 +272,14 @@ fn a_bookmark_below_the_start_is_caught() {
 /// Bookmarks that were asked for come twice a second; those that must come by themselves after `own` seconds, if at all.
 #[test]
 fn a_quiet_watch_that_is_told_only_when_it_asks_is_caught() {
-    for (start, calm, own, found) in
+    for (start, is_fault_free, own, found) in
         [(7, true, None, true), (7, true, Some(4), false), (7, false, None, false), (8, true, None, false)]
     {
         let mut story = Story::new(6);
         story.open(1, start, None);
         story.created(1, 0, 7);
         story.events(1, start, 7);
-        if !calm {
+        if !is_fault_free {
             story.see(Observation::Disturbed);
         }
         for second in 1..8 {

@@ -23,14 +23,16 @@ fn listed_as(mutant: InClient) -> Mutant {
 
 /// Returns the mutants that are enabled in the member with this number.
 pub fn of(settings: &Settings, number: u64) -> Mutants {
-    let carries = |on: &Selector| match on {
+    let selects_member = |on: &Selector| match on {
         Selector::Node(node) => *node == number,
         _ => true,
     };
     let MutantList(mutants) = &settings.mutants;
     let MutantList(switches) = &settings.switches;
-    let planted = mutants.iter().chain(switches).filter(|plant| carries(&plant.on));
-    planted.fold(Mutants::NONE, |all, plant| mutants::find(&plant.name).map_or(all, |known| all.with(known.mutant)))
+    let enabled = mutants.iter().chain(switches).filter(|selection| selects_member(&selection.on));
+    enabled.fold(Mutants::NONE, |all, selection| {
+        mutants::find(&selection.name).map_or(all, |known| all.with(known.mutant))
+    })
 }
 
 /// Adds the client library's mutants to `options`. A client is not a member, so it gets only the mutants that are not
@@ -40,6 +42,6 @@ pub fn in_clients(settings: &Settings, options: ConnectOptions) -> ConnectOption
 }
 
 /// Enables those of the mutants that belong to the client library.
-pub fn in_library(planted: Mutants, options: ConnectOptions) -> ConnectOptions {
-    options.with_mutants(std::sync::Arc::new(move |mutant| planted.on(listed_as(mutant))))
+pub fn in_library(enabled: Mutants, options: ConnectOptions) -> ConnectOptions {
+    options.with_mutants(std::sync::Arc::new(move |mutant| enabled.on(listed_as(mutant))))
 }

@@ -27,7 +27,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const PLACES: u64 = 4;
 /// The request timeout once all faults have ended. It is short because clients must be served soon, and their user may
 /// just have been deleted and be waiting to be added again.
-const CALM_TIMEOUT: Duration = Duration::from_secs(1);
+const SETTLE_TIME: Duration = Duration::from_secs(1);
 
 /// What a request is about: a user, a role and the keys of a permission, as far as it names them.
 #[derive(Clone, Copy, Default)]
@@ -143,9 +143,9 @@ impl Nemesis {
     /// Resolves when a request that is sent now should be retried.
     async fn overdue(&self) {
         while !self.is_quiesced() {
-            self.run_log.time().sleep(CALM_TIMEOUT).await;
+            self.run_log.time().sleep(SETTLE_TIME).await;
         }
-        self.run_log.time().sleep(CALM_TIMEOUT).await;
+        self.run_log.time().sleep(SETTLE_TIME).await;
     }
 
     async fn set_up(&self, id: &str) -> Result<(), String> {

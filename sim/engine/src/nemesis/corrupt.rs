@@ -90,10 +90,10 @@ impl Nemesis {
     async fn require(&self, number: u64, done: &str, mut is_pending: impl FnMut() -> bool) -> bool {
         let config = &self.cluster.machine(number).config;
         let allowed = config.checks.every.unwrap_or_default() * CHECKS + config.election_timeout * ELECTIONS;
-        let (mut since, mut was_calm) = (self.run_log.now(), true);
+        let (mut since, mut was_fault_free) = (self.run_log.now(), true);
         while is_pending() {
             if self.has_other_faults() || !self.cluster.machine(number).is_up() {
-                (since, was_calm) = (self.run_log.now(), false);
+                (since, was_fault_free) = (self.run_log.now(), false);
             } else if since + allowed < self.run_log.now() {
                 let message =
                     format!("the data of n{number} is corrupt, but it has not {done} that within {allowed:.1?}");
@@ -102,7 +102,7 @@ impl Nemesis {
             }
             self.run_log.time().sleep(POLL_INTERVAL).await;
         }
-        was_calm
+        was_fault_free
     }
 
     async fn diverge(&self, number: u64, fault: InjectedFault) -> bool {
@@ -114,22 +114,22 @@ impl Nemesis {
         let drop_to = |other| Rule { from, to: self.cluster.station(other), kinds, effect: Effect::Drop(1.0) };
         let others = self.cluster.numbers().filter(|other| *other != number);
         let rules: Vec<_> = others.map(|other| self.cluster.net.add_rule(drop_to(other))).collect();
-        let mut was_calm = true;
+        let mut was_fault_free = true;
         divergence().arm(number, fault);
         let is_injected = self
             .eventually(|| {
-                was_calm &= !self.has_other_faults();
+                was_fault_free &= !self.has_other_faults();
                 !divergence().is_armed(number, fault)
             })
             .await;
         divergence().disarm();
-        was_calm &= self.require(number, "detected", || divergence().is_undetected()).await;
+        was_fault_free &= self.require(number, "detected", || divergence().is_undetected()).await;
         rules.into_iter().for_each(|rule| _ = self.cluster.net.remove_rule(rule));
         // Without a majority of other voters, nobody can tell which state is right.
         if is_injected && 3 <= self.cluster.names().voters().len() {
-            was_calm &= self.require(number, "repaired", || divergence().is_unrepaired()).await;
+            was_fault_free &= self.require(number, "repaired", || divergence().is_unrepaired()).await;
             let doubter = divergence().doubters.first().copied();
-            if let Some(healthy) = doubter.filter(|_| was_calm && !self.cluster.is_lossy) {
+            if let Some(healthy) = doubter.filter(|_| was_fault_free && !self.cluster.is_lossy) {
                 let message = format!(
                     "n{healthy} stopped serving although all members responded, but only n{number} was corrupt"
                 );

@@ -205,10 +205,10 @@ mod tests {
     fn a_point_under_a_fault_is_another_place() {
         let coverage = Coverage::default();
         coverage.point("wal.synced");
-        let calm = coverage.places();
+        let before = coverage.places();
         coverage.begins("pause");
         coverage.point("wal.synced");
-        assert_eq!((calm.len(), coverage.places().len()), (1, 2));
+        assert_eq!((before.len(), coverage.places().len()), (1, 2));
         coverage.ends("pause");
         coverage.point("wal.synced");
         assert_eq!(coverage.places().len(), 2);

@@ -156,7 +156,7 @@ fn a_run_lasts_until_its_last_step_had_its_effect() {
 }
 
 #[test]
-fn planted_bugs_are_checked_against_the_known_ones() {
+fn mutants_are_checked_against_the_known_ones() {
     let text = "scn = 1\nname = \"x\"\n[cluster]\nmutants = [\"ack-before-fsync\", { name = \"vote-not-durabel\", on = \"n2\" }]\nswitches = [\"check-quorum\"]\n";
     let scenario = load(text, "x.toml");
     let problems = scenario.check_mutants(&["ack-before-fsync", "vote-not-durable"], &["pre-vote"]);
@@ -211,7 +211,7 @@ fn the_reference_is_up_to_date() {
 }
 
 #[test]
-fn steps_after_the_calm_has_begun_are_told() {
+fn steps_after_quiesce_are_reported() {
     let text = "scn = 1\nname = \"x\"\n[[step]]\nat = \"5s..9s\"\ndo = \"quiesce\"\n[[step]]\nat = \"8s..12s\"\ndo = \"compact\"\n[[step]]\nat = \"9100ms\"\ndo = \"disarm\"\n[[step]]\nafter = \"quiesce\"\ndo = \"defrag\"\n";
     let problems = load(text, "x.toml").check_unreachable_steps();
     expect![[r#"

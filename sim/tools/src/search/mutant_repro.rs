@@ -7,7 +7,7 @@ use evenkeel_sim_base::catalog::mutants::MutantInfo;
 use evenkeel_sim_base::record::World;
 use serde_json::{Value, json};
 
-use super::mutant_trial::{CheckerMode, Detection, Source, plant_in};
+use super::mutant_trial::{CheckerMode, Detection, Source, configure_trial};
 use crate::generate;
 use crate::triage::shrink::{Limits, shrink_resolved};
 
@@ -32,7 +32,7 @@ impl Shrunk {
 /// Shrinks the run of `find` for at most `time`, with the same checkers. Returns `None` if it cannot be shrunk, for
 /// example because the failure does not recur.
 pub fn shrunk(
-    (plant, judged): (&MutantInfo, CheckerMode),
+    (info, judged): (&MutantInfo, CheckerMode),
     find: &Detection,
     time: Duration,
     parallel: usize,
@@ -42,7 +42,7 @@ pub fn shrunk(
     let (scenario, seed) = find.job.scenario(source);
     let decisions = Decisions::new(seed);
     let mut resolved = generate::resolve(&scenario, &scenario.cells()[0], &mut decisions.clone());
-    plant_in(&mut resolved, Some(plant), judged);
+    configure_trial(&mut resolved, Some(info), judged);
     let limits = Limits { parallel, time, tell: &mut |_| {} };
     let outcome = shrink_resolved(resolved, &decisions, scenario.file(), world, limits).ok()?;
     let sizes = outcome.repro.shrunk?;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use evenkeel_scenario::client::Operation;
-use evenkeel_scenario::cluster::{MutantList, MutantSelection as Planting};
+use evenkeel_scenario::cluster::{MutantList, MutantSelection};
 use evenkeel_scenario::{Resolved, Scenario, Selector, WHITE_BOX};
 use evenkeel_sim_base::catalog::mutants::{self, MutantInfo, is_in_library};
 use evenkeel_sim_base::error::Error;
@@ -152,11 +152,11 @@ impl Score {
         self.by.iter().max_by_key(|(_, count)| **count).map(|(by, _)| by.as_str())
     }
 
-    fn add(&mut self, plant: &MutantInfo, job: Job, report: &RunReport) -> Option<Detection> {
+    fn add(&mut self, info: &MutantInfo, job: Job, report: &RunReport) -> Option<Detection> {
         self.runs += 1;
         let counted = |counter: String| u64::from(report.counters.get(&counter).is_some_and(|count| 0 < *count));
-        self.reached += counted(mutants::reached_counter(plant.name));
-        self.diverged += counted(mutants::diverged_counter(plant.name));
+        self.reached += counted(mutants::reached_counter(info.name));
+        self.diverged += counted(mutants::diverged_counter(info.name));
         let message = match &report.verdict {
             Verdict::Pass => return None,
             Verdict::Error { message } => {
@@ -197,12 +197,12 @@ pub fn broken_by(verdict: &Verdict) -> Option<String> {
 }
 
 /// Enables the mutant in a run, in all members or in one.
-pub fn plant_in(resolved: &mut Resolved, plant: Option<&MutantInfo>, judged: CheckerMode) {
+pub fn configure_trial(resolved: &mut Resolved, info: Option<&MutantInfo>, judged: CheckerMode) {
     let (turn, nodes) = (resolved.seed % MIXED_CYCLE, resolved.cluster.nodes);
-    let is_in_server = plant.is_some_and(|plant| !is_in_library(plant.mutant));
+    let is_in_server = info.is_some_and(|info| !is_in_library(info.mutant));
     let mixed = is_in_server && turn % MIXED_EVERY == MIXED_EVERY - 1 && 1 < nodes;
     let on = if mixed { Selector::Node(1 + turn / MIXED_EVERY % nodes) } else { Selector::All };
-    resolved.cluster.mutants.0.extend(plant.map(|plant| Planting::new(plant.name, on)));
+    resolved.cluster.mutants.0.extend(info.map(|info| MutantSelection::new(info.name, on)));
     if judged == CheckerMode::Black {
         resolved.opt_out.push(WHITE_BOX.to_owned());
         resolved.expects.retain(|expect| expect.id != ENDS);
@@ -217,7 +217,7 @@ pub fn plant_in(resolved: &mut Resolved, plant: Option<&MutantInfo>, judged: Che
 
 /// Runs each job in its own process, with or without a mutant.
 fn run_jobs(
-    (plant, judged): (Option<&MutantInfo>, CheckerMode),
+    (info, judged): (Option<&MutantInfo>, CheckerMode),
     jobs: impl Iterator<Item = Job>,
     parallel: usize,
     source: Source<'_>,
@@ -228,12 +228,12 @@ fn run_jobs(
         let (scenario, seed) = job.scenario(source);
         let cell = &scenario.cells()[0];
         run_with(&scenario, cell, seed, &Extras::default(), |mut input| {
-            plant_in(&mut input.resolved, plant, judged);
+            configure_trial(&mut input.resolved, info, judged);
             (world.run)(input)
         })
     };
     run_all(jobs, Limits { jobs: parallel, wall: MADE_WALL_LIMIT }, work, |job, finished| {
-        let name = plant.map_or("", |plant| plant.name);
+        let name = info.map_or("", |info| info.name);
         let report = complete(finished, name, &Default::default(), job.seed);
         done(job, report);
     });
@@ -302,10 +302,10 @@ impl Trial<'_> {
     }
 
     /// The next detection among the finished runs.
-    fn find(&mut self, plant: &MutantInfo, score: &mut Score) -> Option<Detection> {
+    fn find(&mut self, info: &MutantInfo, score: &mut Score) -> Option<Detection> {
         while let Some((job, report)) = self.order.pop() {
             self.spent += Duration::from_nanos(report.cpu_ns);
-            let find = score.add(plant, job, &report);
+            let find = score.add(info, job, &report);
             if find.is_some() {
                 return find;
             }
@@ -317,7 +317,7 @@ impl Trial<'_> {
 
 /// Runs one trial. Returns the CPU time spent and the detection, if any.
 fn trial(
-    (plant, judged): (&MutantInfo, CheckerMode),
+    (info, judged): (&MutantInfo, CheckerMode),
     mut trial: Trial<'_>,
     parallel: usize,
     source: Source<'_>,
@@ -325,31 +325,31 @@ fn trial(
     score: &mut Score,
 ) -> Result<(Duration, Option<Detection>), Error> {
     loop {
-        while let Some(find) = trial.find(plant, score) {
+        while let Some(find) = trial.find(info, score) {
             if score.confirm(&find, control(judged, &find.job, source, world)) {
                 return Ok((trial.spent, Some(find)));
             }
         }
-        trial.unfinished.give_up(&format!("mutant {}", plant.name))?;
+        trial.unfinished.give_up(&format!("mutant {}", info.name))?;
         if trial.is_over() {
             return Ok((trial.spent, None));
         }
         let state = RefCell::new(&mut trial);
         let jobs = std::iter::from_fn(|| state.borrow_mut().next());
         let ended = |job, report| state.borrow_mut().ended(job, report);
-        run_jobs((Some(plant), judged), jobs, parallel, source, world, ended);
+        run_jobs((Some(info), judged), jobs, parallel, source, world, ended);
     }
 }
 
 /// Runs all trials of one mutant.
 pub fn run_trials(
-    plant: &MutantInfo,
+    info: &MutantInfo,
     judged: CheckerMode,
     effort: Effort,
     source: Source<'_>,
     world: &World,
 ) -> Result<Score, Error> {
-    let unplanted = MutantList::default();
+    let no_mutants = MutantList::default();
     let mut score = Score::default();
     for number in 0..effort.trials {
         let first = effort.first + number * TRIAL_SEEDS;
@@ -357,7 +357,7 @@ pub fn run_trials(
             break;
         }
         let guide = match source {
-            Source::Guided(profile, corpus) => Some(Guide::new(profile, &unplanted, corpus.clone())),
+            Source::Guided(profile, corpus) => Some(Guide::new(profile, &no_mutants, corpus.clone())),
             Source::Seeds(_) => None,
         };
         let begun = Trial {
@@ -370,7 +370,7 @@ pub fn run_trials(
             stopped: false,
             unfinished: Unfinished::default(),
         };
-        let ended = trial((plant, judged), begun, effort.parallel, source, world, &mut score)?;
+        let ended = trial((info, judged), begun, effort.parallel, source, world, &mut score)?;
         score.trials.push(ended);
     }
     Ok(score)
@@ -388,7 +388,7 @@ mod tests {
     fn targets(name: &str, seed: u64) -> Selector {
         let scenario = Scenario::parse("scn = 2\nname = 'three'\nrun = { for = '1s' }", "three").unwrap();
         let mut resolved = scenario.resolve(&scenario.cells()[0], &mut evenkeel_scenario::Decisions::new(seed));
-        plant_in(&mut resolved, mutants::find(name), CheckerMode::White);
+        configure_trial(&mut resolved, mutants::find(name), CheckerMode::White);
         resolved.cluster.mutants.0.remove(0).on
     }
 

@@ -67,7 +67,7 @@ pub fn find_nearest_pass(
         }
         let Some(change) = nearest else { continue };
         let scratch = tempfile::tempdir()?;
-        let path = scratch.path().join("twin.ndjson");
+        let path = scratch.path().join("passing.ndjson");
         failing.trace(std::slice::from_ref(change), &path);
         let theirs = trace_reader::read(&path)?;
         let at = draws::divergence(lines, &theirs).unwrap_or((lines.len(), theirs.len()));

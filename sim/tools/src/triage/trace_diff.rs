@@ -79,9 +79,9 @@ mod tests {
         };
         let failing = sent(json!({"id": 1, "say": "pre-vote answer", "text": "yes"}));
         let passing = sent(json!({"id": 1, "say": "pre-vote answer", "text": "yes", "term": 1}));
-        let twin = side_by_side(&failing, &passing, (0, 0), "", 1);
-        assert_eq!(twin["failing"][0][1], "n2 sends n1 pre-vote answer (term 0): yes");
-        assert_eq!(twin["passing"][0][1], "n2 sends n1 pre-vote answer (term 1): yes");
+        let diff = side_by_side(&failing, &passing, (0, 0), "", 1);
+        assert_eq!(diff["failing"][0][1], "n2 sends n1 pre-vote answer (term 0): yes");
+        assert_eq!(diff["passing"][0][1], "n2 sends n1 pre-vote answer (term 1): yes");
         let query = side_by_side(&sent(json!({"id": 1, "say": "query", "text": ""})), &[], (0, 0), "", 1);
         assert_eq!(query["failing"][0][1], "n2 sends n1 query");
     }

@@ -58,7 +58,8 @@ impl Change {
     pub fn words(&self, resolved: &Resolved) -> String {
         match self {
             Change::WithoutMutants => {
-                let names = |planted: &MutantList| planted.0.iter().map(|plant| plant.name.clone()).collect::<Vec<_>>();
+                let names =
+                    |list: &MutantList| list.0.iter().map(|selection| selection.name.clone()).collect::<Vec<_>>();
                 format!("The mutant ({}) is disabled", names(&resolved.cluster.mutants).join(", "))
             }
             Change::Without(item) => format!("{} is omitted", item.words(resolved)),

@@ -28,11 +28,11 @@ pub(super) fn not_simulated(resolved: &Resolved) -> Option<String> {
     {
         return Some(format!("step {}: members look for corruption only if the cluster sets `corrupt_check`", step.id));
     }
-    for plant in resolved.cluster.mutants.0.iter().chain(&resolved.cluster.switches.0) {
-        if !matches!(plant.on, Selector::All | Selector::Node(_)) {
+    for selection in resolved.cluster.mutants.0.iter().chain(&resolved.cluster.switches.0) {
+        if !matches!(selection.on, Selector::All | Selector::Node(_)) {
             return Some(format!(
                 "{}: a mutant can be enabled on all members or on one named member such as n2, not on {}",
-                plant.name, plant.on
+                selection.name, selection.on
             ));
         }
     }

@@ -58,7 +58,7 @@ pub fn check(args: &CheckArgs, world: &World, out: &mut dyn Write) -> Result<boo
     let mut progress = Progress::new("simulating twice", orders.jobs.len() as u64);
     let mut files = vec![Sums::default(); plan.files.len()];
     let mut different = Vec::new();
-    let twins = run_twice(&orders, |first, second| {
+    let both = run_twice(&orders, |first, second| {
         let sums = &mut files[first.job.0];
         sums.runs += 1;
         sums.events += first.report.chain.events;
@@ -91,7 +91,7 @@ pub fn check(args: &CheckArgs, world: &World, out: &mut dyn Write) -> Result<boo
             },
         ]);
     }
-    for line in surroundings(&twins) {
+    for line in surroundings(&both) {
         writeln!(out, "{line}")?;
     }
     out.write_all(table.render().as_bytes())?;
@@ -112,8 +112,8 @@ fn same(a: &RunReport, b: &RunReport) -> bool {
 }
 
 /// Describes the environments of both processes, with a warning for each property that did not differ.
-fn surroundings(twins: &[WorkerInfo; 2]) -> Vec<String> {
-    let mut lines: Vec<String> = twins
+fn surroundings(both: &[WorkerInfo; 2]) -> Vec<String> {
+    let mut lines: Vec<String> = both
         .iter()
         .zip(1..)
         .map(|(WorkerInfo { place, parallel }, number)| {
@@ -124,7 +124,7 @@ fn surroundings(twins: &[WorkerInfo; 2]) -> Vec<String> {
             )
         })
         .collect();
-    let [a, b] = twins;
+    let [a, b] = both;
     let shared = [
         ("number of parallel runs", a.parallel == b.parallel),
         ("code address", a.place.code == b.place.code),
@@ -139,7 +139,7 @@ fn surroundings(twins: &[WorkerInfo; 2]) -> Vec<String> {
 
 /// Sends the same jobs to two new processes with different environments, and passes each pair of results to `pair`.
 fn run_twice(orders: &WorkerInput, mut pair: impl FnMut(Answer, Answer)) -> Result<[WorkerInfo; 2], Error> {
-    let mut workers = [Worker::start(orders, Twin::Plain)?, Worker::start(orders, Twin::Moved)?];
+    let mut workers = [Worker::start(orders, Side::Ordinary)?, Worker::start(orders, Side::Perturbed)?];
     let mut waiting: [BTreeMap<(usize, usize, u64), Answer>; 2] = Default::default();
     while workers.iter().any(|worker| worker.answers.is_some()) {
         let open: Vec<&File> = workers.iter().filter_map(|worker| worker.answers.as_ref()).collect();
@@ -147,8 +147,8 @@ fn run_twice(orders: &WorkerInput, mut pair: impl FnMut(Answer, Answer)) -> Resu
         for side in 0..2 {
             for answer in workers[side].read()? {
                 match waiting[1 - side].remove(&answer.job) {
-                    Some(twin) if side == 0 => pair(answer, twin),
-                    Some(twin) => pair(twin, answer),
+                    Some(other) if side == 0 => pair(answer, other),
+                    Some(other) => pair(other, answer),
                     None => {
                         waiting[side].insert(answer.job, answer);
                     }
@@ -172,11 +172,11 @@ fn run_twice(orders: &WorkerInput, mut pair: impl FnMut(Answer, Answer)) -> Resu
 
 /// Identifies one of the two processes.
 #[derive(Clone, Copy)]
-enum Twin {
+enum Side {
     /// An ordinary process.
-    Plain,
+    Ordinary,
     /// A process with one more parallel run, a different salt, and no address space randomization.
-    Moved,
+    Perturbed,
 }
 
 struct Worker {
@@ -188,13 +188,13 @@ struct Worker {
 }
 
 impl Worker {
-    fn start(orders: &WorkerInput, twin: Twin) -> io::Result<Worker> {
+    fn start(orders: &WorkerInput, side: Side) -> io::Result<Worker> {
         let mut orders = orders.clone();
         let mut command = Command::new(std::env::current_exe()?);
         command.arg(COMMAND).stdin(Stdio::piped()).stdout(Stdio::piped());
-        match twin {
-            Twin::Plain => _ = command.env(SALT, "1"),
-            Twin::Moved => {
+        match side {
+            Side::Ordinary => _ = command.env(SALT, "1"),
+            Side::Perturbed => {
                 orders.parallel += 1;
                 command.env(SALT, "2");
                 with_fixed_layout(&mut command);
@@ -262,9 +262,9 @@ fn tell(orders: &WorkerInput, first: &Answer, second: &Answer, out: &mut dyn Wri
     writeln!(out, "  the first difference is within events {} to {}", window.start, window.end - 1)?;
     for _ in 0..LOOKS_MAX {
         let look = WorkerInput { jobs: vec![first.job], parallel: 1, window: Some(window.clone()), ..orders.clone() };
-        let mut twins = None;
-        run_twice(&look, |first, second| twins = Some((first.report, second.report)))?;
-        let Some((a, b)) = twins else { continue };
+        let mut both = None;
+        run_twice(&look, |first, second| both = Some((first.report, second.report)))?;
+        let Some((a, b)) = both else { continue };
         if let Some(lines) = first_difference(&a.window, &b.window, window.start) {
             lines.iter().try_for_each(|line| writeln!(out, "  {line}"))?;
             writeln!(out, "  replay: {}\n", replay_command(report, &orders.mutants))?;

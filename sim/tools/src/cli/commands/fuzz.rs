@@ -132,7 +132,7 @@ impl FuzzArgs {
 
 /// Runs a campaign. Returns true if no run failed and the campaign was not interrupted.
 pub fn fuzz(args: &FuzzArgs, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
-    let planted = plan::mutants(&args.source.mutants.names, world)?;
+    let mutants = plan::mutants(&args.source.mutants.names, world)?;
     if 0 < args.first && args.seeds().start != args.first {
         return Err(Error::Usage("both --first and the range in --seeds set the first seed: omit --first".to_owned()));
     }
@@ -140,7 +140,7 @@ pub fn fuzz(args: &FuzzArgs, world: &World, out: &mut dyn Write) -> Result<bool,
         return Err(Error::Usage(format!("the first seed must be at most {SEEDS_MAX}")));
     }
     let profile = args.source.profile;
-    let begin = || Ok::<_, Error>(Guide::new(profile, &planted, corpus_files::load(&args.corpus)?));
+    let begin = || Ok::<_, Error>(Guide::new(profile, &mutants, corpus_files::load(&args.corpus)?));
     let guide = args.guided.then(begin).transpose()?;
     let keep = ResultWriter::begin(args.out.as_deref())?;
     Build::current(); // Capture the build information now; the sources may change before a failure occurs.
@@ -149,11 +149,11 @@ pub fn fuzz(args: &FuzzArgs, world: &World, out: &mut dyn Write) -> Result<bool,
 
     let search = RefCell::new(Search::new(args, guide, keep));
     let make = |job: &Job| {
-        let draft = job.guided.as_ref().map_or_else(|| draft(profile, job.seed, &planted), |run| run.draft.clone());
+        let draft = job.guided.as_ref().map_or_else(|| draft(profile, job.seed, &mutants), |run| run.draft.clone());
         Generated { scenario: validated(&draft, world).unwrap_or_else(|message| panic!("{message}")), seed: draft.seed }
     };
     let name = |job: &Job| (format!("{}-{}", profile.name, job.seed), job.seed);
-    let fresh = |seed: u64| draft(profile, seed, &planted);
+    let fresh = |seed: u64| draft(profile, seed, &mutants);
     loop {
         let jobs = std::iter::from_fn(|| search.borrow_mut().next());
         let ended = |job, report| search.borrow_mut().ended(job, report, fresh);
@@ -355,8 +355,8 @@ pub struct GenerateArgs {
 
 /// Prints the scenario of a seed.
 pub fn print(args: &GenerateArgs, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
-    let planted = plan::mutants(&args.source.mutants.names, world)?;
-    let draft = draft(args.source.profile, args.seed, &planted);
+    let mutants = plan::mutants(&args.source.mutants.names, world)?;
+    let draft = draft(args.source.profile, args.seed, &mutants);
     validated(&draft, world).map_err(Error::Usage)?;
     out.write_all(draft.text().as_bytes())?;
     Ok(true)

@@ -35,7 +35,7 @@ use crate::search::mutant_trial::{CheckerMode, Effort, Score, Source, TRIAL_SEED
 #[derive(Args, Clone, Debug)]
 pub struct MutantsArgs {
     /// Test only this mutant; can be repeated
-    #[arg(long, alias = "mutant", value_name = "NAME", value_delimiter = ',', value_parser = planted)]
+    #[arg(long, alias = "mutant", value_name = "NAME", value_delimiter = ',', value_parser = parse_mutant)]
     only: Vec<&'static MutantInfo>,
     /// CPU time limit for each trial, in seconds
     #[arg(long, value_name = "N", default_value_t = 60, value_parser = crate::cli::args::seconds)]
@@ -78,9 +78,9 @@ pub struct MutantsArgs {
     parallel: Parallel,
 }
 
-fn planted(name: &str) -> Result<&'static MutantInfo, String> {
+fn parse_mutant(name: &str) -> Result<&'static MutantInfo, String> {
     evenkeel_sim_base::catalog::mutants::find(name).ok_or_else(|| {
-        let near = evenkeel_scenario::nearest(name, CATALOG.iter().map(|plant| plant.name));
+        let near = evenkeel_scenario::nearest(name, CATALOG.iter().map(|info| info.name));
         near.map_or("no mutant has this name; see --list".to_owned(), |near| format!("did you mean \"{near}\"?"))
     })
 }
@@ -90,14 +90,14 @@ fn planted(name: &str) -> Result<&'static MutantInfo, String> {
 pub fn mutants(args: &MutantsArgs, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     if args.list {
         let mut table = Table::new(&["name", "origin", "description"]);
-        for plant in CATALOG {
-            let from = match plant.origin {
+        for info in CATALOG {
+            let from = match info.origin {
                 Origin::Known { source, .. } => source,
                 Origin::Own => "Evenkeel's design",
                 Origin::Benign => "(harmless)",
                 Origin::Canary => "(canary)",
             };
-            table.row([plant.name, from, plant.about].map(str::to_owned));
+            table.row([info.name, from, info.about].map(str::to_owned));
         }
         out.write_all(table.render().as_bytes())?;
         return Ok(true);
@@ -124,23 +124,23 @@ pub fn mutants(args: &MutantsArgs, world: &World, out: &mut dyn Write) -> Result
         first: args.seed,
         parallel: args.parallel.jobs(),
     };
-    let chosen = |plant: &&MutantInfo| match (args.only.is_empty(), plant.origin) {
-        (false, _) => args.only.contains(plant),
+    let chosen = |info: &&MutantInfo| match (args.only.is_empty(), info.origin) {
+        (false, _) => args.only.contains(info),
         (true, Origin::Own) => args.all,
         (true, _) => true,
     };
     let mut rows = Vec::new();
-    for plant in CATALOG.iter().filter(chosen) {
-        let white = run_trials(plant, CheckerMode::White, effort, source, world)?;
-        let black = run_trials(plant, CheckerMode::Black, effort, source, world)?;
+    for info in CATALOG.iter().filter(chosen) {
+        let white = run_trials(info, CheckerMode::White, effort, source, world)?;
+        let black = run_trials(info, CheckerMode::Black, effort, source, world)?;
         let time = Duration::from_secs(args.shrink_seconds);
-        let is_shrunk = matches!(plant.origin, Origin::Known { .. }) && !time.is_zero();
+        let is_shrunk = matches!(info.origin, Origin::Known { .. }) && !time.is_zero();
         let small = |score: &Score, judged| {
             let first = score.first().filter(|_| is_shrunk)?;
-            shrunk((plant, judged), first, time, effort.parallel, source, world)
+            shrunk((info, judged), first, time, effort.parallel, source, world)
         };
         let (shrunk, shrunk_black) = (small(&white, CheckerMode::White), small(&black, CheckerMode::Black));
-        let row = Row { plant, white, black, shrunk, shrunk_black };
+        let row = Row { info, white, black, shrunk, shrunk_black };
         match args.format {
             Format::Json => {
                 let mut line = row.json();
@@ -162,7 +162,7 @@ pub fn mutants(args: &MutantsArgs, world: &World, out: &mut dyn Write) -> Result
 
 /// One line of the table.
 struct Row {
-    plant: &'static MutantInfo,
+    info: &'static MutantInfo,
     white: Score,
     black: Score,
     /// The shrinking result for the first run that detected the mutant.
@@ -176,7 +176,7 @@ impl Row {
         if !self.white.own.is_empty() || !self.black.own.is_empty() {
             return false;
         }
-        match self.plant.origin {
+        match self.info.origin {
             Origin::Known { .. } => 0 < self.white.found(),
             Origin::Canary => 0 < self.white.runs && self.white.hits == self.white.runs,
             Origin::Benign => {
@@ -187,7 +187,7 @@ impl Row {
     }
 
     fn summary(&self) -> String {
-        let Row { plant, white, black, shrunk: shrunk_white, shrunk_black } = self;
+        let Row { info, white, black, shrunk: shrunk_white, shrunk_black } = self;
         let told = |score: &Score| match (score.found(), score.mostly_by()) {
             (0, _) => "not found".to_owned(),
             (found, by) => format!("{found}/{} by {}", score.trials.len(), by.unwrap_or_default()),
@@ -199,11 +199,11 @@ impl Row {
             None => String::new(),
         };
         let (small, small_black) = (shrunk(shrunk_white), shrunk(shrunk_black));
-        format!("{}: {reached}; {}{small}; black box {}{small_black}", plant.name, told(white), told(black))
+        format!("{}: {reached}; {}{small}; black box {}{small_black}", info.name, told(white), told(black))
     }
 
     fn json(&self) -> Value {
-        let (kind, source, relative) = match self.plant.origin {
+        let (kind, source, relative) = match self.info.origin {
             Origin::Known { source, relative } => ("known", source, relative),
             Origin::Own => ("own", "", ""),
             Origin::Benign => ("benign", "", ""),
@@ -211,8 +211,8 @@ impl Row {
         };
         json!({
             "type": "mutant",
-            "name": self.plant.name,
-            "about": self.plant.about,
+            "name": self.info.name,
+            "about": self.info.about,
             "kind": kind,
             "source": source,
             "relative": relative,
@@ -273,8 +273,8 @@ fn render(rows: &[Row]) -> String {
         ">shrunk to",
         ">in",
     ]);
-    for Row { plant, white, black, shrunk, shrunk_black } in rows {
-        let planted = match plant.origin {
+    for Row { info, white, black, shrunk, shrunk_black } in rows {
+        let parse_mutant = match info.origin {
             Origin::Known { relative: "", .. } => "known bug",
             Origin::Known { .. } => "adapted bug",
             Origin::Own => "Evenkeel-specific",
@@ -297,11 +297,11 @@ fn render(rows: &[Row]) -> String {
                 shrunk.map_or("-".to_owned(), |shrunk| duration(shrunk.took)),
             ]
         };
-        let what = [plant.name.to_owned(), planted.to_owned(), share(white.reached), share(white.diverged)];
+        let what = [info.name.to_owned(), parse_mutant.to_owned(), share(white.reached), share(white.diverged)];
         table.row(what.into_iter().chain(judged(white, shrunk)).chain(judged(black, shrunk_black)));
     }
     let mut text = table.render();
-    let known: Vec<&Row> = rows.iter().filter(|row| matches!(row.plant.origin, Origin::Known { .. })).collect();
+    let known: Vec<&Row> = rows.iter().filter(|row| matches!(row.info.origin, Origin::Known { .. })).collect();
     let found = |score: fn(&Row) -> &Score| known.iter().filter(|row| score(row).median().is_some()).count();
     let (white, black) = (found(|row| &row.white), found(|row| &row.black));
     let all = known.len();
@@ -323,7 +323,7 @@ fn render(rows: &[Row]) -> String {
     text.push_str("95 %: confidence interval of p, exact if every trial ran until a detection\n");
     for row in rows {
         for error in [&row.white, &row.black].into_iter().flat_map(|score| score.own.iter().chain(&score.errors)) {
-            text.push_str(&format!("not finished: {}: {error}\n", row.plant.name));
+            text.push_str(&format!("not finished: {}: {error}\n", row.info.name));
         }
     }
     text

@@ -76,12 +76,13 @@ pub fn run(
         let Some((job, player)) = playing.pop_front() else { break };
         let cell = &plan.files[job.file].cells[job.cell];
         let real = player.end(cell)?;
-        let twin = simulated.iter().position(|(other, _)| *other == job).map(|at| simulated.swap_remove(at).1);
-        let passed = real.report.verdict.passed() && twin.as_ref().is_none_or(|twin| twin.verdict.passed());
+        let counterpart = simulated.iter().position(|(other, _)| *other == job).map(|at| simulated.swap_remove(at).1);
+        let passed =
+            real.report.verdict.passed() && counterpart.as_ref().is_none_or(|counterpart| counterpart.verdict.passed());
         held &= passed;
         progress.step(!passed);
         progress.clear();
-        let pair = Pair { simulated: twin, real };
+        let pair = Pair { simulated: counterpart, real };
         rows.push(parity::Row::of(&pair));
         match format {
             Format::Json => {

@@ -137,8 +137,8 @@ pub fn replay(args: ReplayArgs, world: &World, out: &mut dyn Write) -> Result<bo
     if same != Sameness::Same && repro.build.commit != Build::current().commit {
         writeln!(out, "{}: {}", args.file, repro.build.how_to_get())?;
     }
-    let Some(unplanted) = unplanted(&attempt, world)? else { return Ok(expected) };
-    let report = unplanted.run(&Extras::default(), world);
+    let Some(without_mutants) = without_mutants(&attempt, world)? else { return Ok(expected) };
+    let report = without_mutants.run(&Extras::default(), world);
     match report.verdict.passed() {
         true => writeln!(out, "{}: passes without the mutant", args.file)?,
         false => writeln!(out, "{}: also fails without the mutant: {}", args.file, what_and_when(&report))?,
@@ -201,11 +201,11 @@ fn unfinished(report: &RunReport) -> Option<&str> {
 }
 
 /// The same run without its mutants, or `None` if it has none.
-pub fn unplanted(attempt: &Attempt, world: &World) -> Result<Option<Attempt>, Error> {
+pub fn without_mutants(attempt: &Attempt, world: &World) -> Result<Option<Attempt>, Error> {
     let scenario = checked(&attempt.text, &attempt.file, world)?;
     let mut resolved = generate::resolve(&scenario, &scenario.cells()[0], &mut attempt.decisions.clone());
-    let planted = std::mem::take(&mut resolved.cluster.mutants);
-    Ok((planted != MutantList::default()).then(|| Attempt { text: resolved.to_toml(), ..attempt.clone() }))
+    let mutants = std::mem::take(&mut resolved.cluster.mutants);
+    Ok((mutants != MutantList::default()).then(|| Attempt { text: resolved.to_toml(), ..attempt.clone() }))
 }
 
 /// Reads a repro file.

@@ -85,13 +85,13 @@ fn page(shown: &Shown<'_>, world: &World) -> Result<String, Error> {
     let Shown { scenario, cell, report, traced, .. } = *shown;
     let lines = trace_reader::read(traced)?;
     let resolved = generate::resolve(scenario, cell, &mut shown.decisions.clone());
-    let (mut twin, mut curve) = (Value::Null, Value::Null);
+    let (mut nearest_pass, mut curve) = (Value::Null, Value::Null);
     if let (Some(signature), Some(at)) = (Signature::of(&report.verdict), failed_at(&report.verdict)) {
         let decisions = shown.decisions.clone();
         let failing = FailingRun { scenario, cell, decisions, signature, at, world, jobs: default_parallel() };
         let drawn = draws::drawn(&lines);
         let (begun, timeout) = (Instant::now(), Duration::from_secs(shown.seconds));
-        twin = find_nearest_pass(&failing, &resolved, &lines, &drawn, begun + timeout)?;
+        nearest_pass = find_nearest_pass(&failing, &resolved, &lines, &drawn, begun + timeout)?;
         // The curve also gets any time that the search for a passing run did not use.
         curve = likelihood(&failing, &drawn, begun + 2 * timeout);
     }
@@ -105,7 +105,7 @@ fn page(shown: &Shown<'_>, world: &World) -> Result<String, Error> {
         setup: &Setup::of(&resolved, &lines),
         latency_ns: resolved.cluster.net.latency.high.0.unsigned_abs(),
         build: &[("commit", build.commit), ("compiler", build.rustc)],
-        twin,
+        nearest_pass,
         curve,
     }))
 }

@@ -49,8 +49,8 @@ fn packed(model: &Model) -> (usize, Value) {
         if bytes <= PACKED_BYTES_MAX && whole {
             return (from, value);
         }
-        let calm = if to == model.lines { after_trouble(model) } else { None };
-        if let (None, Some(line)) = (model.violation, calm) {
+        let recovered = if to == model.lines { after_faults(model) } else { None };
+        if let (None, Some(line)) = (model.violation, recovered) {
             to = line;
             from = to.saturating_sub(LINES_MAX);
             continue;
@@ -64,7 +64,7 @@ fn packed(model: &Model) -> (usize, Value) {
 }
 
 /// The line shortly after the end of the last fault, if the run continues beyond that line.
-fn after_trouble(model: &Model) -> Option<usize> {
+fn after_faults(model: &Model) -> Option<usize> {
     let ends = model.faults.iter().map(|fault| fault.until).filter(|until| *until < model.end);
     let end = ends.max()?;
     let line = model.happenings.iter().find(|it| end < it.mark.at)?.mark.line + TAIL_LINES;

@@ -51,7 +51,7 @@ pub struct Source<'a> {
     /// Build information, as names and values.
     pub build: &'a [(&'static str, String)],
     /// The nearest passing run and statistics of the search for it, or null if there was no search.
-    pub twin: Value,
+    pub nearest_pass: Value,
     /// The probability of the failure at several points in time, or null if it was not estimated.
     pub curve: Value,
 }
@@ -99,7 +99,7 @@ pub fn render(source: &Source<'_>) -> String {
         "counters": report.counters,
         "overview": data::overview(&model),
         "window": data::pack(&model, cause.and_then(|cause| cause.place)),
-        "twin": source.twin,
+        "twin": source.nearest_pass,
         "curve": source.curve,
     });
     page(PAGE, STYLE, SCRIPTS, &format!("{name} seed {}", report.seed), &data)

@@ -150,16 +150,16 @@ pub(super) fn likely(
         sentences.push(format!("Likely cause: {}.", causes.join("; ")));
     }
     let severe = if negligible.is_empty() { "" } else { " that is severe enough" };
-    let calm = format!("No fault{severe} is active at {}", seconds(focus.at_ns));
+    let no_fault = format!("No fault{severe} is active at {}", seconds(focus.at_ns));
     let fine = match focus.failing_since_ns {
         Some(at) => format!("The requests already fail at {}, before any fault{severe}", seconds(at)),
-        None => format!("{calm} or before"),
+        None => format!("{no_fault} or before"),
     };
     match earlier {
         Some(it) => {
             let ended = format!(" It ends at {}.", seconds(it.until_ns));
             let ended = if it.from_ns < it.until_ns { ended.as_str() } else { "" };
-            sentences.push(format!("{calm}; the last related disturbance is {}.{ended}", it.in_words()));
+            sentences.push(format!("{no_fault}; the last related disturbance is {}.{ended}", it.in_words()));
         }
         None if causes.is_empty() && focus.is_contradiction => return None,
         None if causes.is_empty() => {

@@ -55,7 +55,7 @@ const TIMEOUT_SLACK: Duration = Duration::from_secs(5);
 const ABOUT_LOAD: [&str; 2] = ["heals", "availability"];
 
 /// The first sentence of the timeline if the failure needs no fault.
-const FAILS_IN_CALM: &str = "This expectation also fails without any faults.";
+const FAILS_WITHOUT_FAULTS: &str = "This expectation also fails without any faults.";
 
 /// The resources that shrinking may use, and its progress callback.
 pub struct Limits<'l> {
@@ -110,10 +110,10 @@ impl Case {
     }
 
     /// Returns the case with its mutants disabled, or `None` if it has none.
-    fn unplanted(&self) -> Option<Case> {
+    fn without_mutants(&self) -> Option<Case> {
         let mut case = self.clone();
-        let planted = std::mem::take(&mut case.resolved.cluster.mutants);
-        (planted != MutantList::default()).then_some(case)
+        let mutants = std::mem::take(&mut case.resolved.cluster.mutants);
+        (mutants != MutantList::default()).then_some(case)
     }
 }
 
@@ -132,7 +132,7 @@ struct Shrinker<'s> {
     /// The steps and faults that every case must keep.
     needed: Needed,
     /// Whether the expectation also fails without any faults.
-    fails_in_calm: bool,
+    fails_without_faults: bool,
     /// Whether lowering the snapshot and checkpoint thresholds made the case smaller.
     lowered: bool,
     runs: u64,
@@ -175,9 +175,9 @@ pub fn shrink_resolved(
         (_, None) => return Err(ShrinkError::Passes),
     };
     let from = size(&case.resolved, &events, at_ns);
-    let planted = case.unplanted();
-    if let Some(unplanted) = &planted {
-        let report = unplanted.attempt(&file, decisions.seed()).run(&Extras::default(), world);
+    let control = case.without_mutants();
+    if let Some(without_mutants) = &control {
+        let report = without_mutants.attempt(&file, decisions.seed()).run(&Extras::default(), world);
         if Signature::of(&report.verdict).as_ref() == Some(&signature) {
             return Err(ShrinkError::WithoutMutants(signature));
         }
@@ -186,7 +186,7 @@ pub fn shrink_resolved(
     let mut shrinker = Shrinker {
         world,
         file,
-        explicit: planted.is_some() || !own_expectation && !ABOUT_LOAD.contains(&signature.as_str()),
+        explicit: control.is_some() || !own_expectation && !ABOUT_LOAD.contains(&signature.as_str()),
         signature,
         parallel: limits.parallel,
         deadline: began + limits.time,
@@ -194,7 +194,7 @@ pub fn shrink_resolved(
         timeout: first_took * TIMEOUT_FACTOR + TIMEOUT_SLACK,
         tries: 1,
         needed: Needed::default(),
-        fails_in_calm: false,
+        fails_without_faults: false,
         lowered: false,
         runs: 1,
         cores_ns: report.cpu_ns,
@@ -206,7 +206,7 @@ pub fn shrink_resolved(
         shrinker.shrink_program();
         return shrinker.finish(from, &report, build);
     }
-    shrinker.look_in_calm();
+    shrinker.try_without_faults();
     shrinker.only_its_expectation();
     shrinker.make_explicit(&events);
     shrinker.keep_what_it_needs();
@@ -266,7 +266,7 @@ impl Shrinker<'_> {
     }
 
     /// Checks whether the failed expectation also fails without any faults, in which case no fault has to be preserved.
-    fn look_in_calm(&mut self) {
+    fn try_without_faults(&mut self) {
         let resolved = &self.best.resolved;
         let Some(claim) = resolved.expects.iter().find(|expect| expect.id == self.signature.as_str()) else { return };
         let needed = Needed::by(claim, resolved);
@@ -274,13 +274,13 @@ impl Shrinker<'_> {
             return;
         }
         let mut case = self.best.clone();
-        needed::calm(&mut case.resolved);
+        needed::remove_faults(&mut case.resolved);
         let report = case.attempt(&self.file, case.decisions.seed()).run(&Extras::default(), self.world);
         self.runs += 1;
         self.cores_ns += report.cpu_ns;
-        self.fails_in_calm = Signature::of(&report.verdict).as_ref() == Some(&self.signature);
-        if self.fails_in_calm {
-            (self.tell)(FAILS_IN_CALM);
+        self.fails_without_faults = Signature::of(&report.verdict).as_ref() == Some(&self.signature);
+        if self.fails_without_faults {
+            (self.tell)(FAILS_WITHOUT_FAULTS);
         }
     }
 
@@ -288,7 +288,7 @@ impl Shrinker<'_> {
     fn keep_what_it_needs(&mut self) {
         let resolved = &self.best.resolved;
         let claim = resolved.expects.iter().find(|expect| expect.id == self.signature.as_str());
-        if let Some(claim) = claim.filter(|_| !self.fails_in_calm) {
+        if let Some(claim) = claim.filter(|_| !self.fails_without_faults) {
             self.needed = Needed::by(claim, resolved);
         }
     }
@@ -314,7 +314,7 @@ impl Shrinker<'_> {
         tries.reverse();
         while !tries.is_empty() && !self.is_late() {
             let (place, seed, at_ns) = self.first_that_fails(&candidates, &mut tries)?;
-            if !self.passes_unplanted(&candidates[place], seed) {
+            if !self.passes_without_mutants(&candidates[place], seed) {
                 tries.retain(|(other, _)| *other != place);
                 continue;
             }
@@ -364,9 +364,9 @@ impl Shrinker<'_> {
     }
 
     /// Whether the case passes with its mutants disabled. Always true for a case without mutants.
-    fn passes_unplanted(&mut self, case: &Case, seed: u64) -> bool {
-        let Some(unplanted) = case.unplanted() else { return true };
-        let report = unplanted.attempt(&self.file, seed).run(&Extras::default(), self.world);
+    fn passes_without_mutants(&mut self, case: &Case, seed: u64) -> bool {
+        let Some(without_mutants) = case.without_mutants() else { return true };
+        let report = without_mutants.attempt(&self.file, seed).run(&Extras::default(), self.world);
         self.runs += 1;
         self.cores_ns += report.cpu_ns;
         report.verdict.passed()
@@ -416,12 +416,12 @@ impl Shrinker<'_> {
         };
         let (_, sentences) = timeline(&attempt, &self.best.resolved, self.world).map_err(ShrinkError::Trace)?;
         let overrides = attempt.decisions.overrides();
-        let calm = self.fails_in_calm.then(|| FAILS_IN_CALM.to_owned());
+        let note = self.fails_without_faults.then(|| FAILS_WITHOUT_FAULTS.to_owned());
         let repro = Repro {
             repro: VERSION,
             signature: self.signature,
             today: Today::Fails,
-            story: calm.into_iter().chain(sentences).collect(),
+            story: note.into_iter().chain(sentences).collect(),
             failure: Failure { found_in: self.file, cell: first.cell.clone(), at_ns, message },
             shrunk: Some(Shrunk { from, to: size(&self.best.resolved, &events, at_ns) }),
             build,

@@ -89,7 +89,7 @@ impl Needed {
 }
 
 /// Removes all faults from a scenario.
-pub(super) fn calm(resolved: &mut Resolved) {
+pub(super) fn remove_faults(resolved: &mut Resolved) {
     resolved.steps.retain(|step| kind(&step.action).is_none());
     resolved.swarm = None;
 }
@@ -147,7 +147,7 @@ at_end = "max_unavail(w) < 1s"
             assert_eq!((needed(0).is_in(&case), needed(1).is_in(&case)), (named, unnamed), "{ids:?}");
         }
         let mut still = whole.clone();
-        calm(&mut still);
+        remove_faults(&mut still);
         assert!(still.steps.is_empty());
     }
 }

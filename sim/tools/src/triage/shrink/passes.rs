@@ -156,10 +156,10 @@ impl Shrinker<'_> {
             plain.checkpoint_every = now.checkpoint_every;
         }
         let mut candidates = Vec::new();
-        let mut calm = plain.clone();
-        calm.net.latency = Spread::fixed(Nanos::from_millis(2));
-        calm.disk.fsync = Spread::fixed(Nanos::from_millis(1));
-        for whole in [calm, plain.clone()] {
+        let mut fixed_latency = plain.clone();
+        fixed_latency.net.latency = Spread::fixed(Nanos::from_millis(2));
+        fixed_latency.disk.fsync = Spread::fixed(Nanos::from_millis(1));
+        for whole in [fixed_latency, plain.clone()] {
             let kept = Cluster {
                 nodes: now.nodes,
                 mutants: now.mutants.clone(),

@@ -27,18 +27,17 @@ const CANARY_RUNS: u64 = 3;
 pub fn gate(parallel: usize, source: Source<'_>, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     let mut table = Table::new(&["mutant", "must", "result", "by", ">runs", ">CPU time"]);
     let mut holds = true;
-    let mut line = |plant: &MutantInfo, must: &str, good: bool, by: &str, runs: u64, spent: Duration| {
+    let mut line = |info: &MutantInfo, must: &str, good: bool, by: &str, runs: u64, spent: Duration| {
         holds &= good;
         let did = if good { "ok" } else { "FAILED" };
-        table
-            .row([plant.name, must, did, by].map(str::to_owned).into_iter().chain([runs.to_string(), duration(spent)]));
+        table.row([info.name, must, did, by].map(str::to_owned).into_iter().chain([runs.to_string(), duration(spent)]));
     };
-    for plant in CATALOG {
-        match plant.origin {
+    for info in CATALOG {
+        match info.origin {
             Origin::Known { .. } | Origin::Own => {
-                let Some((first, expected)) = plant.gate else { continue };
+                let Some((first, expected)) = info.gate else { continue };
                 let effort = Effort { trials: 1, budget: Duration::MAX, runs: RUNS, first, parallel };
-                let score = run_trials(plant, CheckerMode::White, effort, source, world)?;
+                let score = run_trials(info, CheckerMode::White, effort, source, world)?;
                 let (spent, find) = &score.trials[0];
                 let by = find.as_ref().map_or(String::new(), |find| match find.seed == first {
                     true => find.by.clone(),
@@ -51,15 +50,15 @@ pub fn gate(parallel: usize, source: Source<'_>, world: &World, out: &mut dyn Wr
                 let by = if is_silent { format!("{by}, but the mutant reports no change of behavior") } else { by };
                 // A run that also fails without the mutant shows a bug in the server or the simulator.
                 let by = score.own.first().unwrap_or(&by);
-                line(plant, "be found", is_expected && !is_silent && score.own.is_empty(), by, score.runs, *spent);
+                line(info, "be found", is_expected && !is_silent && score.own.is_empty(), by, score.runs, *spent);
             }
             Origin::Benign => {
-                let (hits, runs, spent, by) = count(plant, QUIET_RUNS, parallel, source, world);
-                line(plant, "not be found", hits == 0, &by, runs, spent);
+                let (hits, runs, spent, by) = count(info, QUIET_RUNS, parallel, source, world);
+                line(info, "not be found", hits == 0, &by, runs, spent);
             }
             Origin::Canary => {
-                let (hits, runs, spent, by) = count(plant, CANARY_RUNS, parallel, source, world);
-                line(plant, "always be found", hits == runs, &by, runs, spent);
+                let (hits, runs, spent, by) = count(info, CANARY_RUNS, parallel, source, world);
+                line(info, "always be found", hits == runs, &by, runs, spent);
             }
         }
     }
@@ -69,14 +68,14 @@ pub fn gate(parallel: usize, source: Source<'_>, world: &World, out: &mut dyn Wr
 
 /// Returns the number of failed runs, the number of all runs, their CPU time, and the check that failed last.
 fn count(
-    plant: &MutantInfo,
+    info: &MutantInfo,
     runs: u64,
     parallel: usize,
     source: Source<'_>,
     world: &World,
 ) -> (u64, u64, Duration, String) {
     let (mut hits, mut done, mut spent, mut by) = (0, 0, Duration::ZERO, String::new());
-    run_seeds((Some(plant), CheckerMode::White), 0..runs, parallel, source, world, |report| {
+    run_seeds((Some(info), CheckerMode::White), 0..runs, parallel, source, world, |report| {
         done += 1;
         spent += Duration::from_nanos(report.cpu_ns);
         if let Some(what) = crate::search::mutant_trial::broken_by(&report.verdict) {

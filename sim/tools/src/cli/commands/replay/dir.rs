@@ -14,7 +14,7 @@ use evenkeel_sim_base::record::signature::Signature;
 use evenkeel_sim_base::record::trace::Window;
 use evenkeel_sim_base::record::{RunReport, World};
 
-use super::{load, unplanted};
+use super::{load, without_mutants};
 use crate::cli::output::table::Table;
 use crate::runner::attempt::{Attempt, LOG_EVENTS_MAX};
 use crate::runner::input::{read_text, toml_files};
@@ -27,8 +27,8 @@ use crate::triage::replay::{Sameness, as_expected, compare};
 struct Kept {
     path: PathBuf,
     repro: Repro,
-    planted: Option<RunReport>,
-    unplanted: Option<RunReport>,
+    replayed: Option<RunReport>,
+    without_mutants: Option<RunReport>,
 }
 
 /// Replays all repro files in a directory. Returns true if each has the expected outcome, and passes without its
@@ -55,13 +55,13 @@ pub fn replay(directory: &Path, parallel: usize, world: &World, out: &mut dyn Wr
         };
         attempts.push(((kept.len(), true), attempt));
         attempts.extend(without.map(|without| ((kept.len(), false), without)));
-        kept.push(Kept { path, repro, planted: None, unplanted: None });
+        kept.push(Kept { path, repro, replayed: None, without_mutants: None });
     }
     let window: Window = 0..LOG_EVENTS_MAX;
     let extras = Extras { trace: None, window: Some(window) };
-    run_attempts(attempts, parallel, WALL_LIMIT, &extras, world, |(place, is_planted), report| {
+    run_attempts(attempts, parallel, WALL_LIMIT, &extras, world, |(place, is_original), report| {
         let kept: &mut Kept = &mut kept[place];
-        *(if is_planted { &mut kept.planted } else { &mut kept.unplanted }) = Some(report);
+        *(if is_original { &mut kept.replayed } else { &mut kept.without_mutants }) = Some(report);
     });
 
     let mut table = Table::new(&["file", ">commits since", "matching events", "outcome", "without the mutant"]);
@@ -91,7 +91,7 @@ fn read(path: &str, world: &World) -> Result<Option<(Repro, Attempt, Option<Atte
     }
     let repro = load(path)?;
     let attempt = Attempt::of(&repro, path).map_err(|error| Error::Usage(format!("{path}: {error}")))?;
-    let without = unplanted(&attempt, world)?;
+    let without = without_mutants(&attempt, world)?;
     Ok(Some((repro, attempt, without)))
 }
 
@@ -100,34 +100,35 @@ fn stem(path: &Path) -> String {
 }
 
 impl Kept {
-    fn planted(&self) -> &RunReport {
-        self.planted.as_ref().expect("every attempt has one report")
+    fn replayed(&self) -> &RunReport {
+        self.replayed.as_ref().expect("every attempt has one report")
     }
 
     fn is_good(&self) -> bool {
-        as_expected(&self.repro, self.planted()) && self.unplanted.as_ref().is_none_or(|report| report.verdict.passed())
+        as_expected(&self.repro, self.replayed())
+            && self.without_mutants.as_ref().is_none_or(|report| report.verdict.passed())
     }
 
     fn row(&self) -> [String; 5] {
-        let told = |report: &RunReport| match Signature::of(&report.verdict) {
+        let describe = |report: &RunReport| match Signature::of(&report.verdict) {
             Some(signature) => format!("fails: {signature}"),
             None if report.verdict.passed() => "passes".to_owned(),
             None => "does not run".to_owned(),
         };
-        let ends = match (self.repro.today, as_expected(&self.repro, self.planted())) {
+        let ends = match (self.repro.today, as_expected(&self.repro, self.replayed())) {
             (Today::Fails, true) => format!("as recorded: {}", self.repro.signature),
             (Today::Passes, true) => "mended".to_owned(),
-            (_, false) => format!("NOT as recorded ({}): {}", self.repro.signature, told(self.planted())),
+            (_, false) => format!("NOT as recorded ({}): {}", self.repro.signature, describe(self.replayed())),
         };
         // A commit that is newer than the file is also newer than the build that wrote it, so this is a lower bound.
         let since = match self.repro.build.commits_since() {
             Some(commits) => commits.to_string(),
             None => commits_since_change_of(&self.path).map_or("?".to_owned(), |commits| format!("{commits}+")),
         };
-        let same = match compare(&self.repro.chain, self.planted()) {
-            Sameness::Same => format!("all {}", self.planted().chain.events),
+        let same = match compare(&self.repro.chain, self.replayed()) {
+            Sameness::Same => format!("all {}", self.replayed().chain.events),
             Sameness::Diverged { from, .. } => format!("{from} of {}", self.repro.chain.events),
         };
-        [stem(&self.path), since, same, ends, self.unplanted.as_ref().map_or("no mutant".to_owned(), told)]
+        [stem(&self.path), since, same, ends, self.without_mutants.as_ref().map_or("no mutant".to_owned(), describe)]
     }
 }
