@@ -46,7 +46,7 @@ fn every_kept_repro_ends_as_it_says_and_by_its_planted_bug_alone() {
     assert_eq!(output.status.code(), Some(0), "{}", told(&output));
     // A repro file without a mutant records a real bug, which must be fixed.
     let text = told(&output);
-    let odd = text.lines().find(|line| line.contains("no mutant") && !line.contains("mended"));
+    let odd = text.lines().find(|line| line.contains("no mutant") && !line.contains("passes (fixed)"));
     assert_eq!(odd, None, "{text}");
 }
 

@@ -117,7 +117,7 @@ impl Kept {
         };
         let ends = match (self.repro.today, as_expected(&self.repro, self.replayed())) {
             (Today::Fails, true) => format!("as recorded: {}", self.repro.signature),
-            (Today::Passes, true) => "mended".to_owned(),
+            (Today::Passes, true) => "passes (fixed)".to_owned(),
             (_, false) => format!("NOT as recorded ({}): {}", self.repro.signature, describe(self.replayed())),
         };
         // A commit that is newer than the file is also newer than the build that wrote it, so this is a lower bound.
