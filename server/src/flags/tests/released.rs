@@ -4,8 +4,11 @@ use std::io;
 
 use crate::flags::{Command, parse};
 
-/// Each line is a command line that the release accepted.
-const RELEASES: [&str; 1] = [include_str!("../../../tests/released/db28b96/flags.txt")];
+/// Each line is a command line that the release accepted. A file has only what the files before it lack.
+const RELEASES: [&str; 2] = [
+    include_str!("../../../tests/released/db28b96/flags.txt"),
+    include_str!("../../../tests/released/aabe6eb/flags.txt"),
+];
 
 #[test]
 fn every_flag_of_a_release_is_taken_as_an_argument_and_as_a_variable() {

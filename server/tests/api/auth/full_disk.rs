@@ -116,7 +116,7 @@ async fn a_full_member_serves_users_until_they_change_and_remembers_that_without
     assert_eq!(call(&reader, READ).await.unwrap_err(), OUTDATED);
 }
 
-/// Runs if `EVENKEEL_TEST_OLD` names a build from before the leader authorized forwarded requests.
+/// Runs if `EVENKEEL_TEST_OLD` names an earlier release. Only 0.2.0 has users but does not authorize forwarded requests.
 #[tokio::test]
 async fn old_and_new_builds_together_let_nobody_in() {
     let Some(old) = std::env::var_os("EVENKEEL_TEST_OLD").map(PathBuf::from) else {

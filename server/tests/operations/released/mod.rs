@@ -1,8 +1,8 @@
-//! Tests that this build opens the data directories written by earlier releases, with all data intact.
+//! Tests that this build opens the data directories and backups of earlier releases, with all data intact.
 //!
 //! Each folder in `tests/released` belongs to one release. It contains that release's data directories as archives, and a
-//! text dump of what the release itself returned for them. These folders must never be modified. To add one, give its
-//! name and the path of the release's binary:
+//! text dump of what the release itself returned for them. These folders must never be modified. To add one, run
+//! `scripts/oracle`, and give the folder's name and the path of the release's binary:
 //!
 //! ```sh
 //! RECORD=NAME=/path/to/evenkeel cargo test -p evenkeel --test operations released::
@@ -23,19 +23,32 @@ struct Case {
     name: &'static str,
     voters: usize,
     has_learner: bool,
+    /// Whether etcd wrote the first half of the data, which gives them format 3.
+    is_imported: bool,
     level: &'static str,
     /// Peer URLs are part of the data, so they cannot be chosen anew: each case has loopback addresses of its own.
     network: &'static str,
 }
 
+const SINGLE: Case =
+    Case { name: "single", voters: 1, has_learner: false, is_imported: false, level: "3.7", network: "127.69.1" };
+
+/// The releases whose folders have neither a backup nor an imported member.
+const EARLY_RELEASES: [&str; 2] = ["db28b96", "f348a43"];
+
 #[tokio::test]
 async fn a_lone_member() {
-    opens(&Case { name: "single", voters: 1, has_learner: false, level: "3.7", network: "127.69.1" }).await;
+    opens(&SINGLE).await;
+}
+
+#[tokio::test]
+async fn a_member_that_was_imported_from_etcd() {
+    opens(&Case { name: "imported", is_imported: true, network: "127.69.3", ..SINGLE }).await;
 }
 
 #[tokio::test]
 async fn three_members_and_a_learner_below_the_newest_level() {
-    opens(&Case { name: "cluster", voters: 3, has_learner: true, level: "3.6", network: "127.69.2" }).await;
+    opens(&Case { name: "cluster", voters: 3, has_learner: true, level: "3.6", network: "127.69.2", ..SINGLE }).await;
 }
 
 async fn opens(case: &Case) {
@@ -51,8 +64,30 @@ async fn opens(case: &Case) {
     let releases: Vec<PathBuf> = entries.filter(|path| path.is_dir()).collect();
     assert!(releases.iter().any(|path| path.ends_with("db28b96")), "the first release is kept for ever");
     for release in releases {
-        opens_from(case, &release.join(case.name)).await;
+        let is_early = EARLY_RELEASES.iter().any(|name| release.ends_with(name));
+        if !(is_early && case.is_imported) {
+            opens_from(case, &release.join(case.name)).await;
+        }
+        if !is_early && case.name == SINGLE.name {
+            restores_backup(&release).await;
+        }
     }
+}
+
+/// The backup is that of the single member. A restore changes only the cluster ID, which is the dump's first line.
+async fn restores_backup(release: &Path) {
+    let (mut cluster, archive) = (SINGLE.cluster(), release.join("backup.tar.gz"));
+    tar(&["-xzf"], &archive, cluster.directory());
+    let node = &cluster.nodes[0];
+    let members = format!("--initial-cluster=n1={}", node.peer);
+    let mut restore = support::evenkeel(["util", "snapshot", "restore", "backup.db", "--name=n1", &members]);
+    let output = run(restore.arg("--data-dir").arg(node.data()).current_dir(cluster.directory()));
+    assert!(output.status.success(), "{output:?}");
+    cluster.start();
+    let recorded = std::fs::read_to_string(release.join("single.txt")).unwrap();
+    let found = contents::of(&cluster, 1).await;
+    assert_same(found.split_once('\n').unwrap().1, recorded.split_once('\n').unwrap().1, &archive);
+    support::rpc::Rpc::to(&cluster.nodes[0].endpoint).ok("Auth/RoleGet", "role: 'recorded'").await;
 }
 
 async fn opens_from(case: &Case, kept: &Path) {
@@ -61,6 +96,9 @@ async fn opens_from(case: &Case, kept: &Path) {
     cluster.start();
     let recorded = std::fs::read_to_string(kept.with_extension("txt")).unwrap();
     assert_same(&contents::of(&cluster, case.voters).await, &recorded, kept);
+    if case.is_imported {
+        assert!(support::page(&cluster.nodes[0].endpoint, "/metrics").contains("\nevenkeel_data_format 3\n"));
+    }
     // Only the first release had no roles.
     if !kept.parent().unwrap().ends_with("db28b96") {
         support::rpc::Rpc::to(&cluster.nodes[0].endpoint).ok("Auth/RoleGet", "role: 'recorded'").await;
@@ -114,7 +152,10 @@ impl Case {
             node.add(&format!("--listen-peer-urls={}", peer(index)));
             node.add(&format!("--initial-advertise-peer-urls={}", peer(index)));
             node.add(&format!("--initial-cluster={}", known.join(",")));
-            node.add(&format!("--release-level={}", self.level));
+            // etcd would reject this flag.
+            if !self.is_imported {
+                node.add(&format!("--release-level={}", self.level));
+            }
             node.add(&format!("--snapshot-count={SNAPSHOT_COUNT}"));
         }
         cluster

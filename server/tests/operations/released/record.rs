@@ -7,9 +7,9 @@ use etcd_client::{
     Client, Compare, CompareOp, DeleteOptions, LeaseGrantOptions, MemberAddOptions, PutOptions, Txn, TxnOp,
 };
 
-use super::{Case, SNAPSHOT_COUNT, contents, tar};
+use super::{Case, SINGLE, SNAPSHOT_COUNT, contents, tar};
 use crate::support::rpc::Rpc;
-use crate::support::{Node, READY, run};
+use crate::support::{Node, READY, reference, run};
 
 /// No test lasts so long.
 const LEASE_SECONDS: i64 = 1_000_000;
@@ -20,7 +20,7 @@ pub async fn record(case: &Case, program: &Path, folder: &Path) {
     assert!(!kept.with_extension("txt").exists(), "{} is recorded, and stays as it is", kept.display());
     let mut cluster = case.cluster();
     for node in &mut cluster.nodes {
-        node.program = program.to_owned();
+        node.program = if case.is_imported { reference("etcd").unwrap() } else { program.to_owned() };
         node.add("--strict-reconfig-check=false");
     }
     let (voters, learners) = cluster.nodes.split_at_mut(case.voters);
@@ -30,6 +30,10 @@ pub async fn record(case: &Case, program: &Path, folder: &Path) {
 
     // Everything twice: for a checkpoint (and the learner's snapshot), and for the log behind the last one.
     write(&mut client, 1).await;
+    if case.is_imported {
+        import(&mut voters[0], program);
+        client = Client::connect([&voters[0].endpoint], None).await.unwrap();
+    }
     for learner in learners {
         client.member_add([learner.peer.clone()], Some(MemberAddOptions::new().with_is_learner())).await.unwrap();
         learner.start();
@@ -44,13 +48,34 @@ pub async fn record(case: &Case, program: &Path, folder: &Path) {
     write(&mut client, 2).await;
 
     let contents = contents::of(&cluster, case.voters).await;
+    std::fs::create_dir_all(folder).unwrap();
+    if case.name == SINGLE.name {
+        save_backup(&cluster.nodes[0], &folder.join("backup.tar.gz"));
+    }
     cluster.nodes.iter_mut().for_each(Node::kill);
     // Segments are mostly zeros, which the archive leaves out once they are holes.
     let dig = ["-type", "f", "-size", "+1M", "-exec", "fallocate", "--dig-holes", "{}", ";"];
     assert!(run(Command::new("find").arg(cluster.directory()).args(dig)).status.success());
-    std::fs::create_dir_all(folder).unwrap();
     tar(&["--sparse", "--owner=0", "--group=0", "-czf"], &kept.with_extension("tar.gz"), cluster.directory());
     std::fs::write(kept.with_extension("txt"), contents).unwrap();
+}
+
+/// Replaces a running etcd with `program`, and deletes etcd's files.
+fn import(node: &mut Node, program: &Path) {
+    node.terminate();
+    node.program = program.to_owned();
+    node.add("--import-etcd-data");
+    node.start();
+    node.logged(READY);
+    std::fs::remove_dir_all(node.data().join("member.etcd")).unwrap();
+}
+
+fn save_backup(node: &Node, archive: &Path) {
+    let directory = tempfile::tempdir().unwrap();
+    let arguments = ["--endpoints", &node.endpoint, "snapshot", "save", "backup.db"];
+    let output = run(Command::new(reference("etcdctl").unwrap()).args(arguments).current_dir(&directory));
+    assert!(output.status.success(), "{output:?}");
+    tar(&["--owner=0", "--group=0", "-czf"], archive, directory.path());
 }
 
 /// One of each kind of entry and value.
