@@ -1,15 +1,16 @@
 //! Checks that the scenario files and command lines of earlier releases are still accepted.
 //!
 //! Each directory beside this file belongs to one release and never changes. It contains the release's `scenarios/`
-//! (from `git archive`), and command lines that use every command and option of that release.
+//! (from `git archive`), and command lines that use every command and option that the release added.
 #![cfg(madsim)]
 #![allow(clippy::disallowed_methods, reason = "scenarios are files")]
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-const RELEASES: [&str; 1] = ["db28b96"];
+const RELEASES: [&str; 3] = ["db28b96", "f348a43", "aabe6eb"];
 
 fn kept(release: &str, file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released").join(release).join(file)
@@ -19,6 +20,13 @@ fn succeeds(command: &mut Command) -> Vec<u8> {
     let output = command.output().unwrap();
     assert!(output.status.success(), "{command:?}: {output:?}");
     output.stdout
+}
+
+/// Returns the lines of a scenario file that affect its runs, or none if the file does not exist.
+fn significant_lines(path: &Path) -> Vec<String> {
+    let is_prose = |line: &str| line.is_empty() || line.starts_with('#') || line.starts_with("about");
+    let text = fs::read_to_string(path).unwrap_or_default();
+    text.lines().filter(|line| !is_prose(line.trim())).map(str::to_owned).collect()
 }
 
 #[test]
@@ -33,6 +41,7 @@ fn its_command_lines_are_read() {
 
 #[test]
 fn its_scenarios_and_repro_files_are_read_and_no_claim_is_broken() {
+    let mut already_run = BTreeSet::new();
     for release in RELEASES {
         let folder = tempfile::tempdir().unwrap();
         succeeds(Command::new("tar").current_dir(&folder).arg("-xzf").arg(kept(release, "scenarios.tar.gz")));
@@ -45,10 +54,16 @@ fn its_scenarios_and_repro_files_are_read_and_no_claim_is_broken() {
         let listed = String::from_utf8(succeeds(&mut sim(&["list"]))).unwrap();
         let files: Vec<&str> = listed.lines().skip(1).filter_map(|line| line.split(' ').next()).collect();
         assert!(60 < files.len(), "{listed}");
-        // Unchanged files are already run with the current scenarios.
+        // Unchanged files are already run with the current scenarios, or for an earlier release.
         let today = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-        let is_changed = |file: &&str| fs::read(folder.path().join(file)).ok() != fs::read(today.join(file)).ok();
+        let is_changed = |file: &&str| {
+            let lines = significant_lines(&folder.path().join(file));
+            lines != significant_lines(&today.join(file)) && already_run.insert(lines)
+        };
         let changed = Vec::from_iter(files.into_iter().filter(is_changed));
+        if changed.is_empty() {
+            continue;
+        }
         let output = sim(&["run", "--seed", "0", "--format", "json"]).args(&changed).output().unwrap();
         let lines = serde_json::Deserializer::from_slice(&output.stdout).into_iter().map(Result::unwrap);
         let runs: Vec<serde_json::Value> = lines.filter(|line: &serde_json::Value| line["type"] == "run").collect();
