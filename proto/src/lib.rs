@@ -6,6 +6,8 @@
 //! [`bytes::Bytes`], and all maps are `BTreeMap`s.
 //!
 //! [`peer`], [`store`] and [`top`] are Evenkeel's own packages.
+//!
+//! After you edit a `.proto` file, run `UPDATE=1 cargo test -p evenkeel-proto` to regenerate the code.
 
 pub mod url;
 
@@ -14,7 +16,7 @@ macro_rules! package {
         $(#[$doc])*
         #[allow(missing_docs, clippy::all, clippy::pedantic, rustdoc::all)]
         pub mod $name {
-            tonic::include_proto!($package);
+            include!(concat!("../generated/", $package, ".rs"));
         }
     };
 }
@@ -68,7 +70,7 @@ mod evenkeel {
 pub use evenkeel::{peer, store, top};
 
 /// The descriptors of everything above, encoded as a `google.protobuf.FileDescriptorSet`.
-pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
+pub const DESCRIPTORS: &[u8] = include_bytes!("../generated/descriptors.bin");
 
 /// The packages of etcd whose services a member's client port serves.
 pub const CLIENT_PACKAGES: [&str; 4] = ["etcdserverpb", "grpc.health.v1", "v3electionpb", "v3lockpb"];

@@ -17,7 +17,6 @@ const LINES_MAX: usize = 700;
 /// coverage and mutation tools, and build scripts.
 const TOUCH_FILES: &[&str] = &[
     "client/src/tls.rs",
-    "proto/build.rs",
     "server/bench/",
     "server/src/env/real/jwt_keys.rs",
     "server/src/transport/dns.rs",
@@ -136,7 +135,7 @@ fn collect(root: &Path, folder: &Path, sources: &mut Vec<Source>) {
     entries.sort();
     for path in entries {
         let name = path.file_name().unwrap().to_str().unwrap();
-        if path.is_dir() && !name.starts_with('.') && name != "target" {
+        if path.is_dir() && !name.starts_with('.') && name != "target" && !path.ends_with("proto/generated") {
             collect(root, &path, sources);
         } else if name.ends_with(".rs") {
             let text = std::fs::read_to_string(&path).unwrap();

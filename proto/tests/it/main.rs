@@ -1,4 +1,5 @@
 //! Integration tests of the generated protocol code.
 
+mod generated;
 mod rpcs;
 mod wire;
