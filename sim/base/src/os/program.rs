@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-/// `cargo sim` in a checkout, `sim` once it is installed.
+/// `cargo sim` or `cargo sim-dev` in a checkout, `sim` once it is installed.
 pub const SIM: Program = Program;
 
 /// Displays as the command that starts this program.
@@ -13,7 +13,12 @@ pub struct Program;
 impl Program {
     /// Returns the command that starts this program.
     pub fn as_str(self) -> &'static str {
-        if is_installed() { "sim" } else { "cargo sim" }
+        // Suggesting another build than the running one would cost the user minutes.
+        match std::env::current_exe() {
+            _ if is_installed() => "sim",
+            Ok(path) if path.ends_with("quick/sim") => "cargo sim-dev",
+            _ => "cargo sim",
+        }
     }
 }
 
