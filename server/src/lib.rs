@@ -110,10 +110,15 @@ pub async fn serve(config: Config, env: Env) -> Result<Server, ServeError> {
 /// Like [`serve`], with ports that are already bound.
 pub async fn serve_on(listeners: Listeners, config: Config, env: Env) -> Result<Server, ServeError> {
     config.limits.check();
-    let booted = boot::boot(&config, &env).await?;
+    let booted = boxed_boot(&config, &env).await?;
     booted.announce(&config, &env);
     let context = Context::new(booted.ids, config, env);
     start(&context, booted, listeners).map_err(|error| boot::bad_data(&context.config, error))
+}
+
+/// An `async fn` is compiled in each crate that awaits it. Behind this box, the startup code is compiled once.
+fn boxed_boot<'a>(config: &'a Config, env: &'a Env) -> BoxFuture<'a, Result<Booted, ServeError>> {
+    Box::pin(boot::boot(config, env))
 }
 
 /// Creates the components from the lowest layer up, and starts the tasks.

@@ -69,12 +69,8 @@ macro_rules! limits {
 
             /// Describes every limit.
             pub fn all() -> Vec<Limit> {
-                vec![$(Limit {
-                    name: stringify!($name),
-                    about: [$($doc),+].concat().trim().to_owned(),
-                    usual: Quantity::number(Limits::DEFAULT.$name),
-                    least: $least,
-                },)+]
+                let rows = [$((stringify!($name), concat!($($doc),+), Quantity::number(Limits::DEFAULT.$name), $least)),+];
+                rows.iter().map(|&(name, about, usual, least)| Limit { name, about: about.trim().to_owned(), usual, least }).collect()
             }
 
             /// Sets a limit by name. Returns false if there is no such limit.

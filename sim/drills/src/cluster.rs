@@ -23,6 +23,7 @@ use evenkeel_sim_engine::env::disk::SimDisk;
 use evenkeel_sim_engine::env::net::{Effect, Kinds, Rule, RuleId};
 use evenkeel_sim_engine::nemesis::recover::require;
 use evenkeel_sim_engine::nemesis::side_cluster::{MACHINES, QUICK_DISK, SideCluster, name};
+use futures_util::future::BoxFuture;
 
 pub use self::clients::PROMPT;
 pub use self::scripted_peer::ScriptedPeer;
@@ -75,16 +76,28 @@ pub struct DrillCluster<'a> {
 
 impl<'a> DrillCluster<'a> {
     /// Starts a new cluster, and waits until all members serve. `flags` applies to every start of a member.
-    pub async fn bootstrap(
+    pub fn bootstrap(
         side: &'a SideCluster<'a>,
         size: usize,
         flags: impl Fn(&mut Config),
-    ) -> Result<Self, String> {
-        let mut cluster = DrillCluster { side, members: Vec::new() };
-        for &machine in &MACHINES[..size] {
-            let mut config = side.config(machine);
+    ) -> BoxFuture<'a, Result<Self, String>> {
+        Box::pin(Self::bootstrap_with(side, Self::configs(side, size, &flags)))
+    }
+
+    fn configs(side: &SideCluster<'_>, size: usize, flags: &dyn Fn(&mut Config)) -> Vec<Config> {
+        let config = |machine: &u8| {
+            let mut config = side.config(*machine);
             config.initial_cluster.truncate(size);
             flags(&mut config);
+            config
+        };
+        MACHINES[..size].iter().map(config).collect()
+    }
+
+    /// This is not generic, so that it is compiled once and not for every drill.
+    async fn bootstrap_with(side: &'a SideCluster<'a>, configs: Vec<Config>) -> Result<Self, String> {
+        let (mut cluster, size) = (DrillCluster { side, members: Vec::new() }, configs.len());
+        for (machine, config) in MACHINES.into_iter().zip(configs) {
             let id = NodeId(initial_members(&config).map_err(|error| error.to_string())?.0.member);
             cluster.prepare(machine, id, config);
         }
@@ -178,11 +191,15 @@ impl<'a> DrillCluster<'a> {
     }
 
     /// Starts a member. `flags` applies only to this start.
-    pub async fn start(&mut self, member: usize, flags: impl FnOnce(&mut Config)) -> Result<(), String> {
-        self.log(member, "starts");
-        let Member { id, config, disk, injector, server } = &mut self.members[member];
-        let mut config = config.clone();
+    pub fn start(&mut self, member: usize, flags: impl FnOnce(&mut Config)) -> BoxFuture<'_, Result<(), String>> {
+        let mut config = self.members[member].config.clone();
         flags(&mut config);
+        Box::pin(self.start_with(member, config))
+    }
+
+    async fn start_with(&mut self, member: usize, config: Config) -> Result<(), String> {
+        self.log(member, "starts");
+        let Member { id, disk, injector, server, .. } = &mut self.members[member];
         let started = self.side.serve((MACHINES[member], *id), config, disk, injector.clone()).await;
         *server = Some(started.map_err(|error| format!("{} does not start: {error}", label(member)))?);
         Ok(())
