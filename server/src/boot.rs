@@ -2,6 +2,11 @@
 //!
 //! A directory counts as initialized once it contains a checkpoint. Initialization creates the WAL first and writes the
 //! checkpoint of the empty state last, so a crash in between leaves the directory uninitialized.
+//!
+//! Recovery loads the newest intact checkpoint without reading any values, and then reads the WAL from the segment that
+//! the checkpoint names. `integrity/wal.rs` decides what happens if the end of the WAL is lost. The member's identity
+//! comes from its data, so the bootstrap flags are ignored. The commit index is not stored: the member starts at the
+//! checkpoint's index, and applies the later entries again once a leader reports them as committed.
 
 use std::fmt;
 use std::sync::Arc;

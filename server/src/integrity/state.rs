@@ -1,4 +1,7 @@
 //! Repairs a corrupt state by fetching a Raft snapshot from the leader. `pipeline/driver/apply_queue.rs` installs it.
+//!
+//! Like a repair of values, it ends with a new segment and a checkpoint, so that a restart does not read the corrupt
+//! data.
 
 use evenkeel_proto::peer;
 use evenkeel_proto::peer::ask::Question;

@@ -1,9 +1,9 @@
 //! The Raft driver: the event loop that owns the Raft core.
 //!
 //! The loop feeds ticks, peer messages and [`Input`]s to the core, and dispatches the core's output: messages to the
-//! network, writes to the WAL task, and committed entries to the apply task. It never waits for the disk or the state
-//! machine. It reads their progress from watch channels, and buffers the entries that the apply task cannot take yet.
-//! Neither can therefore delay heartbeats, and the tasks cannot deadlock.
+//! network, writes to the WAL task, and committed entries to the apply task. It reads the progress of both tasks from
+//! watch channels, and buffers the entries that the apply task cannot take yet, so the tasks cannot deadlock. It waits
+//! only while the queue to the WAL task is full, and only then can the disk delay heartbeats.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,6 +3,8 @@
 //! With fewer seeds than the file asks for, a statement about many runs holds or fails only if the runs are conclusive,
 //! and is undecided otherwise. The tests for that are confidence sequences, so the caller may evaluate the runs as
 //! often as it likes and stop at the first verdict.
+//!
+//! The intervals for `mean` and `sum` need 20 seeds, and assume that the values are roughly normally distributed.
 
 mod interval;
 

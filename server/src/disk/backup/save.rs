@@ -3,6 +3,9 @@
 //! Pinning the key index costs memory for every page that later writes modify, up to the size of the whole index.
 //! However, the versions written by a revision never change. The backup therefore moves its pin to the newest index at
 //! each step, and keeps an old index only after a compaction.
+//!
+//! The versions are visited twice, in revision order. The first pass computes the page layout without reading values,
+//! and the second reads the values and sends the pages.
 
 use std::sync::Arc;
 

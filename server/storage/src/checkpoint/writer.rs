@@ -1,4 +1,7 @@
 //! Writes a checkpoint incrementally.
+//!
+//! The records go to a temporary file, which is synced and renamed before the directory is synced. The rename is the
+//! commit point.
 
 use std::sync::Arc;
 
