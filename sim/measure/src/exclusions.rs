@@ -122,12 +122,12 @@ mod tests {
         let sources = [source::example("fn both() {}\n #[cfg(not(madsim))]\n fn real() {}")];
         let unlisted = "server/src/a.rs::real is not compiled into the simulator, and needs an entry";
         for (code, test, expected) in [
-            ("server/src/a.rs::real", "server/tests/tidy.rs::files_are_short", &[][..]),
+            ("server/src/a.rs::real", "server/tests/tidy/main.rs::files_are_short", &[][..]),
             ("server/src/", "scripts/smoke-test", &[]),
             ("server/src/a.rs::both", "scripts/smoke-test", &[unlisted]),
             ("server/src/b.rs", "scripts/smoke-test", &["server/src/b.rs matches no shipped function", unlisted]),
             ("server/src/a.rs::x", "scripts/smoke-test", &["server/src/a.rs::x matches no shipped function", unlisted]),
-            ("server/src/a.rs", "server/tests/tidy.rs::x", &["the test server/tests/tidy.rs::x does not exist"]),
+            ("server/src/a.rs", "server/tests/tidy/main.rs::x", &["the test server/tests/tidy/main.rs::x does not exist"]),
             ("server/src/a.rs", "scripts/x", &["the test scripts/x does not exist"]),
         ] {
             let entry =
