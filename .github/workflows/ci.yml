@@ -15,7 +15,7 @@ concurrency:
 jobs:
   ci:
     runs-on: ubuntu-24.04
-    timeout-minutes: 45
+    timeout-minutes: 90
     # Debian 12 packages etcdctl 3.4. Some tests create namespaces, which needs a privileged container.
     container:
       image: rust:1.95-bookworm
