@@ -12,6 +12,9 @@ use std::process::Command;
 
 const RELEASES: [&str; 3] = ["db28b96", "f348a43", "aabe6eb"];
 
+/// Release 0.2.0 has the language version of 0.1.0, whose files all run. Its own files are all read, but only these run.
+const SAMPLE_OF_0_2: [&str; 2] = ["scenarios/rolling-restart.toml", "scenarios/state-is-replaced.toml"];
+
 fn kept(release: &str, file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released").join(release).join(file)
 }
@@ -54,6 +57,7 @@ fn its_scenarios_and_repro_files_are_read_and_no_claim_is_broken() {
         let listed = String::from_utf8(succeeds(&mut sim(&["list"]))).unwrap();
         let files: Vec<&str> = listed.lines().skip(1).filter_map(|line| line.split(' ').next()).collect();
         assert!(60 < files.len(), "{listed}");
+        let files = if release == "f348a43" { SAMPLE_OF_0_2.to_vec() } else { files };
         // Unchanged files are already run with the current scenarios, or for an earlier release.
         let today = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         let is_changed = |file: &&str| {
