@@ -70,7 +70,7 @@ pub use problem::{Problem, nearest};
 pub use resolve::{Resolved, RunLength};
 pub use scenario::{Scenario, Seeds, VERSION};
 pub use section::KeyDoc;
-pub use select::{Link, MessageKind, Messages, Selector};
+pub use select::{Bound, Link, MessageKind, Messages, Selector};
 pub use step::{Repeat, Step, Trigger};
 pub use swarm::{FaultFamily, Swarm};
 pub use time::Nanos;

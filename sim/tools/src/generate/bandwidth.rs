@@ -4,15 +4,18 @@
 //! total size is known. The bandwidth of the healthy cluster is derived from everything that the run can write, and
 //! lower limits come only from steps, which end.
 
-use evenkeel_scenario::quote;
+use evenkeel_scenario::Selector::{self, All, Any, Leader, Node, Others, Random};
 use evenkeel_types::limits::MAX_REQUEST_BYTES;
 
-use super::choice::{Choices, ms};
-use super::draft::{Draft, Table};
+use super::choice::Choices;
+use super::draft::{Draft, Table, table};
+use super::exclusions::reconcile;
 use super::knobs::Frame;
 use super::load;
 use super::profile::Family;
-use super::scenario::{millis, reconcile, until_ms};
+use super::scenario::until_ms;
+use super::value::{Value, list, ms, one_way, request, secs, sized_put, two_way};
+use super::verb::Verb;
 
 /// The ID of the client group that writes large values.
 const LARGE: &str = "large";
@@ -59,8 +62,8 @@ pub(super) fn add(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
     if frame.has(Family::Mess) && has_fixed_members && choices.chance("bandwidth/congested", CONGESTED) {
         return congest(draft, frame, choices);
     }
-    let rate: f64 = draft.clients.iter().filter_map(|group| number(group, "rate")).sum();
-    let has_room = rate <= RATE_MAX && draft.cluster.get("quota").is_none();
+    let rate: f64 = draft.clients.iter().filter_map(|group| group.number("rate")).sum();
+    let has_room = rate <= RATE_MAX && !draft.cluster.has("quota");
     let mut moments = Vec::new();
     if has_room && choices.chance("bandwidth/large", WITH_LARGE_VALUES) {
         moments = large_values(draft, frame, choices);
@@ -70,7 +73,7 @@ pub(super) fn add(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
         for (table, key) in [("net", "bandwidth"), ("net", "client_bandwidth"), ("disk", "bandwidth")] {
             if choices.chance(&format!("bandwidth/{table}/{key}"), 0.7) {
                 let bandwidth = HEALTHY_MIN * choices.log(&format!("bandwidth/{table}/{key}/bytes"), 1.0, 16.0);
-                set_inner(&mut draft.cluster, table, key, bandwidth);
+                draft.cluster.set_inner(table, key, bandwidth as u64);
             }
         }
         for number in 0..choices.range("bandwidth/steps", 1, THROTTLES_MAX) {
@@ -80,9 +83,9 @@ pub(super) fn add(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
     }
     if 1 < frame.nodes && choices.chance("bandwidth/located", LOCATED) {
         for (place, group) in draft.clients.iter_mut().enumerate() {
-            let own = format!("n{}", choices.range(&format!("location/{place}/node"), 1, frame.nodes));
-            let location = choices.pick(&format!("location/{place}"), &[own.as_str(), "any"]);
-            group.set("location", quote(location));
+            let own = Node(choices.range(&format!("location/{place}/node"), 1, frame.nodes));
+            let location = choices.pick(&format!("location/{place}"), &[own, Any]);
+            group.set("location", location);
         }
     }
     reconcile(draft);
@@ -90,22 +93,20 @@ pub(super) fn add(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
 
 /// Makes the bandwidth of the healthy cluster sufficient for the workload, whether it was generated or mutated.
 pub(super) fn keep_recoverable(draft: &mut Draft) {
-    // These expectations do not hold if a mutation adds other faults.
-    draft.expects.retain(|expect| !matches!(expect.get_text("id"), Some(LEADER_STAYS | LINK_DRAINS)));
     let Draft { cluster, clients, steps, .. } = draft;
     let (large, written) = (large_bytes(clients), load::bytes_per_second(clients));
     let data = large + written * until_ms(steps).unwrap_or_default() / 1_000.0;
     let backlog = COPIES * data / DRAIN_SECONDS;
 
     // At worst, every request returns all keys.
-    let sum = |key| clients.iter().filter_map(|group| number(group, key)).sum::<f64>();
+    let sum = |key| clients.iter().filter_map(|group| group.number(key)).sum::<f64>();
     let rate = sum("rate");
     let responses = rate * (large + sum("keys") * KEY_BYTES) + sum("keys") * written;
-    let latency_ms = inner(cluster, "net", "latency").and_then(|range| millis(range.rsplit("..").next()?));
+    let latency_ms = load::latency_ms(cluster).map(|(_, most)| most);
     if WINDOW_BYTES < responses * latency_ms.unwrap_or_default() / 1_000.0 {
         clients.iter_mut().for_each(|group| group.remove("location"));
     }
-    let located = if clients.iter().any(|group| group.get("location").is_some()) { responses } else { 0.0 };
+    let located = if clients.iter().any(|group| group.has("location")) { responses } else { 0.0 };
 
     // A disk also fills new WAL segments with zeros, and copies values during garbage collection.
     let needs = [
@@ -114,14 +115,14 @@ pub(super) fn keep_recoverable(draft: &mut Draft) {
         ("disk", "bandwidth", 3.0 * (backlog + HEALTHY_MIN)),
     ];
     for (table, key, needed) in needs {
-        if let Some(bandwidth) = inner(cluster, table, key).and_then(|bytes| bytes.parse::<f64>().ok()) {
-            set_inner(cluster, table, key, bandwidth.max(needed));
+        if let Some(&Value::Number(bandwidth, _)) = cluster.inner(table, key) {
+            cluster.set_inner(table, key, bandwidth.max(needed) as u64);
         }
     }
     if 0.0 < large {
         // Small chunks would need too many round trips, and all transfers share the rate limit.
         cluster.remove("snapshot_piece");
-        if let (Some(rate), Some(nodes)) = (number(cluster, "snapshot_rate"), number(cluster, "nodes")) {
+        if let (Some(rate), Some(nodes)) = (cluster.number("snapshot_rate"), cluster.number("nodes")) {
             cluster.set("snapshot_rate", rate.max(data * nodes / DRAIN_SECONDS) as u64);
         }
     }
@@ -138,24 +139,23 @@ fn large_values(draft: &mut Draft, frame: &Frame, choices: &mut Choices) -> Vec<
         let at = frame.moment(&label("at"), choices).floor();
         // With plain keys, the other groups use this key too.
         let key = format!("k/{:04}", choices.range(&label("key"), 0, 2));
-        ops.push((at, format!("put {key} size={size}")));
+        ops.push((at, sized_put(at, &key, size)));
         let deleted = (at + choices.log(&label("lives"), 100.0, 3_000.0)).floor();
         if deleted < frame.until_ms - 1.0 {
-            ops.push((deleted, format!("delete {key}")));
+            ops.push((deleted, request(deleted, format!("delete {key}"))));
         }
         moments.push(at);
         left = rest;
     }
-    draft.clients.push(scripted(ops, "any"));
+    ops.sort_by(|one, other| one.0.total_cmp(&other.0));
+    draft.clients.push(scripted(ops.into_iter().map(|(_, request)| request), Any));
     moments
 }
 
-/// Returns the group that sends these requests, each at its time in milliseconds.
-fn scripted(mut ops: Vec<(f64, String)>, on: &str) -> Table {
-    ops.sort_by(|one, other| one.0.total_cmp(&other.0));
-    let ops: Vec<String> = ops.iter().map(|(at, request)| quote(&format!("{at}ms {request}"))).collect();
+/// Returns the group that sends these requests.
+fn scripted(ops: impl IntoIterator<Item = Value>, on: Selector) -> Table {
     // The last request must end before the deadline at which every group has been served.
-    Table::new().text("id", LARGE).text("on", on).text("timeout", "2s").with("ops", format!("[{}]", ops.join(", ")))
+    table! { id = LARGE, on = on, timeout = secs(2.0), ops = list(ops) }
 }
 
 /// Returns a step that limits the bandwidth of links, client connections or disks. If there are large values, it
@@ -169,13 +169,13 @@ fn throttle(frame: &Frame, large_values: &[f64], label: &str, choices: &mut Choi
         at = (choices.pick(&label("value"), large_values) - ahead).max(frame.from_ms);
     }
     let links = if 1 < frame.nodes { 4.0 } else { 0.0 };
-    let verb = choices.weighted(&label("verb"), &[("slow", links), ("disk", 2.0), ("slow_clients", 1.0)]);
-    let step = Table::new().with("at", ms(at)).text("do", verb);
-    let step = if verb == "slow" {
-        let links = ["all -> all", "all -> all", "leader -> others", "random(1) -/- others"];
-        step.text("link", choices.pick(&label("link"), &links))
+    let verb = choices.weighted(&label("verb"), &[(Verb::Slow, links), (Verb::Disk, 2.0), (Verb::SlowClients, 1.0)]);
+    let step = Table::step(at, verb);
+    let step = if verb == Verb::Slow {
+        let links = [one_way(All, All), one_way(All, All), one_way(Leader, Others), two_way(Random(1), Others)];
+        step.with("link", choices.pick(&label("link"), &links))
     } else {
-        step.text("node", choices.pick(&label("node"), &["all", "leader", "random(1)"]))
+        step.with("node", choices.pick(&label("node"), &[All, Leader, Random(1)]))
     };
     step.with("bandwidth", choices.log(&label("bytes"), THROTTLED.0, THROTTLED.1) as u64).with("for", ms(lasts))
 }
@@ -186,69 +186,53 @@ fn throttle(frame: &Frame, large_values: &[f64], label: &str, choices: &mut Choi
 fn congest(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
     let mut cluster = Table::new();
     for key in ["nodes", "tick", "election_ticks", "heartbeat_ticks", "mutants"] {
-        draft.cluster.get(key).into_iter().for_each(|value| cluster.set(key, value));
+        cluster.copy(key, &draft.cluster);
     }
     let from_ms = (8.0 * frame.election_ms).floor();
     let transfer_ms = frame.election_ms * choices.log("congested/transfer", 2.5, 5.0);
     let until_ms = (from_ms + 3.0 * transfer_ms).floor();
     // The server treats a link as broken if it carries less than 128 KiB per second.
     let size = choices.log_whole("congested/size", 1 << 20, VALUE_BYTES.1);
-    let step = Table::new().with("at", ms(from_ms)).text("do", "slow").text("link", "all -> all");
+    let step = Table::step(from_ms, Verb::Slow).with("link", one_way(All, All));
     let step = step.with("bandwidth", (size as f64 * 1_000.0 / transfer_ms) as u64);
-    let small = Table::new().text("id", "small").with("mix", "{ put = 3, get = 1 }").with("rate", 30).with("count", 2);
-    let mut steps = vec![step, Table::new().with("at", ms(until_ms)).text("do", "quiesce")];
+    let small = table! { id = "small", mix = table! { put = 3, get = 1 }, rate = 30, count = 2 };
+    let mut steps = vec![step, Table::step(until_ms, Verb::Quiesce)];
     // A value is transferred twice if a follower forwards it, or if its connection breaks.
     let breaks = choices.chance("congested/reset", 0.6);
     if breaks {
         let at = from_ms + transfer_ms * (0.1 + 0.5 * choices.unit("congested/reset/at"));
-        steps.push(Table::new().with("at", ms(at)).text("do", "reset").text("link", "leader -> others"));
+        steps.push(Table::step(at, Verb::Reset).with("link", one_way(Leader, Others)));
     }
-    let on = if breaks { "leader" } else { "any" };
+    let on = if breaks { Leader } else { Any };
     *draft = Draft {
         name: draft.name.clone(),
-        about: "Generated: congestion.".into(),
+        features: vec!["congestion".into()],
         seed: draft.seed,
-        run: Table::new().with("for", ms(until_ms + 12.0 * frame.election_ms + 5_000.0)).text("settle", "1.5s"),
+        run: table! { for = ms(until_ms + 12.0 * frame.election_ms + 5_000.0), settle = secs(1.5) },
         cluster,
-        clients: vec![small, scripted(vec![(from_ms + 1.0, format!("put large size={size}"))], on)],
+        clients: vec![small, scripted([sized_put(from_ms + 1.0, "large", size)], on)],
         steps,
-        expects: Vec::new(),
+        ..Draft::default()
     };
-    let within = ms(10.0 * frame.election_ms + 4_000.0);
-    draft.expects.push(load::minimum(&draft.clients, &draft.cluster, &["slow"], until_ms, &within));
+    let within_ms = 10.0 * frame.election_ms + 4_000.0;
+    draft.expects.push(load::minimum(&draft.clients, &draft.cluster, &[Verb::Slow], until_ms, within_ms));
     reconcile(draft);
     let never = format!("step_down(any) in {from_ms}ms..{until_ms}ms");
-    draft.expects.push(Table::new().text("id", LEADER_STAYS).text("never", never));
+    draft.expects.push(table! { id = LEADER_STAYS, never = never });
     let resumed = format!("writes(small) in {}ms..{until_ms}ms >= 1", (from_ms + 1.5 * transfer_ms).floor());
-    draft.expects.push(Table::new().text("id", LINK_DRAINS).text("at_end", resumed));
+    draft.expects.push(table! { id = LINK_DRAINS, at_end = resumed });
 }
 
 /// Returns the total size of the values in the clients' lists of operations.
 fn large_bytes(clients: &[Table]) -> f64 {
-    let sizes = clients.iter().filter_map(|group| group.get("ops")).flat_map(|ops| ops.split("size=").skip(1));
-    sizes.filter_map(|rest| rest.split(['"', ' ']).next()?.parse::<f64>().ok()).sum()
-}
-
-fn number(table: &Table, key: &str) -> Option<f64> {
-    table.get(key)?.parse().ok()
-}
-
-/// Returns the `key = value` pairs of the inline table `table`.
-fn pairs<'a>(cluster: &'a Table, table: &str) -> impl Iterator<Item = (&'a str, &'a str)> + use<'a> {
-    let text = cluster.get(table).unwrap_or_default().trim_matches(['{', '}', ' ']);
-    text.split(", ").filter_map(|pair| pair.split_once(" = "))
-}
-
-/// Returns the value of `key` in the inline table `table`.
-pub(super) fn inner<'a>(cluster: &'a Table, table: &str, key: &str) -> Option<&'a str> {
-    pairs(cluster, table).find(|(known, _)| *known == key).map(|(_, value)| value)
-}
-
-fn set_inner(cluster: &mut Table, table: &str, key: &str, bytes: f64) {
-    let others = pairs(cluster, table).filter(|(known, _)| *known != key);
-    let all: Vec<String> =
-        others.map(|(key, value)| format!("{key} = {value}")).chain([format!("{key} = {}", bytes as u64)]).collect();
-    cluster.set(table, format!("{{ {} }}", all.join(", ")));
+    fn bytes(value: &Value) -> u64 {
+        match value {
+            Value::List(requests) => requests.iter().map(bytes).sum(),
+            Value::Request(_, _, Some(size)) => *size,
+            _ => 0,
+        }
+    }
+    clients.iter().filter_map(|group| group.get("ops")).map(bytes).sum::<u64>() as f64
 }
 
 #[cfg(test)]
@@ -256,6 +240,7 @@ mod tests {
     use evenkeel_scenario::cluster::MutantList;
 
     use super::*;
+    use crate::generate::value::ms_range;
     use crate::generate::{Profile, draft};
 
     fn drafts() -> Vec<Draft> {
@@ -266,10 +251,10 @@ mod tests {
     fn the_default_profile_generates_every_kind_of_limit() {
         let drafts = drafts();
         for (table, key) in [("net", "bandwidth"), ("net", "client_bandwidth"), ("disk", "bandwidth")] {
-            assert!(drafts.iter().any(|draft| inner(&draft.cluster, table, key).is_some()), "{table}.{key}");
+            assert!(drafts.iter().any(|draft| draft.cluster.inner(table, key).is_some()), "{table}.{key}");
         }
-        for verb in ["slow", "slow_clients", "disk"] {
-            let limits = |step: &Table| step.get_text("do") == Some(verb) && step.get("bandwidth").is_some();
+        for verb in [Verb::Slow, Verb::SlowClients, Verb::Disk] {
+            let limits = |step: &Table| step.does(verb) && step.has("bandwidth");
             assert!(drafts.iter().any(|draft| draft.steps.iter().any(limits)), "{verb}");
         }
         for part in ["location = ", LEADER_STAYS, LINK_DRAINS, &format!("size={}", VALUE_BYTES.1)] {
@@ -280,10 +265,10 @@ mod tests {
     #[test]
     fn a_heavier_workload_raises_the_bandwidth_of_the_healthy_cluster() {
         let mut draft = Draft::default();
-        draft.cluster.set("net", r#"{ latency = "1ms..4ms", bandwidth = 1000 }"#);
-        draft.clients.push(scripted(vec![(5.0, "put a size=700000".into()), (9.0, "put b size=300000".into())], "any"));
+        draft.cluster.set("net", table! { latency = ms_range(1.0, 4.0), bandwidth = 1_000 });
+        draft.clients.push(scripted([sized_put(5.0, "a", 700_000), sized_put(9.0, "b", 300_000)], Any));
         keep_recoverable(&mut draft);
-        assert_eq!(draft.cluster.get("net"), Some(r#"{ latency = "1ms..4ms", bandwidth = 3000000 }"#));
+        assert!(draft.cluster.is("net", table! { latency = ms_range(1.0, 4.0), bandwidth = 3_000_000 }));
         assert_eq!(draft.cluster.get("disk"), None, "an unlimited disk stays unlimited");
     }
 }

@@ -26,21 +26,21 @@ impl Choices {
     }
 
     /// One of `items`, all equally likely.
-    pub fn pick<T: Copy>(&mut self, label: &str, items: &[T]) -> T {
-        *self.0.pick(label, items)
+    pub fn pick<T: Clone>(&mut self, label: &str, items: &[T]) -> T {
+        self.0.pick(label, items).clone()
     }
 
     /// One of `items`, with a probability proportional to its weight.
-    pub fn weighted<T: Copy>(&mut self, label: &str, items: &[(T, f64)]) -> T {
+    pub fn weighted<T: Clone>(&mut self, label: &str, items: &[(T, f64)]) -> T {
         let total: f64 = items.iter().map(|(_, weight)| weight).sum();
         let mut left = self.unit(label) * total;
         for (item, weight) in items {
             left -= weight;
             if left < 0.0 {
-                return *item;
+                return item.clone();
             }
         }
-        items.last().expect("something to choose from").0
+        items.last().expect("something to choose from").0.clone()
     }
 
     /// A number in `0.0..1.0`.
@@ -58,22 +58,6 @@ impl Choices {
     pub fn log_whole(&mut self, label: &str, low: u64, high: u64) -> u64 {
         (self.log(label, low as f64, high as f64 + 0.999) as u64).clamp(low, high)
     }
-}
-
-/// Formats a duration in milliseconds as TOML.
-pub fn ms(millis: f64) -> String {
-    format!("\"{}ms\"", millis.round().max(1.0))
-}
-
-/// Formats a range of milliseconds as TOML.
-pub fn ms_range(low: f64, high: f64) -> String {
-    let (low, high) = (low.round().max(1.0), high.round().max(1.0));
-    if low < high { format!("\"{low}ms..{high}ms\"") } else { ms(low) }
-}
-
-/// Formats a fraction as TOML, with at most three decimals.
-pub fn share(value: f64) -> String {
-    format!("{:?}", (value * 1000.0).round() / 1000.0)
 }
 
 #[cfg(test)]
@@ -95,14 +79,5 @@ mod tests {
         let ones = (0..1000).filter(|_| choices.weighted("w", &[(1, 3.0), (2, 1.0), (3, 0.0)]) == 1).count();
         assert!((700..800).contains(&ones), "{ones}");
         assert!((0..1000).all(|_| choices.weighted("w", &[(1, 3.0), (3, 0.0)]) == 1));
-    }
-
-    #[test]
-    fn what_is_written_is_toml() {
-        assert_eq!(
-            (ms(0.2), ms_range(3.0, 20.4), ms_range(5.0, 5.2)),
-            ("\"1ms\"".into(), "\"3ms..20ms\"".into(), "\"5ms\"".into())
-        );
-        assert_eq!((share(0.12345), share(1.0)), ("0.123".into(), "1.0".into()));
     }
 }

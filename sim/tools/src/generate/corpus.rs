@@ -8,12 +8,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use evenkeel_scenario::Scenario;
+use evenkeel_scenario::Selector::{All, Leader, Minority, Random};
 use serde::{Deserialize, Serialize};
 
-use super::choice::{Choices, ms};
+use super::choice::Choices;
 use super::draft::{Draft, Table};
+use super::exclusions::reconcile;
 use super::load;
-use super::scenario::{IDLE, millis, reconcile, timed_verbs, until_ms};
+use super::scenario::{IDLE, quiesce_ms, timed_verbs, until_ms};
+use super::value::ms;
+use super::verb::Verb;
 
 /// The maximum number of entries. The oldest entry is evicted first.
 const ENTRIES_MAX: usize = 2_000;
@@ -22,25 +26,25 @@ const TOURNAMENT: usize = 4;
 /// The maximum number of mutations applied to one scenario.
 const MUTATIONS_MAX: u64 = 4;
 /// The verbs of the steps that a mutation may copy.
-const COPIED: &[&str] = &[
-    "cut",
-    "slow",
-    "drop",
-    "dup",
-    "reorder",
-    "reset",
-    "restart",
-    "pause",
-    "stall",
-    "disk",
-    "clock",
-    "swizzle",
-    "transfer",
-    "compact",
-    "defrag",
-    "cut_clients",
-    "slow_clients",
-    "reset_clients",
+const COPIED: &[Verb] = &[
+    Verb::Cut,
+    Verb::Slow,
+    Verb::Drop,
+    Verb::Dup,
+    Verb::Reorder,
+    Verb::Reset,
+    Verb::Restart,
+    Verb::Pause,
+    Verb::Stall,
+    Verb::Disk,
+    Verb::Clock,
+    Verb::Swizzle,
+    Verb::Transfer,
+    Verb::Compact,
+    Verb::Defrag,
+    Verb::CutClients,
+    Verb::SlowClients,
+    Verb::ResetClients,
 ];
 
 /// The coverage that a search has reached, and the scenarios that reached it first.
@@ -52,7 +56,7 @@ pub struct Corpus {
 }
 
 /// A scenario that reached new coverage.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Entry {
     draft: Draft,
     /// The coverage points that it reached first.
@@ -126,14 +130,11 @@ impl Corpus {
         }
         child.name = format!("{}-child", fresh.name);
         // Use the mutants of this search, even if a parent comes from a search with other mutants.
-        match fresh.cluster.get("mutants") {
-            Some(plants) => child.cluster.set("mutants", plants),
-            None => child.cluster.remove("mutants"),
-        }
-        let idle = child.expects.iter_mut().find(|expect| expect.get_text("id") == Some(IDLE))?;
-        let within = idle.get("within")?.to_owned();
+        child.cluster.copy("mutants", &fresh.cluster);
+        let idle = child.expects.iter_mut().find(|expect| expect.is("id", IDLE))?;
+        let within_ms = idle.millis("within")?;
         let until_ms = until_ms(&child.steps).unwrap_or_default();
-        *idle = load::minimum(&child.clients, &child.cluster, &timed_verbs(&child.steps), until_ms, &within);
+        *idle = load::minimum(&child.clients, &child.cluster, &timed_verbs(&child.steps), until_ms, within_ms);
         reconcile(&mut child);
         Scenario::parse(&child.text(), &child.name).ok().map(|_| child)
     }
@@ -147,15 +148,15 @@ impl Corpus {
 }
 
 fn at(step: &Table) -> Option<f64> {
-    millis(step.get("at")?)
+    step.millis("at")
 }
 
 fn is_quiesce(step: &Table) -> bool {
-    step.get_text("do") == Some("quiesce")
+    step.does(Verb::Quiesce)
 }
 
 fn mutate(draft: &mut Draft, other: &Draft, fresh: &Draft, label: &str, choices: &mut Choices) {
-    let calm = draft.steps.iter().find(|step| is_quiesce(step)).and_then(at).unwrap_or(f64::MAX);
+    let calm = quiesce_ms(&draft.steps, "at").unwrap_or(f64::MAX);
     let label = |what: &str| format!("{label}/{what}");
     let timed: Vec<usize> = (0..draft.steps.len())
         .filter(|place| at(&draft.steps[*place]).is_some() && !is_quiesce(&draft.steps[*place]))
@@ -170,12 +171,12 @@ fn mutate(draft: &mut Draft, other: &Draft, fresh: &Draft, label: &str, choices:
             draft.steps[place].set("at", ms(moved.clamp(1.0, calm - 1.0)));
         }
         // Change the target of a step.
-        (1, Some(place)) if draft.steps[place].get("node").is_some() && draft.steps[place].get("change").is_none() => {
-            let node = choices.pick(&label("node"), &["leader", "random(1)", "minority", "all"]);
-            draft.steps[place].set("node", format!("\"{node}\""));
+        (1, Some(place)) if draft.steps[place].has("node") && !draft.steps[place].has("change") => {
+            let node = choices.pick(&label("node"), &[Leader, Random(1), Minority, All]);
+            draft.steps[place].set("node", node);
         }
         // Duplicate a step.
-        (2, Some(place)) if COPIED.contains(&draft.steps[place].get_text("do").unwrap_or_default()) => {
+        (2, Some(place)) if COPIED.iter().any(|verb| draft.steps[place].does(*verb)) => {
             let mut twin = draft.steps[place].clone();
             twin.remove("id");
             let moved = at(&twin).unwrap_or(0.0) + choices.log(&label("later"), 10.0, 3_000.0);
@@ -183,17 +184,17 @@ fn mutate(draft: &mut Draft, other: &Draft, fresh: &Draft, label: &str, choices:
             draft.steps.insert(place, twin);
         }
         // Remove a step.
-        (3, Some(place)) if draft.steps[place].get("id").is_none() => _ = draft.steps.remove(place),
+        (3, Some(place)) if !draft.steps[place].has("id") => _ = draft.steps.remove(place),
         // Crossover: keep this scenario's steps up to a random time, and use the other scenario's steps after it.
         (4, _) => {
             let cut = choices.unit(&label("cut")) * calm.min(12_000.0);
             let copied = |step: &&Table| {
                 at(step).is_some_and(|at| cut <= at && at < calm)
-                    && step.get("id").is_none()
-                    && COPIED.contains(&step.get_text("do").unwrap_or_default())
+                    && !step.has("id")
+                    && COPIED.iter().any(|verb| step.does(*verb))
             };
             draft.steps.retain(|step| {
-                step.get("id").is_some() || is_quiesce(step) || at(step).is_none_or(|at| at < cut) || !copied(&step)
+                step.has("id") || is_quiesce(step) || at(step).is_none_or(|at| at < cut) || !copied(&step)
             });
             draft.steps.extend(other.steps.iter().filter(copied).cloned());
         }
@@ -202,10 +203,7 @@ fn mutate(draft: &mut Draft, other: &Draft, fresh: &Draft, label: &str, choices:
             let knobs =
                 ["snapshot_count", "snapshot_catchup", "segment_bytes", "snapshot_piece", "pre_vote", "tick_advance"];
             let key = choices.pick(&label("knob"), &knobs);
-            match fresh.cluster.get(key) {
-                Some(value) => draft.cluster.set(key, value),
-                None => draft.cluster.remove(key),
-            }
+            draft.cluster.copy(key, &fresh.cluster);
         }
         // Use the other scenario's workload.
         (6, _) => draft.clients.clone_from(&other.clients),
@@ -218,7 +216,6 @@ fn mutate(draft: &mut Draft, other: &Draft, fresh: &Draft, label: &str, choices:
 mod tests {
     use super::*;
     use crate::generate::{Profile, draft};
-    use evenkeel_scenario::Selector;
     use evenkeel_scenario::cluster::{MutantList, MutantSelection};
 
     fn fresh(seed: u64) -> Draft {
@@ -243,7 +240,7 @@ mod tests {
     #[test]
     fn children_carry_the_bugs_of_their_own_search() {
         fn with(seed: u64) -> Draft {
-            draft(&Profile::default(), seed, &MutantList(vec![MutantSelection::new("canary", Selector::All)]))
+            draft(&Profile::default(), seed, &MutantList(vec![MutantSelection::new("canary", All)]))
         }
         for (parents, child_of) in [(with as fn(u64) -> Draft, fresh as fn(u64) -> Draft), (fresh, with)] {
             let mut corpus = Corpus::default();

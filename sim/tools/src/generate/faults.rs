@@ -6,10 +6,15 @@
 //!
 //! Faults are sampled independently. Clustering them around one time and one member detects fewer mutants.
 
-use super::choice::{Choices, ms, ms_range, share};
-use super::draft::{Draft, Table};
+use evenkeel_scenario::Link;
+use evenkeel_scenario::Selector::{self, All, Leader, Minority, Node, Others, Random, RandomFollower, SelfNode};
+
+use super::choice::Choices;
+use super::draft::{Draft, Table, table};
 use super::knobs::Frame;
 use super::profile::Family;
+use super::value::{Unit, decimal, fraction, ms, ms_range, one_way, two_way};
+use super::verb::Verb;
 use super::{corruption, partial};
 
 /// The strength, and the typical duration in milliseconds, for profiles that do not sample them.
@@ -89,13 +94,13 @@ pub(super) fn steps(frame: &Frame, swarm: bool, choices: &mut Choices) -> Vec<Ta
 /// In a few runs with cuts, drops the leader's entries but not its heartbeats, for long enough that it steps down.
 pub(super) fn lose_entries(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
     if 1 < frame.nodes && frame.has(Family::Cuts) && choices.chance("lose-entries", LOSES_ENTRIES) {
-        let step = Table::new().with("at", ms(frame.moment("lose-entries/at", choices) / 2.0)).text("do", "cut");
-        let step = step.text("link", "leader -> others").text("match", "raft.append");
+        let step = Table::step(frame.moment("lose-entries/at", choices) / 2.0, Verb::Cut);
+        let step = step.with("link", one_way(Leader, Others)).with("match", "raft.append");
         draft.steps.insert(0, step.with("for", ms(2_000.0 + 3.0 * frame.election_ms)));
-        Draft::set_limit(&mut draft.cluster, "following_patience", 1_000);
-        Draft::set_limit(&mut draft.cluster, "append_bytes", 16 << 10);
+        draft.set_limit("following_patience", 1_000);
+        draft.set_limit("append_bytes", 16 << 10);
         // Small appends and a small window together carry less than the clients write. A small inbox requires a small window.
-        Draft::lift_limits(&mut draft.cluster, &["inflight_appends", "inflight_bytes", "inbox_bytes"]);
+        draft.lift_limits(&["inflight_appends", "inflight_bytes", "inbox_bytes"]);
     }
 }
 
@@ -115,38 +120,33 @@ impl Fault {
         format!("{}/{what}", self.label)
     }
 
-    fn step(&self, verb: &str) -> Table {
-        Table::new().with("at", ms(self.at)).text("do", verb)
+    fn step(&self, verb: Verb) -> Table {
+        Table::step(self.at, verb)
     }
 }
 
 /// Returns a random selector for one member or a few.
-fn members(frame: &Frame, label: &str, choices: &mut Choices) -> String {
-    let own = format!("n{}", choices.range(&format!("{label}/number"), 1, frame.nodes));
+fn members(frame: &Frame, label: &str, choices: &mut Choices) -> Selector {
+    let own = Node(choices.range(&format!("{label}/number"), 1, frame.nodes));
     let minority = if frame.nodes > 2 { 1.0 } else { 0.0 };
-    let items =
-        [("random(1)", 4.0), ("leader", 3.0), ("minority", minority), ("random(follower)", minority), ("", 1.0)];
-    match choices.weighted(label, &items) {
-        "" => own,
-        word => word.to_owned(),
-    }
+    let items = [(Random(1), 4.0), (Leader, 3.0), (Minority, minority), (RandomFollower, minority), (own, 1.0)];
+    choices.weighted(label, &items)
 }
 
-fn link(frame: &Frame, label: &str, choices: &mut Choices) -> String {
+fn link(frame: &Frame, label: &str, choices: &mut Choices) -> Link {
     let (two, half) = (frame.nodes.min(2), frame.nodes.div_ceil(2));
     let links = [
-        ("random(1) -/- others".to_owned(), 4.0),
-        ("leader -/- others".to_owned(), 3.0),
-        ("leader -> others".to_owned(), 1.0),
-        ("others -> leader".to_owned(), 1.0),
-        (format!("random(1) -> random({two})"), 2.0),
-        ("random(1) -> others".to_owned(), 1.0),
-        ("minority -/- others".to_owned(), if frame.nodes > 2 { 1.5 } else { 0.0 }),
+        (two_way(Random(1), Others), 4.0),
+        (two_way(Leader, Others), 3.0),
+        (one_way(Leader, Others), 1.0),
+        (one_way(Others, Leader), 1.0),
+        (one_way(Random(1), Random(two)), 2.0),
+        (one_way(Random(1), Others), 1.0),
+        (two_way(Minority, Others), if frame.nodes > 2 { 1.5 } else { 0.0 }),
         // After members have joined, neither side may have a quorum, and a leader may be left with only a learner.
-        (format!("random({half}) -/- others"), if frame.nodes > 2 { 1.5 } else { 0.0 }),
+        (two_way(Random(half), Others), if frame.nodes > 2 { 1.5 } else { 0.0 }),
     ];
-    let weights: Vec<(usize, f64)> = links.iter().map(|(_, weight)| *weight).enumerate().collect();
-    links[choices.weighted(label, &weights)].0.clone()
+    choices.weighted(label, &links)
 }
 
 /// With probability `share`, restricts a step to some kinds of message.
@@ -158,11 +158,11 @@ fn kinds(mut step: Table, label: &str, share: f64, choices: &mut Choices) -> Tab
         "raft.read",
         "raft.propose",
         "raft.snapshot",
-        "peer.ask",
+        "peer.rpc",
         "raft.heartbeat, raft.append",
     ];
     if choices.chance(label, share) {
-        step.set("match", format!("\"{}\"", choices.pick(&format!("{label}/kind"), &KINDS)));
+        step.set("match", choices.pick(&format!("{label}/kind"), &KINDS));
     }
     step
 }
@@ -170,39 +170,40 @@ fn kinds(mut step: Table, label: &str, share: f64, choices: &mut Choices) -> Tab
 fn cut(frame: &Frame, fault: &Fault, choices: &mut Choices) -> Table {
     if frame.nodes > 2 && choices.chance(&fault.at("swizzle"), 0.1) {
         let gap = ms_range(fault.lasts / 8.0, fault.lasts / 2.0);
-        return fault.step("swizzle").with("gap", gap).with("for", ms(fault.lasts));
+        return fault.step(Verb::Swizzle).with("gap", gap).with("for", ms(fault.lasts));
     }
-    let step = fault.step("cut").text("link", link(frame, &fault.at("link"), choices)).with("for", ms(fault.lasts));
+    let step = fault.step(Verb::Cut).with("link", link(frame, &fault.at("link"), choices)).with("for", ms(fault.lasts));
     kinds(step, &fault.at("kinds"), 0.25, choices)
 }
 
 fn mess(frame: &Frame, fault: &Fault, choices: &mut Choices) -> Table {
     let link = if choices.chance(&fault.at("everywhere"), 0.3) {
-        "all -> all".to_owned()
+        one_way(All, All)
     } else {
         link(frame, &fault.at("link"), choices)
     };
-    let verb = choices.pick(&fault.at("verb"), &["drop", "dup", "reorder", "slow", "slow", "reset"]);
-    let step = fault.step(verb).text("link", link);
-    let amount = share(choices.log(&fault.at("share"), 0.05, 1.0));
+    let verb =
+        choices.pick(&fault.at("verb"), &[Verb::Drop, Verb::Dup, Verb::Reorder, Verb::Slow, Verb::Slow, Verb::Reset]);
+    let step = fault.step(verb).with("link", link);
+    let amount = fraction(choices.log(&fault.at("share"), 0.05, 1.0));
     let late = choices.log(&fault.at("late"), 5.0, 2.0 * frame.election_ms);
     let step = match verb {
-        "reset" => return step,
-        "slow" => step.with("add", ms_range(late / 3.0, late)),
-        "reorder" => step.with("share", amount).with("by", ms_range(late / 3.0, late)),
+        Verb::Reset => return step,
+        Verb::Slow => step.with("add", ms_range(late / 3.0, late)),
+        Verb::Reorder => step.with("share", amount).with("by", ms_range(late / 3.0, late)),
         _ => step.with("share", amount),
     };
     kinds(step.with("for", ms(fault.lasts)), &fault.at("kinds"), 0.4, choices)
 }
 
 fn clients(frame: &Frame, fault: &Fault, choices: &mut Choices) -> Table {
-    let verb = choices.pick(&fault.at("verb"), &["cut_clients", "slow_clients", "reset_clients"]);
-    let step = fault.step(verb).text("node", members(frame, &fault.at("node"), choices));
-    let way = choices.pick(&fault.at("way"), &["both", "requests", "answers"]);
+    let verb = choices.pick(&fault.at("verb"), &[Verb::CutClients, Verb::SlowClients, Verb::ResetClients]);
+    let step = fault.step(verb).with("node", members(frame, &fault.at("node"), choices));
+    let way = choices.pick(&fault.at("way"), &["both", "requests", "responses"]);
     let late = choices.log(&fault.at("late"), 5.0, 2.0 * frame.election_ms);
     let step = match verb {
-        "cut_clients" => step.text("way", way),
-        "slow_clients" => step.text("way", way).with("add", ms_range(late / 3.0, late)),
+        Verb::CutClients => step.with("way", way),
+        Verb::SlowClients => step.with("way", way).with("add", ms_range(late / 3.0, late)),
         _ if choices.chance(&fault.at("silent"), 0.4) => step,
         _ => return step,
     };
@@ -211,8 +212,9 @@ fn clients(frame: &Frame, fault: &Fault, choices: &mut Choices) -> Table {
 
 fn restart(frame: &Frame, fault: &Fault, kind: &str, all: f64, choices: &mut Choices) -> Table {
     let everybody = frame.nodes > 1 && choices.chance(&fault.at("all"), all);
-    let node = if everybody { "all".to_owned() } else { members(frame, &fault.at("node"), choices) };
-    let mut step = fault.step("restart").text("node", node).text("kind", kind).with("down", ms_range(5.0, fault.lasts));
+    let node = if everybody { All } else { members(frame, &fault.at("node"), choices) };
+    let mut step =
+        fault.step(Verb::Restart).with("node", node).with("kind", kind).with("down", ms_range(5.0, fault.lasts));
     if everybody && choices.chance(&fault.at("stagger"), 0.5) {
         step.set("stagger", ms_range(1.0, fault.lasts / 3.0));
     }
@@ -222,8 +224,8 @@ fn restart(frame: &Frame, fault: &Fault, kind: &str, all: f64, choices: &mut Cho
 /// Returns a single restart, or repeated restarts.
 fn crash(frame: &Frame, fault: &Fault, choices: &mut Choices) -> Table {
     if choices.chance(&fault.at("attrition"), 0.15) {
-        let step = fault.step("attrition").text("node", members(frame, &fault.at("node"), choices));
-        let step = step.text("kind", choices.pick(&fault.at("kind"), &["kill", "clean", "power_loss"]));
+        let step = fault.step(Verb::Attrition).with("node", members(frame, &fault.at("node"), choices));
+        let step = step.with("kind", choices.pick(&fault.at("kind"), &["kill", "clean", "power_loss"]));
         let gap = ms_range(fault.lasts / 8.0, fault.lasts / 2.0);
         return step.with("gap", gap).with("for", ms(fault.lasts * ATTRITION_LASTS));
     }
@@ -236,7 +238,7 @@ fn power(frame: &Frame, fault: &Fault, choices: &mut Choices) -> Table {
 }
 
 fn pause(frame: &Frame, fault: &Fault, choices: &mut Choices) -> Table {
-    fault.step("pause").text("node", members(frame, &fault.at("node"), choices)).with("for", ms(fault.lasts))
+    fault.step(Verb::Pause).with("node", members(frame, &fault.at("node"), choices)).with("for", ms(fault.lasts))
 }
 
 fn slow_disk(frame: &Frame, fault: &Fault, choices: &mut Choices) -> Table {
@@ -247,54 +249,54 @@ fn slow_disk(frame: &Frame, fault: &Fault, choices: &mut Choices) -> Table {
         &fault.at("what"),
         &[(("fsync", slow), 4.0), (("read", slow / 10.0), 1.0), (("names", slow / 10.0), 1.0)],
     );
-    fault.step("disk").text("node", node).with(what, ms_range(slow / 4.0, slow)).with("for", ms(fault.lasts))
+    fault.step(Verb::Disk).with("node", node).with(what, ms_range(slow / 4.0, slow)).with("for", ms(fault.lasts))
 }
 
 fn bad_disk(frame: &Frame, fault: &Fault, choices: &mut Choices) -> Table {
     let error = choices.weighted(&fault.at("error"), &[("eio", 3.0), ("enospc", 1.0)]);
     let node = members(frame, &fault.at("node"), choices);
-    let step = fault.step("disk").text("node", node).text("error", error).with("for", ms(fault.lasts));
+    let step = fault.step(Verb::Disk).with("node", node).with("error", error).with("for", ms(fault.lasts));
     // A small run makes only a few calls to the disk during the fault.
-    let share = share(choices.log(&fault.at("share"), if frame.is_large { 0.02 } else { 0.1 }, 1.0));
+    let share = fraction(choices.log(&fault.at("share"), if frame.is_large { 0.02 } else { 0.1 }, 1.0));
     if error == "eio" { step.with("share", share) } else { step }
 }
 
 /// Corrupt reads are detected at startup, so the caller adds a restart.
 fn rot(_: &Frame, fault: &Fault, choices: &mut Choices) -> Table {
-    let share = share(choices.log(&fault.at("share"), 0.1, 1.0));
-    fault.step("disk").text("node", format!("n{}", fault.own)).with("rot", share).with("for", ms(fault.lasts))
+    let share = fraction(choices.log(&fault.at("share"), 0.1, 1.0));
+    fault.step(Verb::Disk).with("node", Node(fault.own)).with("rot", share).with("for", ms(fault.lasts))
 }
 
 fn restart_in(fault: &Fault) -> Table {
-    let step = Table::new().with("at", ms(fault.at + fault.lasts / 10.0)).text("do", "restart");
-    let step = step.text("node", format!("n{}", fault.own)).text("kind", "kill");
+    let step = Table::step(fault.at + fault.lasts / 10.0, Verb::Restart);
+    let step = step.with("node", Node(fault.own)).with("kind", "kill");
     step.with("down", ms_range(5.0, fault.lasts / 3.0))
 }
 
 fn clock(frame: &Frame, fault: &Fault, choices: &mut Choices) -> Table {
-    let step = fault.step("clock").text("node", members(frame, &fault.at("node"), choices));
+    let step = fault.step(Verb::Clock).with("node", members(frame, &fault.at("node"), choices));
     let back = choices.chance(&fault.at("back"), 0.5);
     if fault.crawls {
         let drift = choices.log(&fault.at("pace"), 0.01, 0.3) - 1.0;
-        return step.with("drift", format!("{drift:.4}")).with("for", ms(crawl_ms(frame, fault)));
+        return step.with("drift", decimal(drift, 4)).with("for", ms(crawl_ms(frame, fault)));
     }
     if choices.chance(&fault.at("jump"), 0.6) {
         let jump = choices.log(&fault.at("offset"), 10.0, 60_000.0).round();
-        return step.with("offset", format!("\"{}{jump}ms\"", if back { "-" } else { "" }));
+        return step.with("offset", Unit::Millis.of(if back { -jump } else { jump }));
     }
     let drift = choices.log(&fault.at("drift"), 0.001, 0.1);
     let drift = if back { -drift } else { drift };
-    step.with("drift", format!("{drift:.4}")).with("for", ms(fault.lasts))
+    step.with("drift", decimal(drift, 4)).with("for", ms(fault.lasts))
 }
 
 /// Sometimes also isolates a member whose clock almost stops. A machine that is starved of CPU time often cannot send
 /// messages either, and does not learn that the cluster has moved on without it.
 fn starved(frame: &Frame, clock: &Table, fault: &Fault, choices: &mut Choices) -> Option<Table> {
-    let node = clock.get_text("node").filter(|node| !node.starts_with("random") && *node != "minority")?;
+    let node = clock.members("node").filter(|node| matches!(node, Leader | Node(_)))?.clone();
     if !fault.crawls || frame.nodes == 1 || !choices.chance(&fault.at("starved"), 0.5) {
         return None;
     }
-    let step = Table::new().with("at", ms(fault.at + 1.0)).text("do", "cut").text("link", format!("{node} -/- others"));
+    let step = Table::step(fault.at + 1.0, Verb::Cut).with("link", two_way(node, Others));
     Some(step.with("for", ms(crawl_ms(frame, fault) * choices.log(&fault.at("starved/for"), 0.5, 1.0))))
 }
 
@@ -313,7 +315,7 @@ fn priorities(frame: &Frame, choices: &mut Choices) -> Vec<Table> {
     let slowest = |((number, at), end): ((usize, f64), f64)| {
         let label = format!("priorities/{number}");
         let by = choices.log(&format!("{label}/by"), 0.5, frame.election_ms / 8.0);
-        let step = Table::new().with("at", ms(at)).text("do", "stall").text("point", part(&label, choices) + ".*");
+        let step = Table::step(at, Verb::Stall).with("point", part(&label, choices) + ".*");
         step.with("by", ms_range(by / 2.0, by)).with("for", ms(end - at))
     };
     moments.into_iter().enumerate().zip(ends).map(slowest).collect()
@@ -324,9 +326,9 @@ fn priorities(frame: &Frame, choices: &mut Choices) -> Vec<Table> {
 /// request.
 fn slow_streams(frame: &Frame, choices: &mut Choices) -> Table {
     let by = choices.log("slow-streams/by", 2.0, 40.0);
-    let step = Table::new().with("at", ms(frame.from_ms)).text("do", "stall").text("point", "watch.before_delivery");
-    let step = step.text("node", "all").with("by", ms_range(by / 4.0, by));
-    let often = share(choices.log("slow-streams/share", 0.1, 0.7));
+    let step = Table::step(frame.from_ms, Verb::Stall).with("point", "watch.before_delivery");
+    let step = step.with("node", All).with("by", ms_range(by / 4.0, by));
+    let often = fraction(choices.log("slow-streams/share", 0.1, 0.7));
     step.with("share", often).with("for", ms(frame.until_ms - frame.from_ms))
 }
 
@@ -338,10 +340,9 @@ fn stall(frame: &Frame, fault: &Fault, choices: &mut Choices) -> Table {
         point = part(&fault.at("point"), choices) + ".*";
     }
     let by = choices.log(&fault.at("by"), 1.0, 3.0 * frame.election_ms);
-    let node =
-        if choices.chance(&fault.at("all"), 0.4) { "all".into() } else { members(frame, &fault.at("node"), choices) };
-    let step = fault.step("stall").text("point", point).text("node", node).with("by", ms_range(by / 4.0, by));
-    step.with("share", share(choices.log(&fault.at("share"), 0.05, 1.0))).with("for", ms(fault.lasts))
+    let node = if choices.chance(&fault.at("all"), 0.4) { All } else { members(frame, &fault.at("node"), choices) };
+    let step = fault.step(Verb::Stall).with("point", point).with("node", node).with("by", ms_range(by / 4.0, by));
+    step.with("share", fraction(choices.log(&fault.at("share"), 0.05, 1.0))).with("for", ms(fault.lasts))
 }
 
 /// Picks a failpoint. Every part of the code is equally likely, regardless of how many failpoints it has.
@@ -402,20 +403,22 @@ pub(super) fn amid_change(frame: &Frame, number: u64, choices: &mut Choices) -> 
 fn fault_at_failpoint(frame: &Frame, fault: &Fault, point: &str, nth: u64, choices: &mut Choices) -> Table {
     let on = choices.weighted(&fault.at("on"), &[("", 3.0), (" on leader", 2.0), (" on followers", 1.0)]);
     let on = if frame.nodes == 1 { "" } else { on };
-    let step = Table::new().text("when", format!("fp({point}){on}")).with("nth", nth);
+    let step = table! { when = format!("fp({point}){on}"), nth = nth };
     match choices.weighted(
         &fault.at("do"),
         &[("power_loss", 4.0), ("kill", 2.0), ("pause", 2.0), ("cut", 1.0), ("everybody", 1.5)],
     ) {
         "everybody" => {
-            let step = step.text("do", "restart").text("node", "all").text("kind", "kill");
+            let step = step.with("do", Verb::Restart).with("node", All).with("kind", "kill");
             step.with("down", ms_range(5.0, fault.lasts))
         }
-        "pause" => step.text("do", "pause").text("node", "self").with("for", ms(fault.lasts)),
-        "cut" if frame.nodes > 1 => step.text("do", "cut").text("link", "self -/- others").with("for", ms(fault.lasts)),
-        "cut" => step.text("do", "pause").text("node", "self").with("for", ms(fault.lasts)),
+        "pause" => step.with("do", Verb::Pause).with("node", SelfNode).with("for", ms(fault.lasts)),
+        "cut" if frame.nodes > 1 => {
+            step.with("do", Verb::Cut).with("link", two_way(SelfNode, Others)).with("for", ms(fault.lasts))
+        }
+        "cut" => step.with("do", Verb::Pause).with("node", SelfNode).with("for", ms(fault.lasts)),
         kind => {
-            let step = step.text("do", "restart").text("node", "self").text("kind", kind);
+            let step = step.with("do", Verb::Restart).with("node", SelfNode).with("kind", kind);
             step.with("down", ms_range(5.0, fault.lasts))
         }
     }

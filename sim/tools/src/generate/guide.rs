@@ -14,7 +14,7 @@ use super::{Corpus, Draft, Profile, draft};
 pub const WINDOW: u64 = 32;
 
 /// A run of a guided search.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Guided {
     /// The sequence number of the run, starting at 0.
     pub number: u64,

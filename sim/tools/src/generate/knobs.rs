@@ -3,9 +3,10 @@
 
 use evenkeel_types::limits::Limit;
 
-use super::choice::{Choices, ms_range, share};
-use super::draft::Table;
+use super::choice::Choices;
+use super::draft::{Table, table};
 use super::profile::{Family, Profile};
+use super::value::{Unit, Value, decimal, fraction, micros, ms, ms_range, secs};
 
 /// The fraction of large runs. Most bugs need only a few events, and many small runs try more combinations of settings and
 /// faults in the same time. The large runs are for the bugs that need a long history or a high load.
@@ -77,12 +78,8 @@ impl Frame {
 
 /// The settings of profiles that do not sample them. The values are small, as in a written scenario. The first is for small runs, which
 /// often commit fewer than 100 entries, and the second for large ones.
-const PLAIN: [(&str, [&str; 2]); 4] = [
-    ("snapshot_count", ["20", "100"]),
-    ("snapshot_catchup", ["5", "20"]),
-    ("segment_bytes", ["16384", "65536"]),
-    ("lease_checkpoint", ["\"500ms\""; 2]),
-];
+const PLAIN: [(&str, [u64; 2]); 3] =
+    [("snapshot_count", [20, 100]), ("snapshot_catchup", [5, 20]), ("segment_bytes", [16_384, 65_536])];
 
 /// The intervals whose defaults exceed the length of most runs, each with the range to sample from. With the defaults,
 /// the work that waits for them would never happen.
@@ -108,7 +105,7 @@ pub(super) fn cluster(frame: &Frame, swarm: bool, choices: &mut Choices) -> Tabl
     let tick_ms = (frame.election_ms / ticks as f64).round().max(10.0);
     let mut table = Table::new()
         .with("nodes", frame.nodes)
-        .with("tick", format!("\"{tick_ms}ms\""))
+        .with("tick", ms(tick_ms))
         .with("election_ticks", ticks)
         .with("heartbeat_ticks", if ticks > 5 { choices.range("heartbeat", 1, 3) } else { 1 });
     if choices.chance("pre_vote", 0.2) {
@@ -133,17 +130,20 @@ pub(super) fn cluster(frame: &Frame, swarm: bool, choices: &mut Choices) -> Tabl
         }
     } else {
         PLAIN.iter().for_each(|(key, values)| table.set(key, values[usize::from(frame.is_large)]));
+        table.set("lease_checkpoint", ms(500.0));
     }
     limits(&mut table, choices);
     if frame.has(Family::Releases) {
-        table.set("release", "\"3.6\"");
+        table.set("release", "3.6");
     }
     table.set("net", net(frame, choices));
     table.set("disk", disk(frame, choices));
     if frame.has(Family::Clock) {
         let drift = choices.log("clock/drift", 0.0005, 0.03);
-        let offset = choices.pick("clock/offset", &["0s", "-50ms..50ms", "-10s..10s"]);
-        table.set("clock", format!("{{ offset = \"{offset}\", drift = \"{:.4}..{drift:.4}\" }}", -drift));
+        let around_zero = |most: f64, unit: Unit| Value::from(unit.of(-most)..unit.of(most));
+        let offsets = [secs(0.0), around_zero(50.0, Unit::Millis), around_zero(10.0, Unit::Seconds)];
+        let drift = decimal(-drift, 4)..decimal(drift, 4);
+        table.set("clock", table! { offset = choices.pick("clock/offset", &offsets), drift = drift });
     }
     table
 }
@@ -156,7 +156,7 @@ pub(super) fn limits(table: &mut Table, choices: &mut Choices) {
     } else {
         0.0
     };
-    let mut drawn = Vec::new();
+    let mut drawn = Table::new();
     for Limit { name, usual, least, .. } in evenkeel_sim_base::catalog::limits::all() {
         let value = match SOON.iter().find(|(soon, ..)| *soon == name) {
             Some((_, low, high)) => choices.chance(&format!("limit/{name}"), 0.8).then_some((*low, *high)),
@@ -166,31 +166,26 @@ pub(super) fn limits(table: &mut Table, choices: &mut Choices) {
         let lowest = choices.chance(&format!("limit/{name}/least"), AT_LEAST);
         // Shift the range by one, because a log-uniform range cannot include zero.
         let value = if lowest { low } else { choices.log_whole(&format!("limit/{name}/value"), low + 1, high + 1) - 1 };
-        drawn.push(format!("{name} = {value}"));
+        drawn.set(name, value);
     }
     // Do not combine limits that prevent progress. In one round trip, a follower must receive at least what is written
     // in that time, and a snapshot transfer must advance.
-    let has = |name: &str| drawn.iter().any(|limit: &String| limit.starts_with(name));
-    let (narrow, few_pieces) = (has("inflight_"), has("snapshot_pieces"));
-    drawn.retain(|limit| !(narrow && limit.starts_with("append_bytes")));
+    if drawn.has("inflight_appends") || drawn.has("inflight_bytes") {
+        drawn.remove("append_bytes");
+    }
     // A member that handles few inputs at a time and cannot queue them for the WAL needs an fsync for almost every entry.
-    if drawn
-        .iter()
-        .any(|limit| limit.strip_prefix("burst = ").and_then(|it| it.parse().ok()).is_some_and(|it: u64| it < 8))
-    {
-        drawn.retain(|limit| limit != "log_queue = 1");
+    if drawn.number("burst").is_some_and(|burst| burst < 8.0) && drawn.is("log_queue", 1) {
+        drawn.remove("log_queue");
     }
     // A follower drops the appends that exceed its inbox, so a leader with a much larger window makes almost no progress.
-    if let Some(bytes) = drawn.iter().find_map(|limit| limit.strip_prefix("inbox_bytes = ")).map(str::to_owned)
-        && !drawn.iter().any(|limit| limit.starts_with("inflight_bytes"))
-    {
-        drawn.push(format!("inflight_bytes = {bytes}"));
+    if let (Some(bytes), None) = (drawn.number("inbox_bytes"), drawn.get("inflight_bytes")) {
+        drawn.set("inflight_bytes", bytes);
     }
-    if few_pieces {
+    if drawn.has("snapshot_pieces") {
         table.remove("snapshot_piece");
     }
-    if !drawn.is_empty() {
-        table.set("limits", format!("{{ {} }}", drawn.join(", ")));
+    if drawn != Table::new() {
+        table.set("limits", drawn);
     }
 }
 
@@ -212,47 +207,45 @@ pub(super) fn small_thresholds(table: &mut Table, choices: &mut Choices) {
     small("watch_log", 0.4, &|c| c.log_whole("watch_log", 1, 500));
     small("raft_log_bytes", 0.3, &|c| c.log_whole("raft_log_bytes", 1_000, 1_000_000));
     if choices.chance("small/lease_checkpoint", 0.7) {
-        let often = ["\"0s\"", "\"300ms\"", "\"500ms\"", "\"1s\"", "\"2s\""];
+        let often = [secs(0.0), ms(300.0), ms(500.0), secs(1.0), secs(2.0)];
         table.set("lease_checkpoint", choices.pick("lease_checkpoint", &often));
     }
     if choices.chance("small/auto_compaction", 0.3) {
         let (key, value) = if choices.chance("auto_compaction/revisions", 0.3) {
-            ("auto_compaction_revisions", choices.log_whole("auto_compaction/count", 5, 300).to_string())
+            ("auto_compaction_revisions", choices.log_whole("auto_compaction/count", 5, 300).into())
         } else {
-            ("auto_compaction", super::choice::ms(choices.log("auto_compaction", 300.0, 5_000.0)))
+            ("auto_compaction", ms(choices.log("auto_compaction", 300.0, 5_000.0)))
         };
         table.set(key, value);
     }
     if choices.chance("small/corrupt_check", 0.3) {
-        table.set("corrupt_check", super::choice::ms(choices.log("corrupt_check", 500.0, 5_000.0)));
+        table.set("corrupt_check", ms(choices.log("corrupt_check", 500.0, 5_000.0)));
     }
     if choices.chance("small/watch_progress", 0.6) {
-        table.set("watch_progress", super::choice::ms(choices.log("watch_progress", 200.0, 1_000.0)));
+        table.set("watch_progress", ms(choices.log("watch_progress", 200.0, 1_000.0)));
     }
 }
 
 /// Generates the `net` setting. Its latency is far below the election timeout, and larger delays come only from faults,
 /// which end.
-fn net(frame: &Frame, choices: &mut Choices) -> String {
+fn net(frame: &Frame, choices: &mut Choices) -> Table {
     let high = choices.log("net/latency", 1.0, frame.election_ms / 12.0);
-    let mut text = format!("{{ latency = {}", ms_range((high / 4.0).max(0.5), high));
+    let mut net = table! { latency = ms_range((high / 4.0).max(0.5), high) };
     if frame.has(Family::Mess) {
         for (key, most) in [("loss", 0.03), ("duplicate", 0.1), ("reorder", 0.1)] {
             if choices.chance(&format!("net/{key}"), 0.5) {
-                let value = share(choices.log(&format!("net/{key}/share"), 0.002, most));
-                text.push_str(&format!(", {key} = {value}"));
+                net.set(key, fraction(choices.log(&format!("net/{key}/share"), 0.002, most)));
             }
         }
     }
-    text + " }"
+    net
 }
 
-fn disk(frame: &Frame, choices: &mut Choices) -> String {
+fn disk(frame: &Frame, choices: &mut Choices) -> Table {
     let high = choices.log("disk/fsync", 0.5, frame.election_ms / 12.0);
-    let torn = choices.chance("disk/torn", 0.6);
+    let disk = table! { fsync = micros(high * 250.0)..micros(high * 1000.0), torn = choices.chance("disk/torn", 0.6) };
     // The number of file descriptors that a server with a low open-file limit has left for its WAL.
-    let files = if choices.chance("disk/few_files", 0.2) { ", files = 64" } else { "" };
-    format!("{{ fsync = \"{}us..{}us\", torn = {torn}{files} }}", (high * 250.0).round(), (high * 1000.0).round())
+    if choices.chance("disk/few_files", 0.2) { disk.with("files", 64) } else { disk }
 }
 
 #[cfg(test)]

@@ -1,9 +1,11 @@
 //! Sessions, locks and elections in generated runs, and clients that are paused.
 
-use super::choice::{Choices, ms};
-use super::draft::Draft;
+use super::choice::Choices;
+use super::draft::{Draft, table};
 use super::knobs::Frame;
 use super::operations::moment;
+use super::value::{list, ms, secs};
+use super::verb::Verb;
 
 /// The fraction of runs with locks and elections.
 const SHARE: f64 = 0.12;
@@ -18,18 +20,20 @@ const PAUSE_MS: (f64, f64) = (500.0, 5_000.0);
 pub(super) fn add(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
     let mut paused = Vec::from_iter(choices.chance("pause_clients", PAUSES).then_some("w"));
     if choices.chance("locks", SHARE) {
-        let mixes = ["{ lock = 1 }", "{ election = 1 }", "{ lock = 1, election = 1 }"];
+        let mixes = [table! { lock = 1 }, table! { election = 1 }, table! { lock = 1, election = 1 }];
         let group = draft.group_like_first("l").with("mix", choices.pick("locks/mix", &mixes)).with("balanced", true);
-        let mut group =
-            group.with("rate", 10).with("count", choices.range("locks/count", 2, 5)).text("lease_ttl", "1s..2s");
+        let mut group = group
+            .with("rate", 10)
+            .with("count", choices.range("locks/count", 2, 5))
+            .with("lease_ttl", secs(1.0)..secs(2.0));
         group.set("lock_services", choices.chance("locks/services", SERVICES));
         // The sessions then depend on the library's logins. The user's password may change, too.
-        if draft.clients.iter().any(|client| client.get("user").is_some()) {
-            group = group.text("user", "locker").with("permissions", "[\"readwrite\"]");
+        if draft.clients.iter().any(|client| client.has("user")) {
+            group = group.with("user", "locker").with("permissions", list(["readwrite"]));
         }
         draft.clients.push(group);
         // The library's own watches are not counted by the check of errors, and a waiter cannot proceed without them.
-        Draft::lift_limits(&mut draft.cluster, &["watchers", "watch_streams"]);
+        draft.lift_limits(&["watchers", "watch_streams"]);
         paused.extend(choices.chance("locks/paused", 0.6).then_some("l"));
         draft.mention("locks");
     }
@@ -38,7 +42,7 @@ pub(super) fn add(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
         let hold = ms(choices.log(&format!("{label}/for"), PAUSE_MS.0, PAUSE_MS.1));
         draft.steps.insert(
             0,
-            moment(frame, &label, choices).text("do", "pause_clients").text("client", group).with("for", hold),
+            moment(frame, &label, choices).with("do", Verb::PauseClients).with("client", group).with("for", hold),
         );
     }
 }

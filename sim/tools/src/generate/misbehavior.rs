@@ -1,9 +1,10 @@
 //! Misbehaving clients in generated runs.
 
-use super::choice::{Choices, ms};
+use super::choice::Choices;
 use super::draft::{Draft, Table};
 use super::knobs::Frame;
 use super::operations::moment;
+use super::verb::Verb;
 
 /// The fractions of runs with a client that violates the protocol, and with one that stalls.
 const VIOLATES: f64 = 0.12;
@@ -26,12 +27,12 @@ pub(super) fn plan_stall(frame: &mut Frame, choices: &mut Choices) -> bool {
 pub(super) fn add(draft: &mut Draft, frame: &Frame, stalls: bool, choices: &mut Choices) {
     let mut steps = Vec::new();
     if choices.chance("misbehave/protocol", VIOLATES) {
-        steps.push(moment(frame, "misbehave/protocol", choices).text("do", "misbehave").text("how", "protocol"));
+        steps.push(moment(frame, "misbehave/protocol", choices).with("do", Verb::Misbehave).with("how", "protocol"));
     }
     if stalls {
         let at = frame.from_ms + choices.unit("misbehave/stall/at") * STALL_MS / 8.0;
-        steps.push(Table::new().with("at", ms(at)).text("do", "misbehave").text("how", "stall"));
-        Draft::set_limit(&mut draft.cluster, "bytes_in_flight", BUDGET_BYTES);
+        steps.push(Table::step(at, Verb::Misbehave).with("how", "stall"));
+        draft.set_limit("bytes_in_flight", BUDGET_BYTES);
     }
     if !steps.is_empty() {
         draft.mention("misbehavior");

@@ -8,10 +8,11 @@
 //! omitting features finds more bugs than always enabling all of them. Every generated run is recoverable. A quorum
 //! never loses its disks, every fault ends, and the run closes with a fault-free phase in which the cluster must work.
 //!
-//! - [`mod@draft`] represents a scenario as tables of keys, which can be mutated before they become text.
+//! - [`mod@draft`] represents a scenario as tables of typed values (`value`, `verb`), and prints it.
+//! - `exclusions` lists and removes the combinations that generated runs never test.
 //! - [`choice`] provides the random distributions.
 //! - [`profile`] defines the fault families and cluster sizes that a fuzzing run favors.
-//! - [`corpus`] keeps the scenarios that reached new coverage, and mutates them.
+//! - [`corpus`] keeps the scenarios that reached new coverage, and mutates them. `saved` defines their file format.
 //! - [`guide`] runs a coverage-guided search whose results do not depend on the degree of parallelism.
 //! - [`program`] generates the faults for a program under test.
 //! - `swarm` adds random faults to a written scenario, as its `[swarm]` section requests.
@@ -25,6 +26,7 @@ pub mod choice;
 pub mod corpus;
 mod corruption;
 pub mod draft;
+mod exclusions;
 mod faults;
 pub mod guide;
 mod knobs;
@@ -39,14 +41,17 @@ pub mod program;
 mod proxy;
 mod quota;
 mod recovery;
+mod saved;
 pub mod scenario;
 mod sequences;
 mod single_fault;
 mod swarm;
 mod users;
+mod value;
+mod verb;
 
 pub use corpus::Corpus;
-pub use draft::{Draft, Table};
+pub use draft::Draft;
 pub use guide::{Guide, Guided};
 pub use profile::Profile;
 pub use scenario::{draft, generate};

@@ -3,10 +3,13 @@
 //! [`random`] chooses a few faults for a seed, so that a failure is easy to understand. [`aimed`] tries each fault at each
 //! kind of call that a [`clean`] run has shown.
 
+use evenkeel_scenario::Selector::{All, Any, Follower, Leader, Others};
 use evenkeel_sim_base::record::program::CallGroup;
 
-use super::choice::{Choices, ms};
-use super::draft::{Draft, Table};
+use super::choice::Choices;
+use super::draft::{Draft, Table, table};
+use super::value::{Unit, ms, secs, two_way};
+use super::verb::Verb;
 
 /// The time that a scenario continues after its last fault, so that a new leader can be elected.
 const TAIL_MS: f64 = 500.0;
@@ -33,12 +36,12 @@ impl Default for Window {
 }
 
 fn draft(name: String, about: &str, seed: u64, window: Window, end_ms: f64, steps: Vec<Table>) -> Draft {
-    let (run, cluster) = (Table::new().with("for", ms(end_ms + TAIL_MS)), Table::new().with("nodes", window.nodes));
+    let (run, cluster) = (table! { for = ms(end_ms + TAIL_MS) }, table! { nodes = window.nodes });
     Draft { name, about: about.to_owned(), seed, run, cluster, steps, ..Draft::default() }
 }
 
-fn step(at_ms: f64, verb: &str) -> Table {
-    Table::new().text("at", format!("{}ms", at_ms.round())).text("do", verb)
+fn step(at_ms: f64, verb: Verb) -> Table {
+    table! { at = Unit::Millis.of(at_ms.round()), do = verb }
 }
 
 /// Returns a scenario without faults.
@@ -66,12 +69,14 @@ pub fn random(seed: u64, window: Window) -> Draft {
         end_ms = end_ms.max(ends);
     }
     if 3 <= window.nodes && choices.chance("isolation", 0.2) {
-        steps.push(step(window.start_ms + window.length_ms * choices.unit("at"), "cut").text("link", "any -/- others"));
+        steps.push(
+            step(window.start_ms + window.length_ms * choices.unit("at"), Verb::Cut).with("link", two_way(Any, Others)),
+        );
     }
     let mut draft =
         draft(format!("random-{seed}"), "The program runs under random faults.", seed, window, end_ms, steps);
     if choices.chance("short tokens", 0.5) {
-        draft.cluster.set("auth_token_ttl", "\"3s\"");
+        draft.cluster.set("auth_token_ttl", secs(3.0));
     }
     draft
 }
@@ -84,41 +89,42 @@ fn on_calls(choices: &mut Choices, at: f64, lasts: f64) -> (Vec<Table>, f64) {
     let (step, lasts) = match choices.weighted("call fault", &[(0, 2.0), (1, 4.0), (2, 2.0), (3, 3.0)]) {
         0 => {
             let call = choices.weighted("lost", &[("write", 4.0), ("any", 1.0)]);
-            (step(armed, "lose_response").text("call", call).with("skip", skip), 0.0)
+            (step(armed, Verb::LoseResponse).with("call", call).with("skip", skip), 0.0)
         }
         1 => {
             let call = choices.pick("delayed", &["write", "write", "get", "watch", "any"]);
-            let step =
-                step(if call == "write" { at } else { armed }, "delay_request").text("call", call).with("skip", skip);
+            let step = step(if call == "write" { at } else { armed }, Verb::DelayRequest)
+                .with("call", call)
+                .with("skip", skip);
             (step.with("by", ms(lasts)).with("end_lease", choices.chance("with lease", 0.6)), lasts)
         }
-        2 => (step(at, "end_lease"), 0.0),
+        2 => (step(at, Verb::EndLease), 0.0),
         _ if choices.chance("compacted", 0.5) => {
-            (step(at, "end_watch").with("silence", ms(lasts)).with("compact", true), lasts)
+            (step(at, Verb::EndWatch).with("silence", ms(lasts)).with("compact", true), lasts)
         }
-        _ => (step(at, "end_watch"), 0.0),
+        _ => (step(at, Verb::EndWatch), 0.0),
     };
     (vec![step], at + lasts)
 }
 
 /// Returns a fault of an instance, a member or the network, and the time at which it ends.
 fn on_processes(choices: &mut Choices, at: f64, lasts: f64) -> (Vec<Table>, f64) {
-    let node = choices.pick("node", &["leader", "any"]);
+    let node = choices.pick("node", &[Leader, Any]);
     let way = choices.pick("way", &["both", "both", "requests", "responses"]);
     let (long, kind) = (lasts + 3_000.0, choices.pick("kind", &["kill", "clean"]));
     let (first, lasts) = match choices.range("process fault", 0, 10) {
-        0 => (step(at, "cut_instance").text("way", way).with("for", ms(lasts)), lasts),
-        1 => (step(at, "pause_instance").with("for", ms(lasts)), lasts),
-        2 => (step(at, "restart_instance").with("down", ms(lasts / 4.0)), lasts / 4.0),
-        3 => (step(at, "restart").text("node", node).text("kind", kind).with("down", ms(lasts)), lasts),
-        4 => (step(at, "restart").text("node", "all").with("down", ms(long)), long),
-        5 | 6 => (step(at, "cut").text("link", format!("{node} -/- others")).with("for", ms(long)), long),
-        7 => (step(at, "cut_clients").text("node", node).text("way", way).with("for", ms(lasts)), lasts),
-        8 => (step(at, "reset_clients").text("node", "all"), 0.0),
-        9 => (step(at, "pause").text("node", node).with("for", ms(lasts)), lasts),
-        _ => (step(at, "transfer").text("to", "follower"), 0.0),
+        0 => (step(at, Verb::CutInstance).with("way", way).with("for", ms(lasts)), lasts),
+        1 => (step(at, Verb::PauseInstance).with("for", ms(lasts)), lasts),
+        2 => (step(at, Verb::RestartInstance).with("down", ms(lasts / 4.0)), lasts / 4.0),
+        3 => (step(at, Verb::Restart).with("node", node).with("kind", kind).with("down", ms(lasts)), lasts),
+        4 => (step(at, Verb::Restart).with("node", All).with("down", ms(long)), long),
+        5 | 6 => (step(at, Verb::Cut).with("link", two_way(node, Others)).with("for", ms(long)), long),
+        7 => (step(at, Verb::CutClients).with("node", node).with("way", way).with("for", ms(lasts)), lasts),
+        8 => (step(at, Verb::ResetClients).with("node", All), 0.0),
+        9 => (step(at, Verb::Pause).with("node", node).with("for", ms(lasts)), lasts),
+        _ => (step(at, Verb::Transfer).with("to", Follower), 0.0),
     };
-    let compaction = choices.chance("compaction", 0.3).then(|| step(at + 0.9 * lasts, "compact").with("keep", 0));
+    let compaction = choices.chance("compaction", 0.3).then(|| step(at + 0.9 * lasts, Verb::Compact).with("keep", 0));
     ([first].into_iter().chain(compaction).collect(), at + lasts)
 }
 
@@ -129,22 +135,23 @@ pub fn aimed(groups: &[CallGroup], window: Window) -> Vec<Draft> {
     for CallGroup { program, kind, prefix, is_write, count } in groups {
         let (has_leases, later) =
             (groups.iter().any(|it| it.program == *program && it.kind == "lease_grant"), (count - 1).min(2));
-        let aimed = |at: f64, verb: &str| {
-            let step = step(at, verb).text("instance", program);
-            if prefix.is_empty() { step } else { step.text("key", prefix) }
+        let aimed = |at: f64, verb: Verb| {
+            let step = step(at, verb).with("instance", program.as_str());
+            if prefix.is_empty() { step } else { step.with("key", prefix.as_str()) }
         };
-        let lose = |skip: u64| aimed(0.0, "lose_response").text("call", kind).with("skip", skip);
-        let delay =
-            |skip: u64| aimed(0.0, "delay_request").text("call", kind).with("skip", skip).with("by", ms(DELAY_MS));
+        let lose = |skip: u64| aimed(0.0, Verb::LoseResponse).with("call", kind.as_str()).with("skip", skip);
+        let delay = |skip: u64| {
+            aimed(0.0, Verb::DelayRequest).with("call", kind.as_str()).with("skip", skip).with("by", ms(DELAY_MS))
+        };
         let soon = window.start_ms + (window.length_ms / 4.0).min(1_000.0);
         let mut faults = Vec::new();
         match kind.as_str() {
             "watch" => {
-                let compacted = aimed(soon, "end_watch").with("silence", ms(DELAY_MS)).with("compact", true);
-                faults.extend([("delay", delay(0)), ("end", aimed(soon, "end_watch")), ("compact", compacted)]);
+                let compacted = aimed(soon, Verb::EndWatch).with("silence", ms(DELAY_MS)).with("compact", true);
+                faults.extend([("delay", delay(0)), ("end", aimed(soon, Verb::EndWatch)), ("compact", compacted)]);
             }
             "lease_grant" => {
-                faults.extend([("lose the response to", lose(0)), ("revoke the lease of", aimed(soon, "end_lease"))])
+                faults.extend([("lose the response to", lose(0)), ("revoke the lease of", aimed(soon, Verb::EndLease))])
             }
             _ if *is_write => {
                 let fenced =

@@ -1,9 +1,10 @@
 //! A space quota that generated runs reach, and an operator who compacts the history and clears each alarm.
 
-use super::choice::{Choices, ms};
+use super::choice::Choices;
 use super::draft::{Draft, Table};
 use super::knobs::Frame;
 use super::load::largest_value;
+use super::verb::Verb;
 
 /// The fraction of runs with a small quota.
 const SHARE: f64 = 0.12;
@@ -21,14 +22,14 @@ pub(super) fn add(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
     let largest: Option<Vec<f64>> = draft.clients.iter().map(largest_value).collect();
     let Some(largest) = largest.filter(|_| choices.chance("quota", SHARE)) else { return };
     let first = &draft.clients[0];
-    let key = if first.get_text("key_form") == Some("long") { KEY_BYTES.0 } else { KEY_BYTES.1 };
-    let keys: f64 = first.get("keys").and_then(|keys| keys.parse().ok()).expect("every generated group has keys");
+    let key = if first.is("key_form", "long") { KEY_BYTES.0 } else { KEY_BYTES.1 };
+    let keys = first.number("keys").expect("every generated group has keys");
     let item = largest.into_iter().fold(0.0, f64::max) + key;
     let spare = choices.log("quota/spare", SPARE_PUTS.0, SPARE_PUTS.1);
     draft
         .cluster
         .set("quota", (keys * (item + ITEM_BYTES / 4.0) + spare * (item + ITEM_BYTES / 4.0) + 8.0 * ITEM_BYTES) as u64);
-    let operator = Table::new().with("at", ms(frame.from_ms)).text("do", "disarm");
+    let operator = Table::step(frame.from_ms, Verb::Disarm);
     draft.steps.insert(0, operator.with("compact", true).with("keep_watching", true));
     super::scenario::wait_for_operator(draft, CLEAR_MS);
     draft.mention("quota");

@@ -4,12 +4,16 @@
 //! member is so far behind that it needs a Raft snapshot. A run with such a fault therefore restarts no other member,
 //! and keeps the whole Raft log in memory.
 
-use super::choice::{Choices, ms};
+use evenkeel_scenario::Selector::{All, Leader, RandomFollower};
+
+use super::choice::Choices;
 use super::draft::{Draft, Table};
 use super::knobs::Frame;
 use super::operations::moment;
 use super::profile::Family;
 use super::users;
+use super::value::ms;
+use super::verb::Verb;
 
 /// The fractions of runs with a backup, with a restore, and with a corrupt Raft snapshot.
 const BACKUPS: f64 = 0.04;
@@ -50,17 +54,17 @@ pub(super) fn add(draft: &mut Draft, frame: &Frame, diverges: bool, choices: &mu
             users::add_always(draft, frame, choices);
         }
         let at = frame.from_ms + (frame.until_ms - frame.from_ms) * choices.unit("diverges/at") / 2.0;
-        let step = Table::new().with("at", ms(at)).text("do", "corrupt").text("what", what);
-        let step = step.text("node", choices.pick("diverges/node", &["leader", "random(follower)"]));
+        let step = Table::step(at, Verb::Corrupt).with("what", what);
+        let step = step.with("node", choices.pick("diverges/node", &[Leader, RandomFollower]));
         steps.push(step.with("restart", choices.chance("diverges/restart", 0.6)));
         draft.cluster.set("corrupt_check", ms(choices.log("diverges/check", 200.0, 1_000.0)));
         // A lock cannot be exclusive while a member serves wrong data.
-        draft.clients.retain(|client| client.get_text("id") != Some("l"));
-        draft.steps.retain(|step| step.get_text("client") != Some("l"));
+        draft.clients.retain(|client| !client.is("id", "l"));
+        draft.steps.retain(|step| !step.is("client", "l"));
         draft.mention("divergence");
     } else if 1 < frame.nodes && choices.chance("bad-snapshot", BAD_SNAPSHOTS) {
         steps.push(
-            moment(frame, "bad-snapshot", choices).text("do", "corrupt").text("what", "snapshot").text("node", "all"),
+            moment(frame, "bad-snapshot", choices).with("do", Verb::Corrupt).with("what", "snapshot").with("node", All),
         );
     }
     // A backup is worth more with users in it.
@@ -71,11 +75,11 @@ pub(super) fn add(draft: &mut Draft, frame: &Frame, diverges: bool, choices: &mu
         users::add_always(draft, frame, choices);
     }
     if backs_up {
-        steps.push(moment(frame, "backup", choices).text("do", "backup"));
+        steps.push(moment(frame, "backup", choices).with("do", Verb::Backup));
         draft.mention("backup");
     }
     if restores {
-        let step = moment(frame, "restore", choices).text("do", "restore");
+        let step = moment(frame, "restore", choices).with("do", Verb::Restore);
         let step = step.with("age", ms(choices.log("restore/age", 1.0, 1_500.0)));
         steps.push(step.with("bump_revision", choices.pick("restore/bump", &[0, 0, 1_000_000_000])));
         super::scenario::wait_for_operator(draft, RESTORE_MS);
@@ -84,35 +88,19 @@ pub(super) fn add(draft: &mut Draft, frame: &Frame, diverges: bool, choices: &mu
     if choices.chance("recover", RECOVERS) {
         for number in 0..choices.range("recover/count", 1, RECOVERIES_MAX) {
             let label = format!("recover/{number}");
-            let step = moment(frame, &label, choices).text("do", "recover");
+            let step = moment(frame, &label, choices).with("do", Verb::Recover);
             let faults = [("", 1.0), ("flip", 3.0), ("zero", 2.0), ("truncate", 1.0), ("delete", 1.0)];
             steps.push(match choices.weighted(&format!("{label}/fault"), &faults) {
                 "" => step,
-                fault => step.text("fault", fault),
+                fault => step.with("fault", fault),
             });
         }
         draft.mention("recovery");
     }
-    for step in draft.steps.iter_mut().filter(|step| step.get_text("change") == Some("replace")) {
+    for step in draft.steps.iter_mut().filter(|step| step.is("change", "replace")) {
         if choices.chance("rejoin", REJOINS) {
             step.set("rejoin", true);
         }
     }
     draft.steps.splice(0..0, steps);
-}
-
-/// Keeps a divergence repairable, also in a draft that was mutated: see the module's documentation.
-pub(super) fn keep_repairable(cluster: &mut Table, steps: &mut Vec<Table>) {
-    let diverges = |step: &Table| step.get_text("do") == Some("corrupt") && step.get_text("what") != Some("snapshot");
-    let ends_process = |step: &Table| {
-        let verb = step.get_text("do").unwrap_or_default();
-        ["restart", "attrition", "stop", "roll", "member", "restore"].contains(&verb)
-            || ["error", "rot", super::corruption::KEY].iter().any(|key| step.get(key).is_some())
-    };
-    if steps.iter().any(ends_process) {
-        steps.retain(|step| !diverges(step));
-    }
-    if steps.iter().any(diverges) {
-        ["snapshot_catchup", "raft_log_bytes"].into_iter().for_each(|key| cluster.remove(key));
-    }
 }

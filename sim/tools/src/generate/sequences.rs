@@ -3,10 +3,14 @@
 //! A wrong checkpoint or a segment that was freed too early has no effect until the member restarts, and the next checkpoint
 //! removes the evidence. A small run has too few independent faults for one of them to fall into such a window.
 
-use super::choice::{Choices, ms, ms_range};
-use super::draft::{Draft, Table};
+use evenkeel_scenario::Selector::{Node, Others, SelfNode};
+
+use super::choice::Choices;
+use super::draft::{Draft, Table, table};
 use super::knobs::Frame;
 use super::profile::Family;
+use super::value::{list, ms, ms_range, request, two_way};
+use super::verb::Verb;
 
 /// The probability, for each kind of change to the files from which a member starts, that a restart follows it.
 const RESTARTS: f64 = 0.5;
@@ -36,7 +40,7 @@ pub(super) fn add(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
 /// Begins a step for the member that reaches a failpoint for the `nth` time in the cluster.
 fn at_failpoint(condition: &str, nth: (u64, u64), choices: &mut Choices) -> Table {
     let nth = choices.log_whole("sequence/nth", nth.0, nth.1);
-    Table::new().text("when", condition).with("nth", nth).text("node", "self")
+    table! { when = condition, nth = nth, node = SelfNode }
 }
 
 fn restart_after_file_changes(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
@@ -54,43 +58,43 @@ fn restart_after_file_changes(draft: &mut Draft, frame: &Frame, choices: &mut Ch
         triggers.push(at_failpoint("fp(wal.synced) on leader", (5, 40), choices));
     }
     if frame.has(Family::Maintenance) && choices.chance("sequence/defrag", RESTARTS) {
-        let node = format!("n{}", choices.range("sequence/defrag/node", 1, frame.nodes));
-        let defrag = Table::new().text("when", format!("fp(apply.notified) on {node}")).text("node", &node);
+        let node = Node(choices.range("sequence/defrag/node", 1, frame.nodes));
+        let defrag = table! { when = format!("fp(apply.notified) on {node}"), node = node.clone() };
         let defrag = defrag.with("nth", choices.log_whole("sequence/defrag/nth", 8, 40));
-        draft.steps.insert(0, defrag.text("id", "defragmented").text("do", "defrag"));
-        triggers.push(Table::new().text("after", "defragmented").text("node", node));
+        draft.steps.insert(0, defrag.with("id", "defragmented").with("do", Verb::Defrag));
+        triggers.push(table! { after = "defragmented", node = node });
     }
     let kinds = [("kill", Family::Crash), ("power_loss", Family::Power)];
     let kinds = kinds.map(|(kind, family)| (kind, f64::from(frame.has(family))));
     for trigger in triggers {
-        let step = trigger.text("do", "restart").text("kind", choices.weighted("sequence/kind", &kinds));
+        let step = trigger.with("do", Verb::Restart).with("kind", choices.weighted("sequence/kind", &kinds));
         draft.steps.insert(0, step.with("down", ms_range(5.0, 100.0)));
     }
 }
 
 /// Lets one of the calls of a WAL write fail, while a retry of it may succeed.
 fn fail_wal_write(draft: &mut Draft, choices: &mut Choices) {
-    let step = at_failpoint("fp(wal.before_write)", (10, 150), choices).text("do", "disk").text("error", "eio");
-    draft.steps.insert(0, step.with("share", 0.3).text("for", "200ms"));
+    let step = at_failpoint("fp(wal.before_write)", (10, 150), choices).with("do", Verb::Disk).with("error", "eio");
+    draft.steps.insert(0, step.with("share", 0.3).with("for", ms(200.0)));
 }
 
 /// Isolates a member until the faults end, so that it catches up from a Raft snapshot while its clients are still watching.
 fn fall_behind_with_watches(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
     let lasts = choices.log("lag/for", 500.0, 1_500.0);
     let at = frame.until_ms - lasts;
-    let node = format!("n{}", choices.range("lag/node", 1, frame.nodes));
-    let cut = Table::new().with("at", ms(at)).text("do", "cut").text("link", format!("{node} -/- others"));
+    let node = Node(choices.range("lag/node", 1, frame.nodes));
+    let cut = Table::step(at, Verb::Cut).with("link", two_way(node.clone(), Others));
     draft.steps.insert(0, cut.with("for", ms(lasts)));
     draft.cluster.set("snapshot_count", choices.log_whole("lag/snapshot_count", 2, 8));
     draft.cluster.set("snapshot_catchup", choices.range("lag/snapshot_catchup", 0, 2));
     let watches = [(500.0, 1), (250.0, 1), (100.0, 30)]
-        .map(|(before, ahead)| format!("{}ms watch .. ahead={ahead} for=3s", (at - before).round()));
-    draft.clients.push(Table::new().text("id", "lagging").text("on", node).with("ops", format!("{watches:?}")));
+        .map(|(before, ahead)| request(at - before, format!("watch .. ahead={ahead} for=3s")));
+    draft.clients.push(table! { id = "lagging", on = node, ops = list(watches) });
 }
 
 fn collect_garbage_early(draft: &mut Draft, choices: &mut Choices) {
     draft.cluster.set("segment_bytes", 4_096);
     draft.cluster.set("snapshot_count", choices.log_whole("garbage/snapshot_count", 4, 12));
-    Draft::set_limit(&mut draft.cluster, "collect_slack", 0);
-    Draft::set_limit(&mut draft.cluster, "collect_look", 50);
+    draft.set_limit("collect_slack", 0);
+    draft.set_limit("collect_look", 50);
 }

@@ -16,11 +16,15 @@ mod partial;
 mod races;
 mod rare;
 
-use super::choice::{Choices, ms};
-use super::draft::{Draft, Table};
+use evenkeel_scenario::Selector::{self, Follower, Leader, Node, Others, RandomFollower};
+
+use super::choice::Choices;
+use super::draft::{Draft, Table, table};
+use super::exclusions::reconcile;
 use super::load;
 use super::profile::{IMPORTS, OPERATIONS, Profile, RACES, RARE, SINGLE_FAULT, TOPOLOGIES};
-use super::scenario::reconcile;
+use super::value::{Value, bound, list, micros, ms, ms_range, numbered, one_way, request, secs, sized_put, two_way};
+use super::verb::Verb;
 
 /// The prefix of the IDs of the strict expectations.
 const STRICT: &str = "single fault: ";
@@ -130,15 +134,15 @@ fn healthy_run(mut draft: Draft, about: &str, repetition: u64, choices: &mut Cho
     let tick_ms = choices.log_whole("single/tick", 50, 150);
     let election_ms = 10.0 * tick_ms as f64;
     let mut latency = |label| {
-        let micros = 1_000.0 * choices.log(label, 1.0, LATENCY_MAX * election_ms);
-        format!("\"{}us..{}us\"", (micros / 4.0).round(), micros.round())
+        let most = 1_000.0 * choices.log(label, 1.0, LATENCY_MAX * election_ms);
+        micros(most / 4.0)..micros(most)
     };
-    draft.cluster.set("net", format!("{{ latency = {} }}", latency("single/net")));
-    draft.cluster.set("disk", format!("{{ fsync = {} }}", latency("single/disk")));
+    draft.cluster.set("net", table! { latency = latency("single/net") });
+    draft.cluster.set("disk", table! { fsync = latency("single/disk") });
     draft.cluster.set("nodes", choices.weighted("single/nodes", &[(3, 7.0), (4, 1.0), (5, 1.5), (7, 0.5)]));
     draft.cluster.set("tick", ms(tick_ms as f64));
     draft.cluster.set("snapshot_count", choices.log_whole("single/snapshot_count", 20, 1_000));
-    let clients = Table::new().text("id", "w").with("mix", "{ put = 3, get = 1, txn_cas = 1, invalid = 0.1 }");
+    let clients = table! { id = "w", mix = table! { put = 3, get = 1, txn_cas = 1, invalid = 0.1 } };
     let clients = clients.with("start", ms((START - WARM_UP) * election_ms));
     draft.clients.push(clients.with("rate", (REQUESTS * 1_000.0 / election_ms).round()).with("count", 4));
 
@@ -146,27 +150,26 @@ fn healthy_run(mut draft: Draft, about: &str, repetition: u64, choices: &mut Cho
     Run { draft, election_ms, period: (START, START + 8.0), last_step_ms: 120_000.0, repetition }
 }
 
-/// Removes the strict expectations, which do not hold if a mutation adds other faults.
-pub(super) fn remove_expectations(draft: &mut Draft) {
-    draft.expects.retain(|expect| !expect.get_text("id").is_some_and(|id| id.starts_with(STRICT)));
-}
-
 /// Begins a strict expectation.
 fn strict(id: &str) -> Table {
-    Table::new().text("id", format!("{STRICT}{id}"))
+    table! { id = format!("{STRICT}{id}") }
 }
 
 impl Run {
-    fn time(&self, elections: f64) -> String {
-        format!("{}ms", (elections * self.election_ms).round())
+    fn millis(&self, elections: f64) -> f64 {
+        elections * self.election_ms
     }
 
-    fn range(&self, from: f64, to: f64) -> String {
-        format!("{}..{}", self.time(from), self.time(to))
+    fn time(&self, elections: f64) -> Value {
+        ms(self.millis(elections))
     }
 
-    fn step(&self, at: f64, verb: &str) -> Table {
-        Table::new().text("at", self.time(at)).text("do", verb)
+    fn range(&self, from: f64, to: f64) -> Value {
+        (self.time(from)..self.time(to)).into()
+    }
+
+    fn step(&self, at: f64, verb: Verb) -> Table {
+        table! { at = self.time(at), do = verb }
     }
 
     fn add(&mut self, step: Table) {
@@ -174,25 +177,25 @@ impl Run {
     }
 
     fn repeat(&mut self, step: Table, every: f64, times: u32) {
-        self.add(step.with("repeat", format!("{{ every = \"{}\", times = {times} }}", self.time(every))));
+        self.add(step.with("repeat", table! { every = self.time(every), times = times }));
     }
 
     /// Adds a step of unknown duration. As with a rolling upgrade, the time of `quiesce` counts from its end.
     fn end_with(&mut self, step: Table) {
         self.period.1 = START + 4.0;
-        self.add(step.text("id", LAST_STEP));
+        self.add(step.with("id", LAST_STEP));
     }
 
     /// Gives a follower the name `F`, and connects the clients to the leader.
     fn choose_follower(&mut self) {
-        self.add(self.step(START - 0.5, "bind").text("F", "random(follower)"));
-        self.draft.clients[0].set("on", "\"leader\"");
+        self.add(self.step(START - 0.5, Verb::Bind).with("F", RandomFollower));
+        self.draft.clients[0].set("on", Leader);
     }
 
     /// Makes n1 the leader, and connects the clients to the members `on`.
-    fn lead_from_n1(&mut self, on: &str) {
-        self.add(self.step(START - 0.5, "transfer").text("to", "n1"));
-        self.draft.clients[0].set("on", format!("{on:?}"));
+    fn lead_from_n1(&mut self, on: Selector) {
+        self.add(self.step(START - 0.5, Verb::Transfer).with("to", Node(1)));
+        self.draft.clients[0].set("on", on);
     }
 
     /// Halves the rate of the clients, for a situation that needs neither much data nor a request at a particular moment.
@@ -201,7 +204,7 @@ impl Run {
     }
 
     fn nodes(&self) -> u64 {
-        self.draft.cluster.get("nodes").and_then(|nodes| nodes.parse().ok()).expect("the size was drawn first")
+        self.draft.cluster.number("nodes").expect("the size was drawn first") as u64
     }
 
     /// Returns another of the `variants` each time that the situation recurs.
@@ -219,12 +222,12 @@ impl Run {
     }
 
     fn expect_at_end(&mut self, id: &str, condition: String) {
-        self.draft.expects.push(strict(id).text("at_end", condition));
+        self.draft.expects.push(strict(id).with("at_end", condition));
     }
 
     fn expect_served_within(&mut self, latency: f64) {
         // A request that is lost must time out before the period ends.
-        let timeout = format!("{:?}", self.time(latency + BRIEF_REQUEST));
+        let timeout = self.time(latency + BRIEF_REQUEST);
         self.draft.clients[0].set("timeout", timeout);
         self.expect("no valid request fails", "errors(w)", "subset ['invalid']");
         self.expect("no request is slow", "latency(w, max)", &format!("< {}", self.time(latency)));
@@ -234,7 +237,7 @@ impl Run {
 
     fn expect_outage_below(&mut self, limit: f64) {
         // The time in which no client sends a request counts as an outage too, so it must be well below the limit.
-        let number = |key| self.draft.clients[0].get(key).and_then(|it| it.parse::<f64>().ok()).expect("it is set");
+        let number = |key| self.draft.clients[0].number(key).expect("it is set");
         let longest_pause_ms = PAUSE_MAX * 1_000.0 * number("count") / number("rate");
         assert!(2.0 * longest_pause_ms <= limit * self.election_ms, "the clients are too slow to measure the outage");
         self.expect("the outage is brief", "max_unavail(w)", &format!("< {}", self.time(limit)));
@@ -249,17 +252,17 @@ impl Run {
     }
 
     fn finish(mut self) -> Draft {
-        let (quiesce, step_ms) = if self.draft.steps.iter().any(|step| step.get_text("id") == Some(LAST_STEP)) {
-            let after = Table::new().text("after", LAST_STEP).text("delay", self.time(self.period.1));
-            (after.text("do", "quiesce"), self.last_step_ms)
+        let (quiesce, step_ms) = if self.draft.steps.iter().any(|step| step.is("id", LAST_STEP)) {
+            let after = table! { after = LAST_STEP, delay = self.time(self.period.1) };
+            (after.with("do", Verb::Quiesce), self.last_step_ms)
         } else {
-            (self.step(self.period.1, "quiesce"), 0.0)
+            (self.step(self.period.1, Verb::Quiesce), 0.0)
         };
         self.add(quiesce);
         let (until_ms, calm_ms) = (self.period.1 * self.election_ms, 10.0 * self.election_ms + 4_000.0);
         let mut draft = self.draft;
-        draft.run = Table::new().with("for", ms(until_ms + step_ms + calm_ms + 2_000.0)).text("settle", "1.5s");
-        let idle = load::minimum(&draft.clients, &draft.cluster, &[], until_ms, &ms(calm_ms));
+        draft.run = table! { for = ms(until_ms + step_ms + calm_ms + 2_000.0), settle = secs(1.5) };
+        let idle = load::minimum(&draft.clients, &draft.cluster, &[], until_ms, calm_ms);
         let strict = std::mem::replace(&mut draft.expects, vec![idle]);
         let cluster = draft.cluster.clone();
         reconcile(&mut draft);
@@ -275,8 +278,8 @@ impl Run {
 fn leader_is_killed(run: &mut Run, _: &mut Choices) {
     const EVERY: f64 = 4.0;
     run.period.1 = START + 3.0 * EVERY;
-    let restart = run.step(START, "restart").text("node", "leader").text("kind", "kill");
-    run.repeat(restart.text("down", run.range(1.0, 2.0)), EVERY, 3);
+    let restart = run.step(START, Verb::Restart).with("node", Leader).with("kind", "kill");
+    run.repeat(restart.with("down", run.range(1.0, 2.0)), EVERY, 3);
     let is_brief = [START, START + EVERY, START + 2.0 * EVERY]
         .map(|at| format!("max_unavail(w) in {} < {}", run.range(at, at + EVERY), run.time(BRIEF_OUTAGE)));
     run.expect_at_end("a failover is fast", is_brief.join(" || "));
@@ -285,9 +288,9 @@ fn leader_is_killed(run: &mut Run, _: &mut Choices) {
 
 fn leader_is_shut_down(run: &mut Run, _: &mut Choices) {
     // Fast failover would hide a missing leadership transfer.
-    run.draft.cluster.set("switches", "[\"no-fast-failover\"]");
-    let restart = run.step(START, "restart").text("node", "leader").text("kind", "clean");
-    run.repeat(restart.text("down", run.range(0.1, 1.0)), 4.0, 2);
+    run.draft.cluster.set("switches", list(["no-fast-failover"]));
+    let restart = run.step(START, Verb::Restart).with("node", Leader).with("kind", "clean");
+    run.repeat(restart.with("down", run.range(0.1, 1.0)), 4.0, 2);
     run.expect_outage_below(BRIEF_OUTAGE);
     run.expect(
         "no accepted request fails",
@@ -299,7 +302,7 @@ fn leader_is_shut_down(run: &mut Run, _: &mut Choices) {
 /// Proposals wait during a transfer, and are passed on to the new leader.
 fn leadership_is_transferred(run: &mut Run, _: &mut Choices) {
     run.period.1 = START + 5.0;
-    run.repeat(run.step(START, "transfer"), 1.0, 5);
+    run.repeat(run.step(START, Verb::Transfer), 1.0, 5);
     run.expect_elections(5);
     run.expect_served_within(BRIEF_REQUEST);
 }
@@ -308,10 +311,10 @@ fn leadership_is_transferred(run: &mut Run, _: &mut Choices) {
 /// a follower has forwarded.
 fn transferee_is_partitioned(run: &mut Run, _: &mut Choices) {
     run.period.1 = START + 4.0;
-    run.lead_from_n1("n1, n3");
+    run.lead_from_n1(numbered(&[1, 3]));
     run.draft.clients[0].set("count", 8);
-    run.add(run.step(START - 0.1, "cut").text("link", "n2 -/- others"));
-    run.add(run.step(START, "transfer").text("id", "aborted").text("to", "n2"));
+    run.add(run.step(START - 0.1, Verb::Cut).with("link", two_way(Node(2), Others)));
+    run.add(run.step(START, Verb::Transfer).with("id", "aborted").with("to", Node(2)));
     run.expect_at_end(
         "the failure is reported",
         format!("count(aborted.rejected) in {} == 1", run.range(START, START + 1.3)),
@@ -325,14 +328,14 @@ fn follower_fails(run: &mut Run, choices: &mut Choices) {
     run.choose_follower();
     run.draft.cluster.set("segment_bytes", 4_096);
     let faults = [
-        run.step(START, "cut").text("link", "F -/- others"),
-        run.step(START, "cut").text("link", "leader -> F"),
-        run.step(START, "pause").text("node", "F"),
-        run.step(START, "disk").text("node", "F").text("fsync", run.range(1.0, 2.0)),
-        run.step(START, "disk").text("node", "F").text("error", "enospc"),
+        run.step(START, Verb::Cut).with("link", two_way(bound("F"), Others)),
+        run.step(START, Verb::Cut).with("link", one_way(Leader, bound("F"))),
+        run.step(START, Verb::Pause).with("node", bound("F")),
+        run.step(START, Verb::Disk).with("node", bound("F")).with("fsync", run.range(1.0, 2.0)),
+        run.step(START, Verb::Disk).with("node", bound("F")).with("error", "enospc"),
     ];
     let fault = run.variant(&faults);
-    run.add(fault.text("for", run.time(choices.log("single/follower/for", 2.0, 5.0))));
+    run.add(fault.with("for", run.time(choices.log("single/follower/for", 2.0, 5.0))));
     run.expect_leader_stays();
     run.expect_served_within(BRIEF_REQUEST);
 }
@@ -342,28 +345,28 @@ fn learner_and_voter_are_partitioned(run: &mut Run, _: &mut Choices) {
     run.halve_load();
     run.period.0 = START + 4.0;
     run.draft.cluster.set("nodes", 3);
-    Draft::set_limit(&mut run.draft.cluster, "healthy_for", 1);
+    run.draft.set_limit("healthy_for", 1);
     run.choose_follower();
-    run.add(run.step(START, "member").text("id", "add").text("change", "add-learner").text("wait", "healthy"));
+    run.add(run.step(START, Verb::Member).with("id", "add").with("change", "add-learner").with("wait", "healthy"));
     run.expect_at_end("the learner is added", format!("count(add.done) in {} == 1", run.range(START, run.period.0)));
-    run.add(run.step(run.period.0, "cut").text("link", "n4 -/- others"));
-    run.add(run.step(run.period.0, "cut").text("link", "F -/- others"));
+    run.add(run.step(run.period.0, Verb::Cut).with("link", two_way(Node(4), Others)));
+    run.add(run.step(run.period.0, Verb::Cut).with("link", two_way(bound("F"), Others)));
     run.expect_served_within(BRIEF_REQUEST);
 }
 
 /// Heartbeats do not wait for the disk.
 fn leader_disk_is_slow(run: &mut Run, _: &mut Choices) {
     run.halve_load();
-    let disk = run.step(START, "disk").text("node", "leader").text("fsync", run.range(1.2, 2.5));
-    run.add(disk.text("for", run.time(5.0)));
+    let disk = run.step(START, Verb::Disk).with("node", Leader).with("fsync", run.range(1.2, 2.5));
+    run.add(disk.with("for", run.time(5.0)));
     run.expect_leader_stays();
 }
 
 fn leader_disk_hangs(run: &mut Run, _: &mut Choices) {
     run.halve_load();
     run.period.1 = START + 6.0;
-    Draft::set_limit(&mut run.draft.cluster, "disk_patience", 2 * run.election_ms as u64);
-    run.add(run.step(START, "disk").text("node", "leader").text("fsync", run.time(7.0)));
+    run.draft.set_limit("disk_patience", 2 * run.election_ms as u64);
+    run.add(run.step(START, Verb::Disk).with("node", Leader).with("fsync", run.time(7.0)));
     run.expect_elections(1);
 }
 
@@ -373,31 +376,31 @@ fn leader_disk_cannot_keep_up(run: &mut Run, _: &mut Choices) {
     const VALUE_BYTES: f64 = 8_192.0;
     run.period.1 = START + 9.0;
     run.draft.cluster.set("segment_bytes", 65_536);
-    run.draft.clients[0].set("mix", "{ put = 1 }");
+    run.draft.clients[0].set("mix", table! { put = 1 });
     run.draft.clients[0].set("value_size", VALUE_BYTES);
-    run.draft.clients[0].set("on", "\"follower\"");
+    run.draft.clients[0].set("on", Follower);
     let bandwidth = REQUESTS * VALUE_BYTES * 1_000.0 / run.election_ms / 2.0;
-    run.add(run.step(START, "disk").text("node", "leader").with("bandwidth", bandwidth as u64));
+    run.add(run.step(START, Verb::Disk).with("node", Leader).with("bandwidth", bandwidth as u64));
     if run.variant(&[true, false]) {
         // Four group commits and one more value take two election timeouts to write, and as long again to preallocate.
         run.period.1 = START + 12.0;
-        Draft::set_limit(&mut run.draft.cluster, "group_commit_bytes", 64 << 10);
-        let readers = Table::new().text("id", "r").with("mix", "{ get = 1 }").text("on", "leader").with("rate", 4);
-        run.draft.clients.push(readers.with("count", 4).text("timeout", "20s"));
+        run.draft.set_limit("group_commit_bytes", 64 << 10);
+        let readers = table! { id = "r", mix = table! { get = 1 }, on = Leader, rate = 4 };
+        run.draft.clients.push(readers.with("count", 4).with("timeout", secs(20.0)));
         run.expect("the leader's backlog is bounded", "latency(r, max)", &format!("< {}", run.time(5.0)));
         return run.expect_leader_stays();
     }
     // Each group commit ends within the timeout, but the backlog at which the leader slows its clients down does not.
-    Draft::set_limit(&mut run.draft.cluster, "disk_patience", 2 * run.election_ms as u64);
-    Draft::set_limit(&mut run.draft.cluster, "group_commit_bytes", (0.8 * REQUESTS * VALUE_BYTES / 2.0) as u64);
+    run.draft.set_limit("disk_patience", 2 * run.election_ms as u64);
+    run.draft.set_limit("group_commit_bytes", (0.8 * REQUESTS * VALUE_BYTES / 2.0) as u64);
     run.expect_elections(1);
 }
 
 /// The leader transfers its leadership before its WAL has run out of space.
 fn leader_disk_is_full(run: &mut Run, _: &mut Choices) {
     run.draft.cluster.set("segment_bytes", 16 << 10);
-    run.draft.clients[0].set("value_size", "\"200..600\"");
-    run.add(run.step(START, "disk").text("node", "leader").text("error", "enospc"));
+    run.draft.clients[0].set("value_size", 200..600);
+    run.add(run.step(START, Verb::Disk).with("node", Leader).with("error", "enospc"));
     run.expect_elections(1);
     run.expect_outage_below(BRIEF_OUTAGE);
 }
@@ -412,13 +415,17 @@ fn snapshot_is_sent(run: &mut Run, flaps: bool, choices: &mut Choices) {
     run.draft.cluster.set("snapshot_catchup", 5);
     run.draft.cluster.set("snapshot_piece", choices.log_whole("single/chunk", 4 << 10, 32 << 10));
     let bytes = choices.log_whole("single/bytes", 500_000, 1_000_000);
-    let put = format!("[\"{} put large size={bytes}\"]", run.time(START + 0.5));
-    run.draft.clients.push(Table::new().text("id", "large").text("on", "leader").with("ops", put));
-    let cut = |run: &Run, at| run.step(at, "cut").text("link", "F -/- others");
-    run.add(cut(run, START).text("for", run.time(healed - START)));
-    run.add(run.step(healed, "slow").text("link", "others -> F").with("bandwidth", bytes / SNAPSHOT_SECONDS));
+    let put = list([sized_put(run.millis(START + 0.5), "large", bytes)]);
+    run.draft.clients.push(table! { id = "large", on = Leader, ops = put });
+    let cut = |run: &Run, at| run.step(at, Verb::Cut).with("link", two_way(bound("F"), Others));
+    run.add(cut(run, START).with("for", run.time(healed - START)));
+    run.add(
+        run.step(healed, Verb::Slow)
+            .with("link", one_way(Others, bound("F")))
+            .with("bandwidth", bytes / SNAPSHOT_SECONDS),
+    );
     if flaps {
-        run.repeat(cut(run, healed + second).text("for", "100ms..300ms"), 1.5 * second, 8);
+        run.repeat(cut(run, healed + second).with("for", ms_range(100.0, 300.0)), 1.5 * second, 8);
     } else {
         // The leader keeps the entries that are written during the transfer.
         run.expect("one snapshot is enough", "count(snapshot_begin)", "<= 1");
@@ -430,9 +437,9 @@ fn snapshot_is_sent(run: &mut Run, flaps: bool, choices: &mut Choices) {
 fn clients_only_read(run: &mut Run, _: &mut Choices) {
     run.halve_load();
     run.period.1 = START + 4.0;
-    run.draft.clients[0].set("mix", "{ get = 4, range = 1 }");
-    let first = format!("[\"{} put k/0000\"]", run.time(START - 1.0));
-    run.draft.clients.push(Table::new().text("id", "writer").with("ops", first));
+    run.draft.clients[0].set("mix", table! { get = 4, range = 1 });
+    let first = list([request(run.millis(START - 1.0), "put k/0000")]);
+    run.draft.clients.push(table! { id = "writer", ops = first });
     let appends = format!("sum(wal_appends(all) in {}) == 0", run.range(run.period.0, run.period.1));
     run.expect_at_end("nothing is appended", appends);
     run.expect_served_within(8.0 * LATENCY_MAX);

@@ -4,8 +4,6 @@
 //! and anything derived from the steps, such as the length of the run, accounts for them. They depend on the seed, and
 //! on the matrix cell only if cells differ in their cluster size or timing.
 
-use std::collections::BTreeMap;
-
 use evenkeel_scenario::{Action, Cell, Decisions, FaultFamily, Resolved, RunLength, Scenario, Setting, Swarm};
 
 use super::choice::Choices;
@@ -54,16 +52,16 @@ fn extended(scenario: &Scenario, script: &Resolved, swarm: &Swarm) -> Scenario {
         drawn.steps.extend(operations::steps(&frame, choices));
     }
     let mut names = (1..).map(|number| format!("{PREFIX}{number}"));
-    let mut renamed = BTreeMap::new();
+    let mut renamed = Vec::new();
     for step in &mut drawn.steps {
         let is_free = |name: &String| scenario.steps.iter().all(|step| step.id != *name);
-        let name = evenkeel_scenario::quote(&names.by_ref().find(is_free).expect("there is always another"));
+        let name = names.by_ref().find(is_free).expect("there is always another");
         renamed.extend(step.get("id").map(|old| (old.to_owned(), name.clone())));
         step.set("id", name);
     }
     for step in &mut drawn.steps {
-        if let Some(name) = step.get("after").and_then(|after| renamed.get(after)) {
-            step.set("after", name);
+        if let Some((_, name)) = renamed.iter().find(|(old, _)| step.is("after", old)) {
+            step.set("after", name.as_str());
         }
     }
     let mut small = Table::new();

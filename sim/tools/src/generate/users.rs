@@ -1,10 +1,14 @@
 //! Users in generated runs: authentication is enabled while other faults happen, and permissions and passwords change.
 
-use super::choice::{Choices, ms};
-use super::draft::{Draft, Table};
+use evenkeel_scenario::Selector::Node;
+
+use super::choice::Choices;
+use super::draft::{Draft, Table, table};
 use super::knobs::Frame;
 use super::operations::moment;
 use super::profile::Family;
+use super::value::{list, ms, secs};
+use super::verb::Verb;
 
 /// The fraction of runs that have users, without and with disk errors.
 const SHARES: [f64; 2] = [0.15, 0.35];
@@ -24,28 +28,31 @@ pub(super) fn add(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
 
 /// Adds a client group that logs in, and the steps that manage its user, unless the draft has them.
 pub(super) fn add_always(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
-    if draft.clients.iter().any(|client| client.get("user").is_some()) {
+    if draft.clients.iter().any(|client| client.has("user")) {
         return;
     }
     let rate = super::load::limit_rate(30.0, 0.5, frame);
-    let mut group = draft.group_like_first("u").text("user", "app").with("rate", rate).with("count", 3);
-    let mix = "{ put = 2, get = 2, range = 0.5, txn = 0.5, txn_any = 0.5, delete = 0.5, watch = 0.5, lease = 1, lease_any = 3, compact = 0.1, inspect = 1.5 }";
+    let mut group = draft.group_like_first("u").with("user", "app").with("rate", rate).with("count", 3);
+    let mix = table! {
+        put = 2, get = 2, range = 0.5, txn = 0.5, txn_any = 0.5, delete = 0.5, watch = 0.5, lease = 1, lease_any = 3,
+        compact = 0.1, inspect = 1.5
+    };
     group = group.with("mix", mix).with("serializable", 0.5).with("attach", 0.2).with("rare_options", 0.3);
     group.set("balanced", choices.chance("users/balanced", 0.3));
-    draft.cluster.set("auth_token", choices.pick("users/token", &["\"simple\"", "\"jwt\""]));
+    draft.cluster.set("auth_token", choices.pick("users/token", &["simple", "jwt"]));
     if choices.chance("users/ttl", 0.4) {
-        draft.cluster.set("auth_token_ttl", choices.pick("users/ttl/value", &["\"2s\"", "\"4s\""]));
+        draft.cluster.set("auth_token_ttl", choices.pick("users/ttl/value", &[secs(2.0), secs(4.0)]));
     }
 
     let window = frame.until_ms - frame.from_ms;
     let begin = frame.from_ms + window * 0.7 * choices.unit("users/at").powi(2);
-    let users = Table::new().text("id", "secured").with("at", ms(begin)).text("do", "users");
+    let users = table! { id = "secured", at = ms(begin), do = Verb::Users };
     let mut steps = Vec::new();
     if choices.chance("users/stated", STATED) {
-        let permissions =
-            ["[\"readwrite\"]", "[\"read\", \"write 0..4\"]", "[\"readwrite 0..8\"]", "[\"write\"]", "[]"];
+        let permissions = [&["readwrite"][..], &["read", "write 0..4"], &["readwrite 0..8"], &["write"], &[]];
+        let permissions = permissions.map(|grants| list(grants.iter().copied()));
         group.set("permissions", choices.pick("users/permissions", &permissions));
-        let permit = moment(frame, "users/permit", choices).text("do", "permit").text("user", "app");
+        let permit = moment(frame, "users/permit", choices).with("do", Verb::Permit).with("user", "app");
         steps.extend([users, permit.with("permissions", choices.pick("users/permit/permissions", &permissions))]);
     } else {
         steps.push(users.with("for", ms(frame.until_ms - begin)));
@@ -53,9 +60,9 @@ pub(super) fn add_always(draft: &mut Draft, frame: &Frame, choices: &mut Choices
     // A member cannot bootstrap on a full disk.
     let may_fill = frame.has(Family::BadDisk) && 3 <= frame.nodes && frame.election_ms < frame.from_ms;
     if may_fill && choices.chance("users/full", FULL_DISK) {
-        let node = format!("n{}", choices.range("users/full/node", 1, frame.nodes));
-        let full = Table::new().with("at", ms(frame.from_ms)).text("do", "disk").text("node", node);
-        steps.push(full.text("error", "enospc").with("for", ms(window)));
+        let node = Node(choices.range("users/full/node", 1, frame.nodes));
+        let full = Table::step(frame.from_ms, Verb::Disk).with("node", node);
+        steps.push(full.with("error", "enospc").with("for", ms(window)));
         draft.cluster.set("segment_bytes", SEGMENT_BYTES);
     }
     draft.clients.push(group);

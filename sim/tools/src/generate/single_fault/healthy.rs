@@ -3,22 +3,24 @@
 //! A mechanism that only saves work, such as batching or an immediate wake-up, can break without making any response wrong. A false
 //! warning or error counter also changes nothing that clients see. Both show only where nothing else explains them.
 
+use evenkeel_scenario::Selector::All;
+
 use super::{Run, START};
 use crate::generate::choice::Choices;
-use crate::generate::draft::{Draft, Table};
+use crate::generate::draft::table;
+use crate::generate::value::{Unit, Value, bound, list, micros, ms_range, request};
+use crate::generate::verb::Verb;
 
-/// The latency of a message and of an fsync.
-const LATENCY: &str = "\"1ms..3ms\"";
 /// A request that is faster than this did not wait for a tick, which lasts at least 50 ms.
-const FAST: &str = "45ms";
+const FAST: Value = Unit::Millis.of(45.0);
 /// The number of requests in a burst.
 const BURST: usize = 150;
 
 /// Sets short latencies and the default checkpoint interval, and adds the expectations that all of these runs share.
 fn begin(run: &mut Run, elections: f64) {
     run.period.1 = START + elections;
-    run.draft.cluster.set("net", format!("{{ latency = {LATENCY} }}"));
-    run.draft.cluster.set("disk", format!("{{ fsync = {LATENCY} }}"));
+    run.draft.cluster.set("net", table! { latency = ms_range(1.0, 3.0) });
+    run.draft.cluster.set("disk", table! { fsync = ms_range(1.0, 3.0) });
     run.draft.cluster.set("snapshot_count", 10_000);
     run.draft.cluster.set("checkpoint_every", 10_000);
     run.expect("no member campaigns", "count(net.sent('raft.vote'))", "== 0");
@@ -33,14 +35,14 @@ fn peers(run: &Run) -> u64 {
 /// Members exchange nothing but heartbeats, also after a new member has joined.
 pub(super) fn cluster_is_idle(run: &mut Run, _: &mut Choices) {
     const ELECTIONS: f64 = 4.0;
-    run.draft.clients[0].set("mix", "{ get = 1 }");
+    run.draft.clients[0].set("mix", table! { get = 1 });
     run.draft.clients[0].set("serializable", 1);
     run.draft.clients[0].set("rate", 5);
     let (mut peers, mut settled) = (peers(run), 0.0);
     if run.variant(&[false, true]) {
         (peers, settled) = (peers + 1, 4.0);
-        Draft::set_limit(&mut run.draft.cluster, "healthy_for", 1);
-        run.add(run.step(START, "member").text("change", "add-learner").text("wait", "healthy"));
+        run.draft.set_limit("healthy_for", 1);
+        run.add(run.step(START, Verb::Member).with("change", "add-learner").with("wait", "healthy"));
     }
     run.period.0 = START + settled;
     begin(run, settled + ELECTIONS);
@@ -59,12 +61,13 @@ pub(super) fn cluster_is_idle(run: &mut Run, _: &mut Choices) {
 pub(super) fn load_is_steady(run: &mut Run, _: &mut Choices) {
     begin(run, 3.0);
     // The clients wait for this name, so that none of their requests can time out before the first election.
-    run.add(run.step(START - 0.5, "bind").text("V", "all"));
-    run.draft.clients[0].set("on", "\"V\"");
-    let mix =
-        "{ put = 4, get = 2, range = 1, txn = 1, txn_cas = 1, delete = 1, watch = 0.3, lease = 0.1, compact = 0.1 }";
+    run.add(run.step(START - 0.5, Verb::Bind).with("V", All));
+    run.draft.clients[0].set("on", bound("V"));
+    let mix = table! {
+        put = 4, get = 2, range = 1, txn = 1, txn_cas = 1, delete = 1, watch = 0.3, lease = 0.1, compact = 0.1
+    };
     run.draft.clients[0].set("mix", mix);
-    run.draft.clients[0].set("watch_pause", "\"1us\"");
+    run.draft.clients[0].set("watch_pause", micros(1.0));
     run.expect("no request fails", "errors(w)", "subset ['invalid']");
     run.expect("no request waits for a timer", "latency(w, max)", &format!("< {FAST}"));
     // An entry and its commit index are each sent and acknowledged.
@@ -78,15 +81,15 @@ pub(super) fn load_is_steady(run: &mut Run, _: &mut Choices) {
 pub(super) fn requests_arrive_at_once(run: &mut Run, choices: &mut Choices) {
     begin(run, 2.0);
     // An invalid request can be a reason for a warning.
-    run.draft.clients[0].set("mix", "{ put = 3, get = 1, txn_cas = 1 }");
+    run.draft.clients[0].set("mix", table! { put = 3, get = 1, txn_cas = 1 });
     run.draft.clients[0].set("rate", 2);
     let member = choices.range("healthy/member", 1, run.nodes());
     let burst = |after, verb| {
-        let at = run.time(START + after);
-        (0..BURST).map(move |number| format!("{at} n{member} {verb} burst/{number:03}"))
+        let at = run.millis(START + after);
+        (0..BURST).map(move |number| request(at, format!("n{member} {verb} burst/{number:03}")))
     };
     let ops = Vec::from_iter(burst(0.5, "put").chain(burst(1.0, "get")).chain(burst(1.5, "delete")));
-    run.draft.clients.push(Table::new().text("id", "burst").with("ops", format!("{ops:?}")));
+    run.draft.clients.push(table! { id = "burst", ops = list(&ops) });
     run.expect("all requests succeed", "acks(burst)", &format!("== {}", ops.len()));
     run.expect("requests run in parallel", "latency(burst, max)", &format!("< {FAST}"));
     let batches = BURST as u64 / 3;
