@@ -82,9 +82,9 @@ pub(super) fn add(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
         draft.mention("limited bandwidth");
     }
     if 1 < frame.nodes && choices.chance("bandwidth/located", LOCATED) {
-        for (place, group) in draft.clients.iter_mut().enumerate() {
-            let own = Node(choices.range(&format!("location/{place}/node"), 1, frame.nodes));
-            let location = choices.pick(&format!("location/{place}"), &[own, Any]);
+        for (index, group) in draft.clients.iter_mut().enumerate() {
+            let own = Node(choices.range(&format!("location/{index}/node"), 1, frame.nodes));
+            let location = choices.pick(&format!("location/{index}"), &[own, Any]);
             group.set("location", location);
         }
     }
@@ -133,7 +133,7 @@ fn large_values(draft: &mut Draft, frame: &Frame, choices: &mut Choices) -> Vec<
     let (mut ops, mut moments, mut left) = (Vec::new(), Vec::new(), VALUES_MAX.1);
     for number in 0..choices.range("large/count", 1, VALUES_MAX.0) {
         let label = |what: &str| format!("large/{number}/{what}");
-        let drawn = choices.log_whole(&label("size"), VALUE_BYTES.0, VALUE_BYTES.1);
+        let drawn = choices.log_int(&label("size"), VALUE_BYTES.0, VALUE_BYTES.1);
         let size = if choices.chance(&label("limit"), 0.15) { VALUE_BYTES.1 } else { drawn };
         let Some(rest) = left.checked_sub(size) else { break };
         let at = frame.moment(&label("at"), choices).floor();
@@ -192,7 +192,7 @@ fn congest(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
     let transfer_ms = frame.election_ms * choices.log("congested/transfer", 2.5, 5.0);
     let until_ms = (from_ms + 3.0 * transfer_ms).floor();
     // The server treats a link as broken if it carries less than 128 KiB per second.
-    let size = choices.log_whole("congested/size", 1 << 20, VALUE_BYTES.1);
+    let size = choices.log_int("congested/size", 1 << 20, VALUE_BYTES.1);
     let step = Table::step(from_ms, Verb::Slow).with("link", one_way(All, All));
     let step = step.with("bandwidth", (size as f64 * 1_000.0 / transfer_ms) as u64);
     let small = table! { id = "small", mix = table! { put = 3, get = 1 }, rate = 30, count = 2 };

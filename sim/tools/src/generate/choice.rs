@@ -55,7 +55,7 @@ impl Choices {
     }
 
     /// Works like [`Choices::log`], for integers.
-    pub fn log_whole(&mut self, label: &str, low: u64, high: u64) -> u64 {
+    pub fn log_int(&mut self, label: &str, low: u64, high: u64) -> u64 {
         (self.log(label, low as f64, high as f64 + 0.999) as u64).clamp(low, high)
     }
 }
@@ -67,14 +67,14 @@ mod tests {
     #[test]
     fn small_numbers_are_as_likely_as_large_ones() {
         let mut choices = Choices::new(1, "test");
-        let drawn: Vec<u64> = (0..4000).map(|_| choices.log_whole("n", 1, 64)).collect();
+        let drawn: Vec<u64> = (0..4000).map(|_| choices.log_int("n", 1, 64)).collect();
         let small = drawn.iter().filter(|n| **n < 8).count();
         assert!((1800..2300).contains(&small), "{small} of 4000 are below 8");
         assert_eq!((drawn.iter().min(), drawn.iter().max()), (Some(&1), Some(&64)));
     }
 
     #[test]
-    fn weights_decide() {
+    fn choices_are_proportional_to_their_weights() {
         let mut choices = Choices::new(1, "test");
         let ones = (0..1000).filter(|_| choices.weighted("w", &[(1, 3.0), (2, 1.0), (3, 0.0)]) == 1).count();
         assert!((700..800).contains(&ones), "{ones}");

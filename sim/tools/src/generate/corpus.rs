@@ -65,13 +65,13 @@ pub struct Entry {
 
 impl Corpus {
     /// Records the coverage of a run. Keeps its scenario, and returns true, if it reached a new coverage point.
-    pub fn add(&mut self, draft: &Draft, places: &[u32]) -> bool {
+    pub fn add(&mut self, draft: &Draft, points: &[u32]) -> bool {
         let mut own = Vec::new();
-        for place in places {
-            let hits = self.hits.entry(*place).or_default();
+        for point in points {
+            let hits = self.hits.entry(*point).or_default();
             *hits += 1;
             if *hits == 1 {
-                own.push(*place);
+                own.push(*point);
             }
         }
         self.keep(Entry { draft: draft.clone(), own })
@@ -91,11 +91,11 @@ impl Corpus {
     /// Merges the corpus of another search. Keeps only the scenarios that reached a point that is new to this corpus.
     pub fn merge(&mut self, hits: &BTreeMap<u32, u32>, entries: impl IntoIterator<Item = Entry>) {
         let known: BTreeSet<u32> = self.hits.keys().copied().collect();
-        for (place, count) in hits {
-            *self.hits.entry(*place).or_default() += count;
+        for (point, count) in hits {
+            *self.hits.entry(*point).or_default() += count;
         }
         for Entry { draft, own } in entries {
-            let own = own.into_iter().filter(|place| !known.contains(place) && hits.contains_key(place)).collect();
+            let own = own.into_iter().filter(|point| !known.contains(point) && hits.contains_key(point)).collect();
             self.keep(Entry { draft, own });
         }
     }
@@ -111,7 +111,7 @@ impl Corpus {
     }
 
     /// The number of distinct coverage points reached so far.
-    pub fn places(&self) -> usize {
+    pub fn points(&self) -> usize {
         self.hits.len()
     }
 
@@ -141,7 +141,7 @@ impl Corpus {
 
     fn pick(&self, label: &str, choices: &mut Choices) -> Option<&Entry> {
         let last = self.entries.len().checked_sub(1)? as u64;
-        let rarity = |entry: &&Entry| entry.own.iter().map(|place| self.hits[place]).min();
+        let rarity = |entry: &&Entry| entry.own.iter().map(|point| self.hits[point]).min();
         let drawn = (0..TOURNAMENT).map(|_| &self.entries[choices.range(label, 0, last) as usize]);
         drawn.min_by_key(rarity)
     }
@@ -156,40 +156,40 @@ fn is_quiesce(step: &Table) -> bool {
 }
 
 fn mutate(draft: &mut Draft, other: &Draft, fresh: &Draft, label: &str, choices: &mut Choices) {
-    let calm = quiesce_ms(&draft.steps, "at").unwrap_or(f64::MAX);
+    let end_ms = quiesce_ms(&draft.steps, "at").unwrap_or(f64::MAX);
     let label = |what: &str| format!("{label}/{what}");
     let timed: Vec<usize> = (0..draft.steps.len())
-        .filter(|place| at(&draft.steps[*place]).is_some() && !is_quiesce(&draft.steps[*place]))
+        .filter(|index| at(&draft.steps[*index]).is_some() && !is_quiesce(&draft.steps[*index]))
         .collect();
     let chosen = (!timed.is_empty()).then(|| choices.pick(&label("step"), &timed));
     match (choices.range(&label("kind"), 0, 7), chosen) {
         // Move a step earlier or later.
-        (0, Some(place)) => {
+        (0, Some(index)) => {
             let shift = choices.log(&label("shift"), 1.0, 2_000.0);
             let shift = if choices.chance(&label("back"), 0.5) { -shift } else { shift };
-            let moved = at(&draft.steps[place]).unwrap_or(0.0) + shift;
-            draft.steps[place].set("at", ms(moved.clamp(1.0, calm - 1.0)));
+            let moved = at(&draft.steps[index]).unwrap_or(0.0) + shift;
+            draft.steps[index].set("at", ms(moved.clamp(1.0, end_ms - 1.0)));
         }
         // Change the target of a step.
-        (1, Some(place)) if draft.steps[place].has("node") && !draft.steps[place].has("change") => {
+        (1, Some(index)) if draft.steps[index].has("node") && !draft.steps[index].has("change") => {
             let node = choices.pick(&label("node"), &[Leader, Random(1), Minority, All]);
-            draft.steps[place].set("node", node);
+            draft.steps[index].set("node", node);
         }
         // Duplicate a step.
-        (2, Some(place)) if COPIED.iter().any(|verb| draft.steps[place].does(*verb)) => {
-            let mut twin = draft.steps[place].clone();
-            twin.remove("id");
-            let moved = at(&twin).unwrap_or(0.0) + choices.log(&label("later"), 10.0, 3_000.0);
-            twin.set("at", ms(moved.clamp(1.0, calm - 1.0)));
-            draft.steps.insert(place, twin);
+        (2, Some(index)) if COPIED.iter().any(|verb| draft.steps[index].does(*verb)) => {
+            let mut copy = draft.steps[index].clone();
+            copy.remove("id");
+            let moved = at(&copy).unwrap_or(0.0) + choices.log(&label("later"), 10.0, 3_000.0);
+            copy.set("at", ms(moved.clamp(1.0, end_ms - 1.0)));
+            draft.steps.insert(index, copy);
         }
         // Remove a step.
-        (3, Some(place)) if !draft.steps[place].has("id") => _ = draft.steps.remove(place),
+        (3, Some(index)) if !draft.steps[index].has("id") => _ = draft.steps.remove(index),
         // Crossover: keep this scenario's steps up to a random time, and use the other scenario's steps after it.
         (4, _) => {
-            let cut = choices.unit(&label("cut")) * calm.min(12_000.0);
+            let cut = choices.unit(&label("cut")) * end_ms.min(12_000.0);
             let copied = |step: &&Table| {
-                at(step).is_some_and(|at| cut <= at && at < calm)
+                at(step).is_some_and(|at| cut <= at && at < end_ms)
                     && !step.has("id")
                     && COPIED.iter().any(|verb| step.does(*verb))
             };
@@ -223,22 +223,22 @@ mod tests {
     }
 
     #[test]
-    fn only_who_was_first_somewhere_is_kept() {
+    fn only_scenarios_with_new_coverage_are_kept() {
         let mut corpus = Corpus::default();
         assert!(corpus.add(&fresh(1), &[1, 2]));
         assert!(!corpus.add(&fresh(2), &[2]));
         assert!(corpus.add(&fresh(3), &[2, 9]));
-        assert_eq!((corpus.entries.len(), corpus.places()), (2, 3));
+        assert_eq!((corpus.entries.len(), corpus.points()), (2, 3));
         let mut other = Corpus::default();
         other.add(&fresh(4), &[9]);
         other.merge(corpus.hits(), corpus.entries().to_vec());
-        assert_eq!((other.entries.len(), other.places(), other.hits[&9]), (2, 3, 2));
+        assert_eq!((other.entries.len(), other.points(), other.hits[&9]), (2, 3, 2));
         other.merge(corpus.hits(), corpus.entries().to_vec());
         assert_eq!((other.entries.len(), other.hits[&2]), (2, 6));
     }
 
     #[test]
-    fn children_carry_the_bugs_of_their_own_search() {
+    fn children_have_the_mutants_of_their_own_search() {
         fn with(seed: u64) -> Draft {
             draft(&Profile::default(), seed, &MutantList(vec![MutantSelection::new("canary", All)]))
         }

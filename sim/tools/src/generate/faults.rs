@@ -38,7 +38,7 @@ pub(super) fn steps(frame: &Frame, swarm: bool, choices: &mut Choices) -> Vec<Ta
     for family in &frame.families {
         let make: fn(&Frame, &Fault, &mut Choices) -> Table = match family {
             Family::Cuts => cut,
-            Family::Mess => mess,
+            Family::Mess => message_fault,
             Family::Clients => clients,
             Family::Crash => crash,
             Family::Power => power,
@@ -176,7 +176,7 @@ fn cut(frame: &Frame, fault: &Fault, choices: &mut Choices) -> Table {
     kinds(step, &fault.at("kinds"), 0.25, choices)
 }
 
-fn mess(frame: &Frame, fault: &Fault, choices: &mut Choices) -> Table {
+fn message_fault(frame: &Frame, fault: &Fault, choices: &mut Choices) -> Table {
     let link = if choices.chance(&fault.at("everywhere"), 0.3) {
         one_way(All, All)
     } else {
@@ -211,11 +211,11 @@ fn clients(frame: &Frame, fault: &Fault, choices: &mut Choices) -> Table {
 }
 
 fn restart(frame: &Frame, fault: &Fault, kind: &str, all: f64, choices: &mut Choices) -> Table {
-    let everybody = frame.nodes > 1 && choices.chance(&fault.at("all"), all);
-    let node = if everybody { All } else { members(frame, &fault.at("node"), choices) };
+    let restarts_all = frame.nodes > 1 && choices.chance(&fault.at("all"), all);
+    let node = if restarts_all { All } else { members(frame, &fault.at("node"), choices) };
     let mut step =
         fault.step(Verb::Restart).with("node", node).with("kind", kind).with("down", ms_range(5.0, fault.lasts));
-    if everybody && choices.chance(&fault.at("stagger"), 0.5) {
+    if restarts_all && choices.chance(&fault.at("stagger"), 0.5) {
         step.set("stagger", ms_range(1.0, fault.lasts / 3.0));
     }
     step
@@ -374,7 +374,7 @@ const PER_REQUEST: [&str; 6] = ["apply", "node", "propose", "read", "wal", "watc
 fn at_point(frame: &Frame, fault: &Fault, choices: &mut Choices) -> Table {
     let point = point(&fault.at("point"), choices);
     let is_frequent = frame.is_large || PER_REQUEST.contains(&part_of(point));
-    let nth = choices.log_whole(&fault.at("nth"), 1, if is_frequent { 150 } else { 6 });
+    let nth = choices.log_int(&fault.at("nth"), 1, if is_frequent { 150 } else { 6 });
     fault_at_failpoint(frame, fault, point, nth, choices)
 }
 
@@ -386,12 +386,12 @@ const CHANGES: u64 = 8;
 
 /// Returns a fault that is injected during a membership change or shortly after it. A change has several stages but
 /// lasts only milliseconds, so a fault at a random time would rarely interrupt it.
-pub(super) fn amid_change(frame: &Frame, number: u64, choices: &mut Choices) -> Table {
+pub(super) fn during_membership_change(frame: &Frame, number: u64, choices: &mut Choices) -> Table {
     let label = format!("amid/{number}");
     let lasts = choices.log(&format!("{label}/lasts"), 30.0, 3_000.0);
     let fault = Fault { label, at: 0.0, lasts, own: 1, crawls: false };
     let point = choices.pick(&fault.at("point"), &BETWEEN_CHANGES);
-    let nth = choices.log_whole(&fault.at("nth"), 1, CHANGES);
+    let nth = choices.log_int(&fault.at("nth"), 1, CHANGES);
     let step = fault_at_failpoint(frame, &fault, point, nth, choices);
     if choices.chance(&fault.at("at_once"), 0.4) {
         return step;

@@ -28,7 +28,7 @@ pub struct Guided {
 #[derive(Debug)]
 pub struct Guide<'a> {
     profile: &'a Profile,
-    planted: &'a MutantList,
+    mutants: &'a MutantList,
     corpus: Corpus,
     /// The number of the next run.
     next: u64,
@@ -40,8 +40,8 @@ pub struct Guide<'a> {
 
 impl<'a> Guide<'a> {
     /// Starts a search from an existing corpus.
-    pub fn new(profile: &'a Profile, planted: &'a MutantList, corpus: Corpus) -> Guide<'a> {
-        Guide { profile, planted, corpus, next: 0, ended: BTreeMap::new(), taken: 0 }
+    pub fn new(profile: &'a Profile, mutants: &'a MutantList, corpus: Corpus) -> Guide<'a> {
+        Guide { profile, mutants, corpus, next: 0, ended: BTreeMap::new(), taken: 0 }
     }
 
     /// Returns the next run, or `None` if an earlier run must finish first. `seed` must not have been used before.
@@ -54,15 +54,15 @@ impl<'a> Guide<'a> {
         }
         let number = self.next;
         self.next += 1;
-        let fresh = draft(self.profile, seed, self.planted);
+        let fresh = draft(self.profile, seed, self.mutants);
         let child = (number % 2 == 1).then(|| self.corpus.child(seed, &fresh)).flatten();
         let is_child = child.is_some();
         Some(Guided { number, draft: child.unwrap_or(fresh), is_child })
     }
 
     /// Records that a run has finished, with the coverage points that it reached.
-    pub fn ended(&mut self, run: Guided, places: &[u32]) {
-        self.ended.insert(run.number, (run.draft, places.to_owned()));
+    pub fn ended(&mut self, run: Guided, points: &[u32]) {
+        self.ended.insert(run.number, (run.draft, points.to_owned()));
     }
 
     /// Returns the corpus that the next run may use.
@@ -78,8 +78,8 @@ impl<'a> Guide<'a> {
 
     /// Adds the next run to the corpus, if it has finished.
     fn take(&mut self) -> Option<()> {
-        let (draft, places) = self.ended.remove(&self.taken)?;
-        self.corpus.add(&draft, &places);
+        let (draft, points) = self.ended.remove(&self.taken)?;
+        self.corpus.add(&draft, &points);
         self.taken += 1;
         Some(())
     }
@@ -90,30 +90,30 @@ mod tests {
     use super::*;
 
     /// Fake coverage points, which are equal for equal runs.
-    fn places(run: &Guided) -> Vec<u32> {
+    fn points(run: &Guided) -> Vec<u32> {
         let text = run.draft.text();
         vec![run.draft.steps.len() as u32, 1_000 + text.len() as u32 / 50]
     }
 
     /// Runs a search with `parallel` runs in flight. `choose` selects the run that finishes next.
     fn search(seeds: impl Iterator<Item = u64>, parallel: usize, choose: fn(usize) -> usize) -> Vec<Guided> {
-        let planted = MutantList::default();
-        let mut guide = Guide::new(Profile::find("default").unwrap(), &planted, Corpus::default());
-        let (mut seeds, mut under_way, mut all) = (seeds.peekable(), Vec::new(), Vec::new());
+        let mutants = MutantList::default();
+        let mut guide = Guide::new(Profile::find("default").unwrap(), &mutants, Corpus::default());
+        let (mut seeds, mut in_flight, mut all) = (seeds.peekable(), Vec::new(), Vec::new());
         loop {
-            while under_way.len() < parallel
+            while in_flight.len() < parallel
                 && let Some(run) = seeds.peek().and_then(|seed| guide.next(*seed))
             {
                 seeds.next();
                 all.push(run.clone());
-                under_way.push(run);
+                in_flight.push(run);
             }
-            if under_way.is_empty() {
+            if in_flight.is_empty() {
                 return all;
             }
-            let run = under_way.remove(choose(under_way.len()));
-            let places = places(&run);
-            guide.ended(run, &places);
+            let run = in_flight.remove(choose(in_flight.len()));
+            let points = points(&run);
+            guide.ended(run, &points);
         }
     }
 

@@ -28,7 +28,7 @@ pub(super) struct Frame {
     /// The latest time at which a fault may begin. The fault-free phase follows.
     pub until_ms: f64,
     /// Whether the workload is light.
-    pub calm: bool,
+    pub light_load: bool,
     /// Whether the run may have many requests and heartbeats.
     pub is_large: bool,
     /// The families that are enabled for this seed.
@@ -42,7 +42,7 @@ impl Frame {
     pub fn draw(profile: &Profile, choices: &mut Choices) -> Frame {
         let nodes = choices.weighted("nodes", profile.nodes);
         let election_ms = choices.log("election", 150.0, 1_500.0);
-        let calm = choices.chance("calm", profile.calm);
+        let light_load = choices.chance("calm", profile.light_load);
         let is_large = choices.chance("large", LARGE);
         let (shortest, longest) = FAULT_PHASE_MS[usize::from(is_large)];
         // Faults start either at once, during bootstrap, or after the cluster has formed.
@@ -61,7 +61,7 @@ impl Frame {
             families.push(choices.pick("forced", &possible));
         }
         let until_ms = from_ms + choices.log("length", shortest, longest);
-        Frame { nodes, election_ms, from_ms, until_ms, calm, is_large, families, strength: 1.0 }
+        Frame { nodes, election_ms, from_ms, until_ms, light_load, is_large, families, strength: 1.0 }
     }
 
     /// Whether a family is enabled.
@@ -83,7 +83,7 @@ const PLAIN: [(&str, [u64; 2]); 3] =
 
 /// The intervals whose defaults exceed the length of most runs, each with the range to sample from. With the defaults,
 /// the work that waits for them would never happen.
-const SOON: [(&str, u64, u64); 4] =
+const LONG_INTERVALS: [(&str, u64, u64); 4] =
     [("healthy_for", 1, 1_000), ("promote_look", 50, 1_000), ("version_look", 50, 4_000), ("collect_look", 50, 2_000)];
 /// The fraction of seeds that vary the other limits. `LIMITS_DRAWN` is the range of the fraction of limits that they
 /// vary.
@@ -94,7 +94,7 @@ const AT_LEAST: f64 = 0.35;
 /// The fraction of seeds with membership changes that write a checkpoint after every entry.
 const EACH_ENTRY: f64 = 0.3;
 /// The upper bound for a sampled limit. No generated workload reaches a larger one.
-const AMPLE: u64 = 1 << 16;
+const LIMIT_MAX: u64 = 1 << 16;
 
 /// Generates the `[cluster]` section.
 pub(super) fn cluster(frame: &Frame, swarm: bool, choices: &mut Choices) -> Table {
@@ -158,14 +158,14 @@ pub(super) fn limits(table: &mut Table, choices: &mut Choices) {
     };
     let mut drawn = Table::new();
     for Limit { name, usual, least, .. } in evenkeel_sim_base::catalog::limits::all() {
-        let value = match SOON.iter().find(|(soon, ..)| *soon == name) {
+        let value = match LONG_INTERVALS.iter().find(|(soon, ..)| *soon == name) {
             Some((_, low, high)) => choices.chance(&format!("limit/{name}"), 0.8).then_some((*low, *high)),
-            None => choices.chance(&format!("limit/{name}"), often).then_some((least, usual.min(AMPLE.max(least)))),
+            None => choices.chance(&format!("limit/{name}"), often).then_some((least, usual.min(LIMIT_MAX.max(least)))),
         };
         let Some((low, high)) = value else { continue };
         let lowest = choices.chance(&format!("limit/{name}/least"), AT_LEAST);
         // Shift the range by one, because a log-uniform range cannot include zero.
-        let value = if lowest { low } else { choices.log_whole(&format!("limit/{name}/value"), low + 1, high + 1) - 1 };
+        let value = if lowest { low } else { choices.log_int(&format!("limit/{name}/value"), low + 1, high + 1) - 1 };
         drawn.set(name, value);
     }
     // Do not combine limits that prevent progress. In one round trip, a follower must receive at least what is written
@@ -197,22 +197,22 @@ pub(super) fn small_thresholds(table: &mut Table, choices: &mut Choices) {
             table.set(key, value);
         }
     };
-    small("snapshot_count", 0.75, &|c| c.log_whole("snapshot_count", 1, 200));
-    small("snapshot_catchup", 0.75, &|c| c.log_whole("snapshot_catchup", 1, 100) - 1);
+    small("snapshot_count", 0.75, &|c| c.log_int("snapshot_count", 1, 200));
+    small("snapshot_catchup", 0.75, &|c| c.log_int("snapshot_catchup", 1, 100) - 1);
     small("segment_bytes", 0.8, &|c| 4096 << c.range("segment_bytes", 0, 5));
-    small("snapshot_piece", 0.5, &|c| c.log_whole("snapshot_piece", 4_096, 65_536));
-    small("snapshot_rate", 0.3, &|c| c.log_whole("snapshot_rate", 500_000, 8_000_000));
-    small("watch_fragment", 0.4, &|c| c.log_whole("watch_fragment", 60, 4_000));
-    small("watch_batch", 0.3, &|c| c.log_whole("watch_batch", 1, 50));
-    small("watch_log", 0.4, &|c| c.log_whole("watch_log", 1, 500));
-    small("raft_log_bytes", 0.3, &|c| c.log_whole("raft_log_bytes", 1_000, 1_000_000));
+    small("snapshot_piece", 0.5, &|c| c.log_int("snapshot_piece", 4_096, 65_536));
+    small("snapshot_rate", 0.3, &|c| c.log_int("snapshot_rate", 500_000, 8_000_000));
+    small("watch_fragment", 0.4, &|c| c.log_int("watch_fragment", 60, 4_000));
+    small("watch_batch", 0.3, &|c| c.log_int("watch_batch", 1, 50));
+    small("watch_log", 0.4, &|c| c.log_int("watch_log", 1, 500));
+    small("raft_log_bytes", 0.3, &|c| c.log_int("raft_log_bytes", 1_000, 1_000_000));
     if choices.chance("small/lease_checkpoint", 0.7) {
         let often = [secs(0.0), ms(300.0), ms(500.0), secs(1.0), secs(2.0)];
         table.set("lease_checkpoint", choices.pick("lease_checkpoint", &often));
     }
     if choices.chance("small/auto_compaction", 0.3) {
         let (key, value) = if choices.chance("auto_compaction/revisions", 0.3) {
-            ("auto_compaction_revisions", choices.log_whole("auto_compaction/count", 5, 300).into())
+            ("auto_compaction_revisions", choices.log_int("auto_compaction/count", 5, 300).into())
         } else {
             ("auto_compaction", ms(choices.log("auto_compaction", 300.0, 5_000.0)))
         };
@@ -256,7 +256,7 @@ mod tests {
     use evenkeel_scenario::Scenario;
 
     #[test]
-    fn every_limit_is_drawn_down_to_its_least() {
+    fn every_limit_is_sampled_down_to_its_minimum() {
         let (mut some, mut least) = (BTreeSet::new(), BTreeSet::new());
         let known = evenkeel_sim_base::catalog::limits::all();
         for seed in 0..1_000 {
@@ -273,7 +273,7 @@ mod tests {
             }
         }
         assert_eq!(some.len(), known.len());
-        let soon: BTreeSet<&str> = SOON.iter().map(|(name, ..)| *name).collect();
+        let soon: BTreeSet<&str> = LONG_INTERVALS.iter().map(|(name, ..)| *name).collect();
         assert!(known.iter().all(|limit| soon.contains(limit.name) || least.contains(limit.name)), "{least:?}");
     }
 }

@@ -72,8 +72,8 @@ pub(super) fn limit_rate(rate: f64, fraction: f64, frame: &Frame) -> f64 {
 
 /// Generates one or two client groups, and a separate group of readers if reads are rare.
 pub(super) fn clients(profile: &Profile, frame: &Frame, choices: &mut Choices) -> Vec<Table> {
-    let keys = choices.log_whole("keys", 1, 64);
-    let (low, high) = RATES[usize::from(frame.calm)];
+    let keys = choices.log_int("keys", 1, 64);
+    let (low, high) = RATES[usize::from(frame.light_load)];
     let rate = limit_rate(choices.log("rate", low, high), 1.0, frame);
     let groups = if choices.chance("second", 0.3) { 2 } else { 1 };
     let of_all = rate / groups as f64;
@@ -83,7 +83,7 @@ pub(super) fn clients(profile: &Profile, frame: &Frame, choices: &mut Choices) -
     if !reads {
         let rate = choices.log("rare-reads/rate", RARE_RATE.0, RARE_RATE.1);
         let table = table! { id = "r", mix = table! { get = decimal(1.0, 2) }, keys = keys };
-        let table = table.with("rate", decimal(rate, 1)).with("count", choices.log_whole("rare-reads/count", 1, 8));
+        let table = table.with("rate", decimal(rate, 1)).with("count", choices.log_int("rare-reads/count", 1, 8));
         let forms = clients[0].get("key_form").expect("every group has a key format").clone();
         let timeout = choices.log("rare-reads/timeout", frame.election_ms.max(500.0), 5_000.0);
         clients.push(table.with("key_form", forms).with("timeout", ms(timeout)));
@@ -125,15 +125,15 @@ fn group(
         .with("key_shape", choices.weighted(&at("shape"), &shapes))
         .with("value_size", choices.weighted(&at("size"), &sizes().map(|(size, weight, _)| (size, weight))))
         .with("rate", decimal(rate, 1))
-        .with("count", choices.log_whole(&at("count"), 1, 8))
+        .with("count", choices.log_int(&at("count"), 1, 8))
         .with("timeout", ms(timeout))
         .with("lease_ttl", ttl)
         .with("lease_renewals", choices.pick(&at("renewals"), &[0.0..3.0, 2.0..10.0]))
         .with("lease_renew_at", choices.pick(&at("renew_at"), &[0.2..0.5, 0.3..1.0, 0.9..1.1]))
-        .with("leases", choices.log_whole(&at("leases"), 1, 8))
+        .with("leases", choices.log_int(&at("leases"), 1, 8))
         .with("watch_ahead", choices.pick(&at("ahead"), &[1.0..5.0, 5.0..60.0]));
     if choices.chance(&at("lease_names"), 0.5) {
-        table.set("lease_names", choices.log_whole(&at("lease_names/count"), 1, 6));
+        table.set("lease_names", choices.log_int(&at("lease_names/count"), 1, 6));
     }
     for (key, probability, high) in
         [("attach", 0.5, 0.5), ("txn_spans", 0.5, 0.7), ("watch_cancels", 0.5, 0.4), ("rare_options", 0.4, 0.6)]
@@ -174,7 +174,7 @@ const ACKS_MIN: f64 = 15.0;
 /// The minimum fraction of the requests in the fault phase that must be acknowledged.
 const ACKS_SHARE_MIN: f64 = 0.1;
 /// The additional operations required for the fault-free phase, in milliseconds of workload.
-const ACKS_CALM_MS: f64 = 1_000.0;
+const ACKS_RECOVERY_MS: f64 = 1_000.0;
 
 /// An upper bound on the length of a generated run.
 const RUN_MAX: Value = secs(3_600.0);
@@ -193,7 +193,7 @@ pub(super) fn slowest_calls_ms(clients: &[Table]) -> f64 {
 /// `until_ms`. The fault-free phase then continues until the expectation is met or `within_ms` expires, so a working
 /// cluster can make up for the faults and a broken one cannot.
 pub(super) fn minimum(clients: &[Table], cluster: &Table, verbs: &[Verb], until_ms: f64, within_ms: f64) -> Table {
-    let worth_ms = ACKS_CALM_MS + ACKS_SHARE_MIN * until_ms;
+    let worth_ms = ACKS_RECOVERY_MS + ACKS_SHARE_MIN * until_ms;
     // A client waits for each response, so the latency limits its rate. A working cluster must be able to meet the
     // expectation in half of the fault-free phase.
     let per_client = |client: &Table| {
@@ -238,7 +238,7 @@ mod tests {
     use crate::generate::value::ms_range;
 
     #[test]
-    fn a_run_that_did_nothing_is_named() {
+    fn the_minimum_work_depends_on_the_rate_and_the_latency() {
         let cluster = table! { net = table! { latency = ms_range(8.0, 31.0), loss = 0.01 } };
         for (rate, count, on, acks) in
             [(2.0, 1, Any, 15), (50.0, 4, Any, 100), (500.0, 1, Any, 34), (500.0, 1, Leader, 51)]

@@ -6,7 +6,7 @@ use evenkeel_scenario::Selector::{self, All, Leader, Node, Random, RandomFollowe
 
 use super::choice::Choices;
 use super::draft::{Table, table};
-use super::faults::amid_change;
+use super::faults::during_membership_change;
 use super::knobs::Frame;
 use super::profile::Family;
 use super::value::{bound, ms, ms_range};
@@ -17,7 +17,7 @@ const GROWS_BELOW: u64 = 7;
 /// The maximum number of leadership transfers, and of maintenance steps.
 const REPEATS_MAX: u64 = 6;
 /// The maximum number of faults that are injected during membership changes.
-const AMID_MAX: u64 = 2;
+const CHANGE_FAULTS_MAX: u64 = 2;
 /// The fraction of runs with restarts in which one member is also shut down until all faults end.
 const STOPS: f64 = 0.05;
 
@@ -26,8 +26,8 @@ pub(super) fn steps(frame: &Frame, choices: &mut Choices) -> Vec<Table> {
     let mut steps = Vec::new();
     if frame.has(Family::Membership) {
         membership(frame, choices, &mut steps);
-        for number in 0..choices.range("amid/count", 0, AMID_MAX) {
-            steps.push(amid_change(frame, number, choices));
+        for number in 0..choices.range("amid/count", 0, CHANGE_FAULTS_MAX) {
+            steps.push(during_membership_change(frame, number, choices));
         }
     }
     if frame.has(Family::Transfer) {
@@ -77,8 +77,8 @@ fn membership(frame: &Frame, choices: &mut Choices, steps: &mut Vec<Table>) {
     // either changes an address or adds members.
     let moves = choices.chance("member/update", 0.2);
     if moves {
-        let who = choices.pick("member/update/node", &[Random(1), Leader]);
-        steps.push(member(frame, "member/update", "update", choices).with("node", who));
+        let target = choices.pick("member/update/node", &[Random(1), Leader]);
+        steps.push(member(frame, "member/update", "update", choices).with("node", target));
     }
     let grows = frame.nodes < GROWS_BELOW && !moves;
     if grows && choices.chance("member/learner", 0.6) {
@@ -102,8 +102,8 @@ fn membership(frame: &Frame, choices: &mut Choices, steps: &mut Vec<Table>) {
     if leaves {
         for number in 0..choices.range("member/remove/count", 1, (frame.nodes - 1) / 2) {
             let label = format!("member/remove/{number}");
-            let who = choices.pick(&format!("{label}/node"), &[Random(1), Leader]);
-            let step = member(frame, &label, "remove", choices).with("node", who);
+            let target = choices.pick(&format!("{label}/node"), &[Random(1), Leader]);
+            let step = member(frame, &label, "remove", choices).with("node", target);
             if number == 0 && grows && choices.chance("member/return", 0.5) {
                 // Add a new member as a replacement.
                 let delay = choices.log("member/return/delay", 20.0, 3_000.0);
@@ -114,14 +114,14 @@ fn membership(frame: &Frame, choices: &mut Choices, steps: &mut Vec<Table>) {
             }
         }
     } else if frame.nodes >= 3 && !moves && choices.chance("member/replace", 0.6) {
-        let who = choices.pick("member/replace/node", &[Random(1), Leader, RandomFollower]);
+        let target = choices.pick("member/replace/node", &[Random(1), Leader, RandomFollower]);
         let step = member(frame, "member/replace", "replace", choices);
         if choices.chance("member/replace/again", 0.3) {
             let node = Node(choices.range("member/replace/which", 1, frame.nodes));
             steps.push(step.with("id", "replaced").with("node", node.clone()));
             replace_after("replaced", "member/replace/again", node, choices, steps);
         } else {
-            steps.push(step.with("node", who));
+            steps.push(step.with("node", target));
         }
     }
     if steps.len() == first {

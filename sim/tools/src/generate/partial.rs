@@ -14,7 +14,7 @@ const FLAPS_MAX: f64 = 12.0;
 
 /// Returns a step for each flapping link. Most faults last long enough for a route to form.
 pub(super) fn steps(frame: &Frame, choices: &mut Choices) -> Vec<Table> {
-    let count = choices.log_whole("partial/links", 1, frame.nodes * (frame.nodes - 1) / 2);
+    let count = choices.log_int("partial/links", 1, frame.nodes * (frame.nodes - 1) / 2);
     let flap = |number| {
         let label = |what: &str| format!("partial/{number}/{what}");
         let from = choices.range(&label("from"), 1, frame.nodes);

@@ -3,7 +3,8 @@
 
 use evenkeel_scenario::nearest;
 
-/// A group of related faults or operations, which is enabled or disabled per seed.
+/// A group of related faults or operations, which is enabled or disabled per seed. The names are part of the
+/// labels of random choices, so renaming a family changes the generated scenarios.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Family {
     /// Links are cut, one way or both, for all messages or some kinds.
@@ -95,7 +96,7 @@ pub struct Profile {
     /// The fraction of the remaining seeds that use one of the specialized profiles in `SPECIAL` instead.
     pub special: f64,
     /// The fraction of seeds with a light workload.
-    pub calm: f64,
+    pub light_load: f64,
     /// Multipliers for the weights of operations, by operation name.
     pub operations: &'static [(&'static str, f64)],
 }
@@ -109,12 +110,12 @@ const SWARM: Profile = Profile {
     swarm: true,
     plain: 0.33,
     special: 0.25,
-    calm: 0.33,
+    light_load: 0.33,
     operations: &[],
 };
 
 /// The base of the specialized profiles. They never delegate a seed to another profile, which would lose their bias.
-const PREFERRING: Profile = Profile { plain: 0.0, special: 0.0, ..SWARM };
+const SPECIALIZED: Profile = Profile { plain: 0.0, special: 0.0, ..SWARM };
 
 /// The profiles that target known kinds of bugs. `default`, the profile that most people run, gives them some of its
 /// seeds.
@@ -157,7 +158,7 @@ pub(super) const PLAIN: Profile = Profile {
     swarm: false,
     plain: 0.0,
     special: 0.0,
-    calm: 0.0,
+    light_load: 0.0,
     operations: &[],
 };
 
@@ -168,19 +169,19 @@ pub const PROFILES: &[Profile] = &[
     Profile {
         name: "no-plain",
         about: "like default, but without plain or specialized seeds (for comparison)",
-        ..PREFERRING
+        ..SPECIALIZED
     },
     Profile {
         name: "no-stalls",
         about: "like no-plain, but without stalls at failpoints (for comparison)",
         families: &[(Family::Stalls, 0.0)],
-        ..PREFERRING
+        ..SPECIALIZED
     },
     Profile {
         name: "no-points",
         about: "like no-plain, but without any use of failpoints (for comparison)",
         families: &[(Family::Stalls, 0.0), (Family::Points, 0.0)],
-        ..PREFERRING
+        ..SPECIALIZED
     },
     Profile {
         name: "power",
@@ -192,42 +193,42 @@ pub const PROFILES: &[Profile] = &[
             (Family::Membership, 0.1),
             (Family::Releases, 0.0),
         ],
-        ..PREFERRING
+        ..SPECIALIZED
     },
     Profile {
         name: "membership",
         about: "membership changes",
         nodes: &[(1, 1.0), (2, 2.0), (3, 4.0), (4, 2.0), (5, 1.0)],
         families: &[(Family::Membership, 1.0), (Family::Transfer, 0.7), (Family::Releases, 0.0)],
-        ..PREFERRING
+        ..SPECIALIZED
     },
     Profile {
         name: "watch",
         about: "watches that lag behind snapshots and compactions",
         families: &[(Family::Maintenance, 0.9), (Family::Cuts, 0.7), (Family::Releases, 0.0)],
         operations: &[("watch", 6.0), ("compact", 3.0), ("delete", 2.0)],
-        ..PREFERRING
+        ..SPECIALIZED
     },
     Profile {
         name: "lease",
         about: "short leases under leader changes",
         families: &[(Family::Pause, 0.8), (Family::SlowDisk, 0.7), (Family::Transfer, 0.7), (Family::Releases, 0.0)],
         operations: &[("lease", 8.0), ("lease_any", 3.0)],
-        ..PREFERRING
+        ..SPECIALIZED
     },
     Profile {
         name: "single",
         about: "single-member clusters",
         nodes: &[(1, 1.0)],
         families: &[(Family::Membership, 0.0), (Family::Releases, 0.0), (Family::Power, 0.8)],
-        ..PREFERRING
+        ..SPECIALIZED
     },
     Profile {
         name: "releases",
         about: "rolling upgrades and downgrades under load",
         nodes: &[(2, 1.0), (3, 4.0), (5, 1.0)],
         families: &[(Family::Releases, 1.0), (Family::Membership, 0.1)],
-        ..PREFERRING
+        ..SPECIALIZED
     },
     Profile {
         name: PARTIAL,
@@ -251,19 +252,19 @@ pub const PROFILES: &[Profile] = &[
             (Family::Clients, 0.1),
             (Family::Corruption, 0.05),
         ],
-        calm: 0.9,
-        ..PREFERRING
+        light_load: 0.9,
+        ..SPECIALIZED
     },
-    Profile { name: TOPOLOGIES, about: "partial partitions that must not interrupt service for long", ..PREFERRING },
+    Profile { name: TOPOLOGIES, about: "partial partitions that must not interrupt service for long", ..SPECIALIZED },
     Profile {
         name: SINGLE_FAULT,
         about: "one fault at a time, with strict limits on its effect on clients",
-        ..PREFERRING
+        ..SPECIALIZED
     },
-    Profile { name: RARE, about: "situations that need much data, much time or an operator", ..PREFERRING },
-    Profile { name: OPERATIONS, about: "drills, corruption checks and the failover of clients", ..PREFERRING },
-    Profile { name: RACES, about: "orders of events that random faults rarely produce", ..PREFERRING },
-    Profile { name: IMPORTS, about: "migrations from etcd while entries are not committed yet", ..PREFERRING },
+    Profile { name: RARE, about: "situations that need much data, much time or an operator", ..SPECIALIZED },
+    Profile { name: OPERATIONS, about: "drills, corruption checks and the failover of clients", ..SPECIALIZED },
+    Profile { name: RACES, about: "orders of events that random faults rarely produce", ..SPECIALIZED },
+    Profile { name: IMPORTS, about: "migrations from etcd while entries are not committed yet", ..SPECIALIZED },
 ];
 
 impl Profile {

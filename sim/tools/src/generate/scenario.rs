@@ -25,9 +25,9 @@ pub(super) const CONVERGED: &str = "converged";
 pub(super) const HEALS: &str = "heals";
 
 /// The base length of the fault-free phase, in election timeouts. It matches how long the default expectations wait.
-const CALM_ELECTIONS: f64 = 10.0;
+const RECOVERY_ELECTIONS: f64 = 10.0;
 /// Additional time in that phase: what the default expectations allow for one more operation, plus a margin.
-const CALM_MORE_MS: f64 = 5_000.0;
+const RECOVERY_MARGIN_MS: f64 = 5_000.0;
 /// How long after the faults end a run may stop early, if the cluster has recovered.
 const SETTLE: Value = secs(1.5);
 /// The fraction of runs that use the whole fault-free phase. Some permanent stalls are detected only at its end.
@@ -43,8 +43,8 @@ const ROLL_MS: f64 = 60_000.0;
 ///
 /// # Panics
 /// If the result is not a valid scenario, which is a bug in the generator.
-pub fn generate(profile: &Profile, seed: u64, planted: &MutantList) -> Scenario {
-    parse(&draft(profile, seed, planted))
+pub fn generate(profile: &Profile, seed: u64, mutants: &MutantList) -> Scenario {
+    parse(&draft(profile, seed, mutants))
 }
 
 /// Parses a draft into a scenario.
@@ -54,19 +54,19 @@ pub fn generate(profile: &Profile, seed: u64, planted: &MutantList) -> Scenario 
 pub fn parse(draft: &Draft) -> Scenario {
     let text = draft.text();
     Scenario::parse(&text, &draft.name).unwrap_or_else(|problems| {
-        let told: Vec<String> = problems.iter().map(ToString::to_string).collect();
-        panic!("the generator produced an invalid scenario:\n{text}\n{}", told.join("\n"))
+        let messages: Vec<String> = problems.iter().map(ToString::to_string).collect();
+        panic!("the generator produced an invalid scenario:\n{text}\n{}", messages.join("\n"))
     })
 }
 
 /// Works like [`generate`], and returns the scenario as a draft.
-pub fn draft(profile: &Profile, seed: u64, planted: &MutantList) -> Draft {
+pub fn draft(profile: &Profile, seed: u64, mutants: &MutantList) -> Draft {
     let choices = &mut Choices::new(seed, profile.name);
     let name = format!("{}-{seed}", profile.name);
-    let selection = if planted.0.is_empty() {
+    let selection = if mutants.0.is_empty() {
         Table::new()
     } else {
-        table! { mutants = list(&planted.0) }
+        table! { mutants = list(&mutants.0) }
     };
     let empty = Draft { name: name.clone(), seed, cluster: selection.clone(), ..Draft::default() };
     if let Some(draft) = single_fault::generate(profile, empty, choices) {
@@ -89,12 +89,12 @@ pub fn draft(profile: &Profile, seed: u64, planted: &MutantList) -> Draft {
     let clients = load::clients(profile, &frame, choices);
     let mut steps = faults::steps(&frame, profile.swarm, choices);
     steps.extend(operations::steps(&frame, choices));
-    let calm_ms =
-        CALM_ELECTIONS * frame.election_ms * 1.1 + CALM_MORE_MS.max(load::slowest_calls_ms(&clients) + 1_000.0);
+    let recovery_ms = RECOVERY_ELECTIONS * frame.election_ms * 1.1
+        + RECOVERY_MARGIN_MS.max(load::slowest_calls_ms(&clients) + 1_000.0);
     let rolls_ms = if frame.has(Family::Releases) { ROLL_MS } else { 0.0 };
     let joins_ms = if frame.has(Family::Membership) { JOIN_MS } else { 0.0 };
-    let mut run = table! { for = ms(frame.until_ms + rolls_ms + calm_ms + joins_ms) };
-    let within_ms = (calm_ms + joins_ms - 1_000.0).round();
+    let mut run = table! { for = ms(frame.until_ms + rolls_ms + recovery_ms + joins_ms) };
+    let within_ms = (recovery_ms + joins_ms - 1_000.0).round();
     let mut expects = vec![load::minimum(&clients, &cluster, &timed_verbs(&steps), frame.until_ms, within_ms)];
     steps.push(quiesce(&frame, &steps));
     if frame.has(Family::Membership) {
@@ -222,12 +222,12 @@ mod tests {
     }
 
     #[test]
-    fn planting_a_bug_changes_nothing_else() {
-        let planted =
+    fn enabling_a_mutant_changes_nothing_else() {
+        let mutants =
             MutantList(vec![evenkeel_scenario::cluster::MutantSelection::new("ack-before-fsync", Selector::All)]);
         for seed in 0..20 {
             let plain = draft(&Profile::default(), seed, &nothing()).text();
-            let with = draft(&Profile::default(), seed, &planted).text();
+            let with = draft(&Profile::default(), seed, &mutants).text();
             let without: String = with
                 .lines()
                 .filter(|line| !line.starts_with("mutants"))
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_may_end_by_itself_only_where_something_gives_it_a_reason() {
+    fn a_member_may_exit_only_if_a_step_gives_it_a_reason() {
         let reason = |step: &Table| {
             let disk_fails = step.is("error", "eio") || ["rot", corruption::KEY].iter().any(|key| step.has(key));
             disk_fails || step.does(Verb::Member) || step.is("what", "value")
@@ -323,12 +323,12 @@ mod tests {
     }
 
     #[test]
-    fn every_fault_begins_before_the_calm() {
+    fn every_fault_begins_before_quiesce() {
         for seed in 0..SEEDS {
             let Draft { steps, .. } = draft(&Profile::default(), seed, &nothing());
-            let calm = until_ms(&steps).expect("every run has its calm");
+            let end_ms = until_ms(&steps).expect("every run has a quiesce step");
             let timed = steps.iter().filter(|step| !step.does(Verb::Quiesce));
-            let late = timed.filter_map(|step| step.millis("at")).filter(|at| calm <= *at).count();
+            let late = timed.filter_map(|step| step.millis("at")).filter(|at| end_ms <= *at).count();
             assert_eq!(late, 0, "{seed}");
         }
     }

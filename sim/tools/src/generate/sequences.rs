@@ -39,7 +39,7 @@ pub(super) fn add(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
 
 /// Begins a step for the member that reaches a failpoint for the `nth` time in the cluster.
 fn at_failpoint(condition: &str, nth: (u64, u64), choices: &mut Choices) -> Table {
-    let nth = choices.log_whole("sequence/nth", nth.0, nth.1);
+    let nth = choices.log_int("sequence/nth", nth.0, nth.1);
     table! { when = condition, nth = nth, node = SelfNode }
 }
 
@@ -60,7 +60,7 @@ fn restart_after_file_changes(draft: &mut Draft, frame: &Frame, choices: &mut Ch
     if frame.has(Family::Maintenance) && choices.chance("sequence/defrag", RESTARTS) {
         let node = Node(choices.range("sequence/defrag/node", 1, frame.nodes));
         let defrag = table! { when = format!("fp(apply.notified) on {node}"), node = node.clone() };
-        let defrag = defrag.with("nth", choices.log_whole("sequence/defrag/nth", 8, 40));
+        let defrag = defrag.with("nth", choices.log_int("sequence/defrag/nth", 8, 40));
         draft.steps.insert(0, defrag.with("id", "defragmented").with("do", Verb::Defrag));
         triggers.push(table! { after = "defragmented", node = node });
     }
@@ -85,7 +85,7 @@ fn fall_behind_with_watches(draft: &mut Draft, frame: &Frame, choices: &mut Choi
     let node = Node(choices.range("lag/node", 1, frame.nodes));
     let cut = Table::step(at, Verb::Cut).with("link", two_way(node.clone(), Others));
     draft.steps.insert(0, cut.with("for", ms(lasts)));
-    draft.cluster.set("snapshot_count", choices.log_whole("lag/snapshot_count", 2, 8));
+    draft.cluster.set("snapshot_count", choices.log_int("lag/snapshot_count", 2, 8));
     draft.cluster.set("snapshot_catchup", choices.range("lag/snapshot_catchup", 0, 2));
     let watches = [(500.0, 1), (250.0, 1), (100.0, 30)]
         .map(|(before, ahead)| request(at - before, format!("watch .. ahead={ahead} for=3s")));
@@ -94,7 +94,7 @@ fn fall_behind_with_watches(draft: &mut Draft, frame: &Frame, choices: &mut Choi
 
 fn collect_garbage_early(draft: &mut Draft, choices: &mut Choices) {
     draft.cluster.set("segment_bytes", 4_096);
-    draft.cluster.set("snapshot_count", choices.log_whole("garbage/snapshot_count", 4, 12));
+    draft.cluster.set("snapshot_count", choices.log_int("garbage/snapshot_count", 4, 12));
     draft.set_limit("collect_slack", 0);
     draft.set_limit("collect_look", 50);
 }

@@ -131,7 +131,7 @@ pub(super) fn generate(profile: &Profile, draft: Draft, choices: &mut Choices) -
 
 /// Draws the cluster and the clients of a run that has no fault yet.
 fn healthy_run(mut draft: Draft, about: &str, repetition: u64, choices: &mut Choices) -> Run {
-    let tick_ms = choices.log_whole("single/tick", 50, 150);
+    let tick_ms = choices.log_int("single/tick", 50, 150);
     let election_ms = 10.0 * tick_ms as f64;
     let mut latency = |label| {
         let most = 1_000.0 * choices.log(label, 1.0, LATENCY_MAX * election_ms);
@@ -141,7 +141,7 @@ fn healthy_run(mut draft: Draft, about: &str, repetition: u64, choices: &mut Cho
     draft.cluster.set("disk", table! { fsync = latency("single/disk") });
     draft.cluster.set("nodes", choices.weighted("single/nodes", &[(3, 7.0), (4, 1.0), (5, 1.5), (7, 0.5)]));
     draft.cluster.set("tick", ms(tick_ms as f64));
-    draft.cluster.set("snapshot_count", choices.log_whole("single/snapshot_count", 20, 1_000));
+    draft.cluster.set("snapshot_count", choices.log_int("single/snapshot_count", 20, 1_000));
     let clients = table! { id = "w", mix = table! { put = 3, get = 1, txn_cas = 1, invalid = 0.1 } };
     let clients = clients.with("start", ms((START - WARM_UP) * election_ms));
     draft.clients.push(clients.with("rate", (REQUESTS * 1_000.0 / election_ms).round()).with("count", 4));
@@ -259,10 +259,10 @@ impl Run {
             (self.step(self.period.1, Verb::Quiesce), 0.0)
         };
         self.add(quiesce);
-        let (until_ms, calm_ms) = (self.period.1 * self.election_ms, 10.0 * self.election_ms + 4_000.0);
+        let (until_ms, recovery_ms) = (self.period.1 * self.election_ms, 10.0 * self.election_ms + 4_000.0);
         let mut draft = self.draft;
-        draft.run = table! { for = ms(until_ms + step_ms + calm_ms + 2_000.0), settle = secs(1.5) };
-        let idle = load::minimum(&draft.clients, &draft.cluster, &[], until_ms, calm_ms);
+        draft.run = table! { for = ms(until_ms + step_ms + recovery_ms + 2_000.0), settle = secs(1.5) };
+        let idle = load::minimum(&draft.clients, &draft.cluster, &[], until_ms, recovery_ms);
         let strict = std::mem::replace(&mut draft.expects, vec![idle]);
         let cluster = draft.cluster.clone();
         reconcile(&mut draft);
@@ -413,8 +413,8 @@ fn snapshot_is_sent(run: &mut Run, flaps: bool, choices: &mut Choices) {
     run.choose_follower();
     run.draft.cluster.set("snapshot_count", 20);
     run.draft.cluster.set("snapshot_catchup", 5);
-    run.draft.cluster.set("snapshot_piece", choices.log_whole("single/chunk", 4 << 10, 32 << 10));
-    let bytes = choices.log_whole("single/bytes", 500_000, 1_000_000);
+    run.draft.cluster.set("snapshot_piece", choices.log_int("single/chunk", 4 << 10, 32 << 10));
+    let bytes = choices.log_int("single/bytes", 500_000, 1_000_000);
     let put = list([sized_put(run.millis(START + 0.5), "large", bytes)]);
     run.draft.clients.push(table! { id = "large", on = Leader, ops = put });
     let cut = |run: &Run, at| run.step(at, Verb::Cut).with("link", two_way(bound("F"), Others));

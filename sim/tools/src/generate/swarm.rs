@@ -16,13 +16,13 @@ use super::{faults, operations};
 /// The prefix of the IDs of generated steps.
 const PREFIX: &str = "swarm_";
 /// The probability that a family is enabled for a seed.
-const TAKES_PART: f64 = 0.5;
+const FAMILY_PROBABILITY: f64 = 0.5;
 /// The `strength` at which faults are as intense as in generated scenarios.
 const USUAL_STRENGTH: f64 = 0.5;
 /// The fraction of the request rate that remains in a seed with a light workload.
-const CALM_RATE: f64 = 0.2;
+const LIGHT_LOAD_RATE: f64 = 0.2;
 /// The number of election timeouts allowed for bootstrap before faults start.
-const FOUNDING_ELECTIONS: f64 = 3.0;
+const BOOTSTRAP_ELECTIONS: f64 = 3.0;
 /// The minimum election timeout by which faults are scaled.
 const ELECTION_MIN_MS: f64 = 20.0;
 /// The fraction of a run without `quiesce` during which faults may start.
@@ -87,7 +87,7 @@ fn extended(scenario: &Scenario, script: &Resolved, swarm: &Swarm) -> Scenario {
     }
     if choices.chance("calm", swarm.calm.0) {
         for (client, resolved) in scenario.clients.iter_mut().zip(&script.clients) {
-            client.knobs.rate = Setting::Fixed(CALM_RATE * resolved.knobs.rate);
+            client.knobs.rate = Setting::Fixed(LIGHT_LOAD_RATE * resolved.knobs.rate);
         }
     }
     scenario
@@ -97,26 +97,35 @@ fn frame(script: &Resolved, swarm: &Swarm, choices: &mut Choices) -> Frame {
     let cluster = &script.cluster;
     let millis = |nanos: i64| nanos as f64 / 1e6;
     let election_ms = (millis(cluster.tick.0) * cluster.election_ticks as f64).max(ELECTION_MIN_MS);
-    let from_ms = FOUNDING_ELECTIONS * election_ms;
-    let calm = script.steps.iter().position(|step| matches!(step.action, Action::Quiesce(_)));
-    let until_ms = match (calm, script.run) {
-        (Some(place), _) => script.start_times()[place].map(|at| millis(at.0)),
+    let from_ms = BOOTSTRAP_ELECTIONS * election_ms;
+    let quiesce = script.steps.iter().position(|step| matches!(step.action, Action::Quiesce(_)));
+    let until_ms = match (quiesce, script.run) {
+        (Some(index), _) => script.start_times()[index].map(|at| millis(at.0)),
         (None, RunLength::For(length)) => Some(FAULTY_PART * millis(length.0)),
         (None, RunLength::Settled { .. }) => None,
     };
     let until_ms = until_ms.unwrap_or(from_ms + FAULTY_MS).max(from_ms + 1.0);
     let mut families = Vec::new();
     for family in &swarm.faults.0 {
-        if choices.chance(&format!("family/{family:?}"), TAKES_PART) {
-            families.extend(made_of(*family).iter().copied().filter(|it| it.fits(cluster.nodes)));
+        if choices.chance(&format!("family/{family:?}"), FAMILY_PROBABILITY) {
+            families.extend(families_of(*family).iter().copied().filter(|it| it.fits(cluster.nodes)));
         }
     }
     let strength = swarm.strength.0 / USUAL_STRENGTH;
-    Frame { nodes: cluster.nodes, election_ms, from_ms, until_ms, calm: false, is_large: true, families, strength }
+    Frame {
+        nodes: cluster.nodes,
+        election_ms,
+        from_ms,
+        until_ms,
+        light_load: false,
+        is_large: true,
+        families,
+        strength,
+    }
 }
 
 /// Maps a `[swarm]` fault family to the generator's families. Membership and release changes are left to the scenario.
-fn made_of(family: FaultFamily) -> &'static [Family] {
+fn families_of(family: FaultFamily) -> &'static [Family] {
     match family {
         FaultFamily::Network => &[Family::Cuts, Family::Mess],
         FaultFamily::Crash => &[Family::Crash],
@@ -173,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn every_seed_adds_steps_of_the_named_families_before_the_calm() {
+    fn every_seed_adds_steps_of_the_named_families_before_quiesce() {
         let scenario = with("[swarm]\nfaults = [\"network\", \"power\"]");
         let mut verbs = std::collections::BTreeSet::new();
         let mut without = 0;
@@ -196,7 +205,7 @@ mod tests {
     fn cells_agree_and_the_run_reads_back_as_a_scenario() {
         let scenario = with("[swarm]\nknobs = true\ncalm = 0.5");
         let plain = drawn(&with(""), 0, 0);
-        let (mut calm, mut small) = (0, 0);
+        let (mut light_load, mut small) = (0, 0);
         for seed in 0..40 {
             let run = drawn(&scenario, 0, seed);
             assert_eq!(run.steps, drawn(&scenario, 1, seed).steps, "{seed}");
@@ -205,14 +214,14 @@ mod tests {
             let text = run.to_toml();
             let again = Scenario::parse(&text, "again.toml").unwrap_or_else(|problems| panic!("{problems:?}\n{text}"));
             assert_eq!(again.resolve(&again.cells()[0], &mut Decisions::new(seed)).steps, run.steps, "{seed}");
-            calm += usize::from(run.clients[0].knobs.rate < 50.0);
+            light_load += usize::from(run.clients[0].knobs.rate < 50.0);
         }
-        assert!((8..32).contains(&calm), "{calm} of 40 seeds are calm");
+        assert!((8..32).contains(&light_load), "{light_load} of 40 seeds have a light load");
         assert!(20 < small, "{small} of 40 seeds have small segments");
     }
 
     #[test]
-    fn strength_is_how_much_of_it_there_is() {
+    fn a_higher_strength_adds_more_faults() {
         let steps = |strength: &str| {
             let scenario = with(&format!("[swarm]\nstrength = {strength}"));
             (0..40).map(|seed| drawn(&scenario, 0, seed).steps.len()).sum::<usize>()
@@ -221,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn scripts_that_leave_little_room_get_faults_all_the_same() {
+    fn scenarios_with_unusual_timing_or_names_still_get_faults() {
         for (change, section) in [
             (("nodes = 3", "nodes = 3\ntick = \"1ms\"\nelection_ticks = 3"), ""),
             (("at = \"12s\"", "when = \"count(restart) >= 1\"\ndelay = \"5s\""), ""),

@@ -37,9 +37,9 @@ fn incidents_are_handled(run: &mut Run, turn: usize) {
     run.draft.clients[0].set("count", 1);
     // The drills wait for each other, in the order in which they start.
     let mut incidents = Incident::ALL.iter().skip(rare::DRILLS + turn).step_by(DRILL_TURNS).zip(0..).peekable();
-    while let Some(((incident, _), place)) = incidents.next() {
+    while let Some(((incident, _), index)) = incidents.next() {
         run.last_step_ms += Drill::TIMEOUT.to_std().as_millis() as f64;
-        let step = run.step(START + f64::from(place) / 100.0, Verb::Drill).with("incident", *incident);
+        let step = run.step(START + f64::from(index) / 100.0, Verb::Drill).with("incident", *incident);
         match incidents.peek() {
             Some(_) => run.add(step.with("id", incident.replace('-', "_"))),
             None => run.end_with(step),
@@ -74,7 +74,7 @@ fn data_is_corrupt(run: &mut Run, what: &str, node: Selector) {
 /// The value needs three election timeouts to cross a link. It must be sent only once more, and must not delay heartbeats.
 fn large_value_is_interrupted(run: &mut Run, choices: &mut Choices) {
     const TRANSFER: f64 = 3.0;
-    let size = choices.log_whole("operations/size", 1 << 20, 1_400_000);
+    let size = choices.log_int("operations/size", 1 << 20, 1_400_000);
     run.period.1 = START + 3.0 * TRANSFER;
     run.draft.cluster.set("nodes", 3);
     run.draft.clients[0].set("rate", 10);

@@ -43,11 +43,11 @@ pub(super) const DRILLS: usize = 5;
 fn responses_are_not_read(run: &mut Run, choices: &mut Choices) {
     run.draft.cluster.set("nodes", 1);
     if choices.chance("rare/in-parts", 0.5) {
-        run.draft.set_limit("whole_list_bytes", choices.log_whole("rare/part", 64 << 10, 1 << 20));
+        run.draft.set_limit("whole_list_bytes", choices.log_int("rare/part", 64 << 10, 1 << 20));
     }
     run.draft.clients[0].set("mix", table! { put = 1, get = 1 });
-    let values = choices.log_whole("rare/values", 3, 30);
-    let bytes = choices.log_whole("rare/bytes", 800_000, 2_400_000) / values;
+    let values = choices.log_int("rare/values", 3, 30);
+    let bytes = choices.log_int("rare/bytes", 800_000, 2_400_000) / values;
     let puts = (0..values).map(|number| sized_put(run.millis(START - 2.0), &format!("large/{number}"), bytes));
     run.draft.clients.push(table! { id = "large", ops = list(puts) });
     run.end_with(run.step(START, Verb::Misbehave).with("how", "unread"));
@@ -137,7 +137,7 @@ fn store_is_large(run: &mut Run, choices: &mut Choices) {
     run.draft.cluster.set("nodes", 3);
     run.draft.cluster.set("snapshot_count", 20);
     run.draft.cluster.set("snapshot_catchup", 5);
-    run.draft.set_limit("swept_versions", choices.log_whole("rare/swept", 16, 64));
+    run.draft.set_limit("swept_versions", choices.log_int("rare/swept", 16, 64));
     run.choose_follower();
     run.add(run.step(START, Verb::Cut).with("link", two_way(bound("F"), Others)).with("for", run.time(1.5)));
     let mut span = |longest| {
