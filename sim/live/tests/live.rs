@@ -3,6 +3,7 @@
 #![allow(clippy::disallowed_methods, reason = "starts real processes")]
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -325,4 +326,29 @@ fn a_mistake_is_reported_before_anything_starts() {
     ] {
         place.expect(options, "", 2, &[text]);
     }
+}
+
+#[test]
+fn clients_use_a_proxy_process_and_its_failure_is_not_the_stores() {
+    let Some(place) = Place::new() else { return };
+    let scenario = r#"
+        scn = 2
+        name = "proxied"
+        client = [{ id = "c", mix = { put = 1, get = 1 }, rate = 10, balanced = true, proxy = true }]
+        step = [{ at = "5s", do = "quiesce" }]
+        [cluster]
+        nodes = 1
+    "#;
+    fs::write(place.path("proxied.toml"), scenario).unwrap();
+    place.expect("run --seeds 1 proxied.toml", "", 0, &["passed"]);
+
+    let script = "#!/bin/sh\n[ $1 = grpc-proxy ] && echo out of order && exit 2\nexec evenkeel \"$@\"\n";
+    fs::write(place.path("broken"), script).unwrap();
+    fs::set_permissions(place.path("broken"), fs::Permissions::from_mode(0o755)).unwrap();
+    place.expect(
+        "run --seeds 1 --store=evenkeel=./broken proxied.toml",
+        "",
+        3,
+        &["grpc-proxy` failed", "out of order"],
+    );
 }

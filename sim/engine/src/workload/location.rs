@@ -94,7 +94,7 @@ impl Client {
     /// Returns the proxy of this client's group, if it uses one. The proxy starts with the endpoints `urls`.
     pub(super) fn proxy(&self, urls: &[String]) -> Option<Arc<Sidecar>> {
         let process = self.group.knobs.proxy.then(|| self.process())?;
-        let start = || process.launcher.start(urls, process.library[1].clone(), self.shared.run_log.time());
+        let start = || process.launcher.start(urls, process.library[1].clone(), &self.shared.run_log);
         Some(process.proxies.lock().expect("one thread").entry(self.group_index).or_insert_with(start).clone())
     }
 

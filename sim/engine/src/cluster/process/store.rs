@@ -1,6 +1,7 @@
 //! The description of an etcd-compatible server: how to start a member, and what it lacks.
 
 use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -104,7 +105,10 @@ impl Store {
         let beside = std::env::current_exe().ok().map(|own| own.with_file_name("evenkeel"));
         let path = std::env::var_os("PATH").unwrap_or_default();
         let installed = std::env::split_paths(&path).map(|directory| directory.join("evenkeel"));
-        beside.into_iter().chain(installed).find(|binary| binary.is_file())
+        beside
+            .into_iter()
+            .chain(installed)
+            .find(|binary| binary.metadata().is_ok_and(|file| file.is_file() && file.mode() & 0o111 != 0))
     }
 
     fn templates(&self) -> impl Iterator<Item = &String> {

@@ -1,6 +1,5 @@
 //! Runs `evenkeel grpc-proxy` as a child process, which ends with the run's own process.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::process::Command;
@@ -10,12 +9,14 @@ use std::time::Duration;
 use evenkeel_client::raw::Channel;
 use evenkeel_client::{ConnectOptions, Connector, Duplex};
 use evenkeel_scenario::Resolved;
+use evenkeel_sim_base::record::INCONCLUSIVE;
 use futures_util::future::BoxFuture;
+use rustix::process::Signal;
 
 use crate::cluster::ActiveCluster;
 use crate::cluster::process::child::Process;
 use crate::cluster::process::{ports, proxy};
-use crate::env::timer::Time;
+use crate::observe::run_log::RunLog;
 
 /// How often a client tries to connect while the proxy starts, and how long it waits in between.
 const CONNECT_ATTEMPTS: u32 = 500;
@@ -32,25 +33,34 @@ impl Launcher {
         Launcher { binary: cluster.env.store.proxy_binary(), logs: cluster.directory().to_owned() }
     }
 
-    pub(crate) fn start(&self, urls: &[String], _: ConnectOptions, _: &Time) -> Arc<Sidecar> {
+    pub(crate) fn start(&self, urls: &[String], _: ConnectOptions, run_log: &RunLog) -> Arc<Sidecar> {
         let binary = self.binary.clone().expect("a run without the binary skips its proxies");
-        Arc::new(Sidecar { binary, logs: self.logs.clone(), endpoints: urls.join(",").into(), ports: Mutex::default() })
+        Arc::new(Sidecar {
+            binary,
+            logs: self.logs.clone(),
+            endpoints: urls.join(",").into(),
+            running: Mutex::default(),
+            run_log: run_log.clone(),
+        })
     }
 }
 
-/// A proxy. A process cannot change its endpoints, so each list of endpoints gets a process of its own.
+/// A proxy. A process cannot change its endpoints, so a change replaces it, and its clients reconnect.
 pub(crate) struct Sidecar {
     binary: PathBuf,
     logs: PathBuf,
-    /// The endpoints for new connections.
+    run_log: RunLog,
     endpoints: Mutex<String>,
-    /// The port of each process, by its endpoints.
-    ports: Mutex<BTreeMap<String, u16>>,
+    /// The process and its port, once a client has connected.
+    running: Mutex<Option<(Arc<Process>, u16)>>,
 }
 
 impl Sidecar {
     pub(crate) fn set_endpoints(&self, urls: &[String]) {
-        *self.endpoints.lock().expect("one thread") = urls.join(",");
+        let old = std::mem::replace(&mut *self.endpoints.lock().expect("one thread"), urls.join(","));
+        if let Some((process, _)) = self.running.lock().expect("one thread").take_if(|_| old != urls.join(",")) {
+            process.signal(Signal::KILL);
+        }
     }
 
     /// Returns a channel from one client to this proxy.
@@ -61,15 +71,25 @@ impl Sidecar {
     /// Returns the port of the process for the current endpoints, and starts that process if necessary.
     fn port(&self) -> io::Result<u16> {
         let endpoints = self.endpoints.lock().expect("one thread").clone();
-        let mut started = self.ports.lock().expect("one thread");
-        if let Some(port) = started.get(&endpoints) {
+        let mut running = self.running.lock().expect("one thread");
+        if let Some((_, port)) = &*running {
             return Ok(*port);
         }
         let port = ports::free();
         let mut command = Command::new(&self.binary);
         command.args(["grpc-proxy", "start", "--endpoints", &endpoints, "--listen-addr", &format!("127.0.0.1:{port}")]);
-        Process::spawn(command, &self.logs.join(format!("proxy-{port}.log")))?;
-        started.insert(endpoints, port);
+        // A failure of the proxy says nothing about the store.
+        let (run_log, name) = (self.run_log.clone(), self.binary.display().to_string());
+        let fail = move |why: String| run_log.report(INCONCLUSIVE, format!("`{name} grpc-proxy` failed: {why}"));
+        let spawned = Process::spawn(command, &self.logs.join(format!("proxy-{port}.log")));
+        let process = Arc::new(spawned.inspect_err(|error| fail(error.to_string()))?);
+        *running = Some((process.clone(), port));
+        tokio::spawn(async move {
+            _ = process.ended().wait_for(Option::is_some).await;
+            if let Some(end) = process.end().filter(|_| !process.is_signalled()) {
+                fail(format!("{}; {}", end.how, end.last));
+            }
+        });
         Ok(port)
     }
 }

@@ -17,6 +17,7 @@ use tokio::sync::watch;
 
 use crate::cluster::{ActiveCluster, mutant_config};
 use crate::env::timer::Time;
+use crate::observe::run_log::RunLog;
 
 /// The bytes that a connection between a client and its proxy buffers in each direction.
 const CONNECTION_BYTES: usize = 16 << 10;
@@ -31,9 +32,9 @@ impl Launcher {
         Launcher(mutant_config::of(&resolved.cluster, 0))
     }
 
-    pub(crate) fn start(&self, urls: &[String], options: ConnectOptions, time: &Time) -> Arc<Sidecar> {
+    pub(crate) fn start(&self, urls: &[String], options: ConnectOptions, run_log: &RunLog) -> Arc<Sidecar> {
         let config = ProxyConfig { mutants: self.0, budget_bytes: BUDGET_BYTES, ..ProxyConfig::default() };
-        Sidecar::new(config, Channel::balanced(urls, options), time)
+        Sidecar::new(config, Channel::balanced(urls, options), run_log.time())
     }
 }
 
