@@ -127,7 +127,11 @@ mod tests {
             ("server/src/a.rs::both", "scripts/smoke-test", &[unlisted]),
             ("server/src/b.rs", "scripts/smoke-test", &["server/src/b.rs matches no shipped function", unlisted]),
             ("server/src/a.rs::x", "scripts/smoke-test", &["server/src/a.rs::x matches no shipped function", unlisted]),
-            ("server/src/a.rs", "server/tests/tidy/main.rs::x", &["the test server/tests/tidy/main.rs::x does not exist"]),
+            (
+                "server/src/a.rs",
+                "server/tests/tidy/main.rs::x",
+                &["the test server/tests/tidy/main.rs::x does not exist"],
+            ),
             ("server/src/a.rs", "scripts/x", &["the test scripts/x does not exist"]),
         ] {
             let entry =
