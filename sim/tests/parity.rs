@@ -51,7 +51,7 @@ const UNSEEN: [&str; 3] = ["log_match", "committed_never_lost", "ledger"];
 /// The number of parallel runs. Each has three servers that are mostly idle.
 const JOBS: &str = "4";
 
-/// Returns the server that `EVENKEEL_TEST_SERVER` names, or else a build in this test's profile.
+/// Returns a server without mutants: the one that `EVENKEEL_TEST_SERVER` names, or else a build in this test's profile.
 fn server() -> PathBuf {
     if let Some(server) = std::env::var_os("EVENKEEL_TEST_SERVER") {
         return server.into();
@@ -59,7 +59,7 @@ fn server() -> PathBuf {
     let directory = Path::new(env!("CARGO_BIN_EXE_sim")).parent().expect("a program is in a directory");
     let mut cargo = Command::new(env!("CARGO"));
     // Selecting a test too gives the libraries the features that they have in tests, so they are already built.
-    cargo.args(["build", "--quiet", "--workspace", "--bin", "evenkeel", "--test", "tidy"]);
+    cargo.args(["build", "--quiet", "--package", "evenkeel", "--bin", "evenkeel", "--test", "tidy"]);
     if directory.ends_with("release") {
         cargo.arg("--release");
     }
