@@ -133,6 +133,20 @@ pub fn verify(leaf: &[u8], intermediates: &[&[u8]], anchor: &[u8], now: i64) -> 
     verified
 }
 
+/// Returns whether the key of `issuer` has signed `certificate`. Both are in DER. Nothing else about them is checked.
+pub fn is_signed_by(certificate: &[u8], issuer: &[u8]) -> bool {
+    let both = parse(certificate, &[]).ok().zip(parse(issuer, &[]).ok());
+    // SAFETY: the key belongs to the issuer's certificate, which outlives its use. The error queue is the current thread's.
+    unsafe {
+        let is_signed = both.is_some_and(|(certificate, issuer)| {
+            let key = ffi::X509_get0_pubkey(issuer.get());
+            !key.is_null() && ffi::X509_verify(certificate.get(), key) == 1
+        });
+        ffi::ERR_clear_error();
+        is_signed
+    }
+}
+
 fn verify_chain(leaf: &[u8], intermediates: &[&[u8]], anchor: &[u8], now: i64) -> Result<Vec<usize>, Error> {
     let (leaf, anchor) = (parse(leaf, &IGNORED_IN_LEAF)?, parse_ca(anchor)?);
     let intermediates = intermediates.iter().map(|der| parse_ca(der)).collect::<Result<Vec<_>, _>>()?;

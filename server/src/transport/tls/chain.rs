@@ -4,8 +4,11 @@
 //! extensions, and it enforces the CA's own constraints and validity period. This module adds what depends on the
 //! configuration or on Go's rules: a certificate that is itself in the CA file is trusted, every certificate of the chain
 //! must permit the extended key usage and must not be revoked, and weak signatures are rejected.
+//!
+//! A path ends at the first certificate of the CA file, but a revocation above that certificate must count too. A certificate
+//! below a revoked CA is therefore no trust anchor. It remains an intermediate, because the CA may have been issued again.
 
-use evenkeel_x509::Error;
+use evenkeel_x509::{Error, is_signed_by};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use x509_parser::oid_registry as oid;
 use x509_parser::prelude::{X509Certificate, X509Version};
@@ -45,10 +48,47 @@ impl Rules<'_> {
     /// Verifies `der`, which was presented with the intermediate certificates `others`. The error is a message for
     /// operators, in Go's words where Go has the same error.
     pub fn verify(&self, der: &CertificateDer<'_>, others: &[CertificateDer<'_>]) -> Result<(), String> {
+        let anchor = self.find_anchor(der, others)?;
+        if self.revoked.is_empty() {
+            return Ok(());
+        }
+        let others = &others[..others.len().min(INTERMEDIATES_MAX)];
+        let affected = self.affected_by_revocation(others);
+        let Some((_, why)) = affected.iter().find(|(der, _)| *der == anchor) else { return Ok(()) };
+        let (trusted, mut intermediates): (Vec<_>, Vec<_>) =
+            self.trusted.iter().cloned().partition(|known| affected.iter().all(|(der, _)| *der != &known[..]));
+        intermediates.extend_from_slice(others);
+        intermediates.retain(|der| certificate::parse(der).is_ok_and(|it| it.is_ca() && !self.revoked.contains(&it)));
+        Rules { trusted: &trusted, ..*self }.find_anchor(der, &intermediates).map(drop).map_err(|_| why.clone())
+    }
+
+    /// Returns the certificates of the CA file and of `others` that are revoked or below a revoked one, each with the reason.
+    fn affected_by_revocation<'c>(&'c self, others: &'c [CertificateDer<'c>]) -> Vec<(&'c [u8], String)> {
+        let known = self.trusted.iter().chain(others).filter_map(|der| Some((&der[..], certificate::parse(der).ok()?)));
+        let (revoked, mut rest): (Vec<_>, Vec<_>) = known.partition(|(_, it)| self.revoked.contains(it));
+        let mut affected = Vec::new();
+        for (der, ca) in revoked {
+            let why = format!("certificate serial {:x} is revoked (CA {})", ca.serial, ca.subject());
+            let mut pending = vec![(der, ca)];
+            while let Some((issuer_der, issuer)) = pending.pop() {
+                // A root does not depend on another certificate for its key, such as a cross-signed one.
+                pending.extend(rest.extract_if(.., |(der, it)| {
+                    same_name(it.issuer(), issuer.subject())
+                        && is_signed_by(der, issuer_der)
+                        && !(same_name(it.issuer(), it.subject()) && is_signed_by(der, der))
+                }));
+                affected.push((issuer_der, why.clone()));
+            }
+        }
+        affected
+    }
+
+    /// Returns a certificate of the CA file to which `der` has a valid path.
+    fn find_anchor(&self, der: &CertificateDer<'_>, others: &[CertificateDer<'_>]) -> Result<&[u8], String> {
         let leaf = certificate::parse(der)?;
         self.check_certificate(&leaf)?;
-        if self.trusted.contains(der) {
-            return Ok(());
+        if let Some(itself) = self.trusted.iter().find(|known| *known == der) {
+            return Ok(&itself[..]);
         }
         if INTERMEDIATES_MAX < others.len() {
             return Err(format!("the chain has more than {INTERMEDIATES_MAX} intermediate certificates"));
@@ -65,7 +105,7 @@ impl Rules<'_> {
             // The lowest rank belongs to the CA that is most likely the issuer.
             objections.push(match evenkeel_x509::verify(der, &others, anchor_der, self.now.as_secs() as i64) {
                 Ok(path) => match self.check_chain(&leaf, path.iter().map(|at| &intermediates[*at]).chain([&anchor])) {
-                    Ok(()) => return Ok(()),
+                    Ok(()) => return Ok(&anchor_der[..]),
                     Err(why) => (0, why),
                 },
                 Err(Error::NotACa) => (1, invalid(MAY_NOT_SIGN)),

@@ -2,7 +2,7 @@
 //!
 //! Each handshake uses the most recently loaded contents (`reload`) of the member's certificate (`identity`), the
 //! trusted CAs and the certificate revocation list (`trust`). A reload does not affect established connections. Session
-//! resumption is disabled, because it would admit a client on the basis of outdated trust.
+//! resumption is disabled, because it would admit a client or a server on the basis of outdated trust.
 
 mod certificate;
 mod chain;
@@ -121,7 +121,7 @@ impl Tls {
             Some(own) => client.with_client_cert_resolver(identity::follow(own)?),
             None => client.with_no_client_auth(),
         };
-        client.alpn_protocols = vec![b"h2".to_vec()];
+        (client.alpn_protocols, client.resumption) = (vec![b"h2".to_vec()], Resumption::disabled());
         Ok(Tls { acceptor: None, client: Arc::new(client), checks_address: false, files: Arc::default() })
     }
 

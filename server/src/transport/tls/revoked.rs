@@ -46,6 +46,11 @@ impl Revoked {
         }
     }
 
+    /// Whether no certificate is revoked.
+    pub fn is_empty(&self) -> bool {
+        self.0.values().all(BTreeSet::is_empty)
+    }
+
     /// Whether `certificate` is revoked.
     pub fn contains(&self, certificate: &X509Certificate<'_>) -> bool {
         let serials = self.0.get(&normalized(certificate.issuer()));

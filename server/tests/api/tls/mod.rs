@@ -4,6 +4,7 @@ mod clients;
 mod expiry;
 mod members;
 pub mod pki;
+mod revoked_ca;
 mod variants;
 
 use std::io::{self, Read, Write};

@@ -55,6 +55,12 @@ impl Ca {
         Ca(CertifiedIssuer::signed_by(params, KeyPair::generate().unwrap(), &self.0).unwrap())
     }
 
+    /// Another certificate for the key of this CA. It is self-signed if there is no `issuer`.
+    pub fn reissued(&self, name: &str, issuer: Option<&Ca>) -> String {
+        let (params, key) = (params(name, true), self.0.key());
+        issuer.map_or_else(|| params.self_signed(key), |issuer| params.signed_by(key, &issuer.0)).unwrap().pem()
+    }
+
     pub fn pem(&self) -> String {
         self.0.pem()
     }
