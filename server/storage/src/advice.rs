@@ -1,14 +1,10 @@
 //! Recovery advice that is shared by all error messages about unreadable data.
 
 /// The advice for corruption. It must be correct both for a member with peers and for a single-member cluster, whose
-/// data directory is the only copy, so it must never recommend deleting the directory. The manual's page on disaster
-/// recovery describes the steps.
-pub(crate) const DAMAGED: &str = "This member cannot trust its data. Do not delete the data directory. If the \
-     other members of its cluster have a quorum, move the data directory aside and start this member with \
-     --initial-cluster-state existing --replace. If this is the only member, restore a backup, or a copy of the \
-     directory that was made while the member was stopped. In any case, `evenkeel util check --data-dir DIR` shows what is \
-     really lost, which can be less than this message names, and says whether --force-new-cluster or `evenkeel util \
-     accept-loss` can save the rest";
+/// data directory is the only copy, so it must never recommend deleting the directory. `util check` knows which of the
+/// two it is, and gives the further steps.
+pub(crate) const DAMAGED: &str = "This member cannot trust its data, probably because of a disk fault or a copy of a \
+     running member. Do not delete it; run `evenkeel util check DIR`";
 
 /// Returns `message` without the general advice about corruption, for reports that give their own advice.
 pub fn without_advice(message: &impl std::fmt::Display) -> String {

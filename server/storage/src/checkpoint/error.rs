@@ -57,7 +57,10 @@ impl fmt::Display for CheckpointError {
             }
             CheckpointError::OtherFormat { file } => write!(f, "{file}: {OTHER_FORMAT}"),
             CheckpointError::Foreign { file, what } => {
-                write!(f, "{file}: {what}. Point this member to its own data directory, or to an empty one")
+                write!(
+                    f,
+                    "{file}: {what}. The files of two members are mixed; keep both, and check --data-dir and --wal-dir"
+                )
             }
         }
     }

@@ -114,7 +114,10 @@ impl fmt::Display for WalError {
             }
             WalError::OtherFormat { file } => write!(f, "{file}: {OTHER_FORMAT}"),
             WalError::Foreign { file, what } => {
-                write!(f, "{file}: {what}. Point this member to its own data directory, or to an empty one")
+                write!(
+                    f,
+                    "{file}: {what}. The files of two members are mixed; keep both, and check --data-dir and --wal-dir"
+                )
             }
             WalError::MissingSegment { file } => {
                 write!(f, "{file}: missing, but this WAL segment is needed to recover from the checkpoint. {DAMAGED}")

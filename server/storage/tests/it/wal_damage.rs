@@ -52,7 +52,8 @@ fn expect_damaged(disk: &TestDisk, segment: u32, offset: u32) -> String {
             let text = error.to_string();
             let place = format!("{}: corrupt at offset {offset}: ", path(segment));
             assert!(text.starts_with(&place), "expected {place:?}, got {text:?}");
-            assert!(text.contains("--replace") && text.contains("Do not delete"), "no advice: {text:?}");
+            assert!(text.contains("util check") && text.contains("Do not delete"), "no advice: {text:?}");
+            assert!(text.contains("copy of a running member") && text.split(' ').count() <= 70, "{text:?}");
             text
         }
         other => panic!("expected damage at {offset} in segment {segment}, got {other:?}"),
