@@ -115,7 +115,9 @@ async fn rejoin(config: &Config, env: &Env, plan: Plan, has_its_files: bool) -> 
     let booted = initialise(config, env, ids, cluster).await?;
     mutant!(config.mutants, RejoinKeepsMarker => return Ok(Booted { has_rejoined: true, ..booted }));
     plan.finish(&*env.disk).await.map_err(|e| bad_data(config, e))?;
-    tracing::warn!("the corrupt files have been kept; check the disk, then remove this member's *{ASIDE} files");
+    tracing::warn!(
+        "the corrupt files have been kept; check the disk, then move this member's *{ASIDE} files elsewhere"
+    );
     Ok(Booted { has_rejoined: true, ..booted })
 }
 
@@ -163,8 +165,6 @@ async fn recover(config: &Config, env: &Env, ids: Ids, found: checkpoint::Loaded
     // The checkpoint is visible, but the directory sync that should have made it durable may have failed and ended the
     // previous process. Sync it now, because WAL segments will be deleted in reliance on it.
     disk.sync_dir(CHECKPOINT_DIR).await.map_err(|e| bad_data(config, e))?;
-    // The previous process may have left a partial or a superseded checkpoint. Remove those first, because the disk may be full.
-    remove_leftovers(&**disk, found.start.index).await.map_err(|e| bad_data(config, e))?;
     let storage = release::admit(config.release, found.storage, found.state.cluster().version)
         .map_err(|e| bad_data(config, e))?;
     failpoint!(env, "boot.before_wal");
@@ -222,6 +222,9 @@ async fn open_wal(
     if let Some(refusal) = wal::refusal(&survey, &found.state, has_peers) {
         return Err(damaged(config, refusal));
     }
+    // The previous process may have left a partial or a superseded checkpoint. Remove those before any write, because the disk
+    // may be full. A directory that is refused keeps them, because an older checkpoint may be the one that fits the WAL.
+    remove_leftovers(&*env.disk, found.start.index).await.map_err(|e| bad_data(config, e))?;
     if survey.has_lost_end_file() {
         tracing::warn!(
             "{END_FILE} is missing or corrupt, and is being rewritten. Without it, an outdated copy of the newest \

@@ -54,7 +54,8 @@ impl Plan {
         if !allowed {
             return None;
         }
-        if env.disk.list(CHECKPOINT_DIR).await.ok()?.iter().any(|name| name.ends_with(ASIDE)) {
+        let names = [env.disk.list(CHECKPOINT_DIR).await.ok()?, env.disk.list(WAL_DIR).await.unwrap_or_default()];
+        if names.iter().flatten().any(|name| name.ends_with(ASIDE)) {
             tracing::error!(
                 "this member was corrupt before, and does not rejoin automatically while its *{ASIDE} files exist"
             );

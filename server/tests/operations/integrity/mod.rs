@@ -1,5 +1,6 @@
 //! End-to-end tests of a member's self-repair, limits and monitoring, with real processes and files.
 
+mod checkpoints;
 mod damaged_values;
 mod differing_state;
 mod limits;

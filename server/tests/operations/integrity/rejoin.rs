@@ -49,6 +49,9 @@ async fn with_a_damaged_log_it_comes_back_by_itself_once_and_keeps_its_old_files
     node.terminate();
     spoil_checkpoint(node);
     assert!(is_refused(node).contains("was corrupt before"));
+    // A second rejoin would overwrite the segments that the first one has kept.
+    files(node, "checkpoint", ".damaged").iter().for_each(|file| std::fs::remove_file(file).unwrap());
+    assert!(is_refused(node).contains("was corrupt before"));
 }
 
 #[tokio::test]
