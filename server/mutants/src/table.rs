@@ -189,6 +189,9 @@ mutant_table! {
     BackupPassedByCompaction = 66, "backup-ignores-compaction", Own,
         "a backup continues with a state that was compacted in the meantime",
         gate(125, "panic"), scenario("backup-among-faults", "panic");
+    StaleBackup = 150, "stale-backup", Own,
+        "a member that knows a leader but cannot catch up serves a backup of its old state",
+        scenario("backup-from-a-full-disk", "backup");
     BackupWithoutDeletions = 67, "backup-without-deletions", Own,
         "a backup omits tombstones",
         scenario("backup-among-faults", "backup");

@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use evenkeel_auth::Caller;
 use evenkeel_proto::etcdserverpb as pb;
+use evenkeel_raft::mutant;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
 
@@ -57,7 +58,7 @@ impl Backups {
             Some(memory) => memory,
             None => {
                 // A waiting backup can end a stalled one, so only an authorized caller may wait.
-                self.catch_up().await;
+                self.catch_up().await?;
                 self.shared.state().authorise(&caller, &pb::SnapshotRequest {})?;
                 allowance.backup(&self.context).await?
             }
@@ -77,14 +78,21 @@ impl Backups {
         Ok(Pieces { pieces, outcome, _memory: memory })
     }
 
-    /// Waits until this member has the latest writes, and returns whether a leader has confirmed that.
-    async fn catch_up(&self) -> bool {
-        self.consensus.standing().leader.is_some() && self.consensus.read_barrier().await.is_ok()
+    /// Waits until this member has the latest writes. Returns false if it knows no leader. If it knows one and cannot catch up,
+    /// it fails, because another member can give a current backup.
+    async fn catch_up(&self) -> Result<bool, RequestError> {
+        let has_leader = || self.consensus.standing().leader.is_some();
+        if !has_leader() {
+            return Ok(false);
+        }
+        let Err(error) = self.consensus.read_barrier().await else { return Ok(true) };
+        mutant!(self.context.config.mutants, StaleBackup, when has_leader() => return Ok(false));
+        if has_leader() { Err(error) } else { Ok(false) }
     }
 
     async fn send(&self, caller: &Caller, to: &mpsc::Sender<pb::SnapshotResponse>) -> Result<(), RequestError> {
         // Continue without a leader, so that the last surviving member can still be backed up after quorum loss.
-        if !self.catch_up().await {
+        if !self.catch_up().await? {
             tracing::warn!("no leader confirms this member's state: the snapshot may lack the latest writes");
         }
         let (began, (state, hold)) = (self.context.now(), self.shared.held_state());

@@ -71,6 +71,12 @@ async fn a_member_that_misses_auth_enable_fails_closed_also_after_a_restart() {
     let nobody = Rpc::to(&cluster.nodes[2].endpoint);
     assert!(call(&nobody, READ).await.unwrap().contains("kept"), "a full disk alone closes nothing");
     assert!(call(&nobody, RENEW).await.unwrap().contains("TTL:600"));
+    let has_leader = async || page(&cluster.nodes[2].endpoint, "/metrics").contains("has_leader 1");
+    until("the others accept a write", async || {
+        Rpc::to(&cluster.nodes[0].endpoint).call("KV/Put", "key: 'b'").await.is_ok() && has_leader().await
+    })
+    .await;
+    assert_eq!(nobody.call("Maintenance/Snapshot", "").await.unwrap_err(), OUTDATED, "a backup would lack that write");
     let mut watch = nobody.open("Watch/Watch", "create_request { key: 'a' }").await.unwrap();
     watch.text().await.unwrap();
 

@@ -4,7 +4,7 @@
 //! The new members lose power immediately after the restore. Each is then started and asked for all keys, at the
 //! backup's revision and at earlier ones, and the checker compares the results with the original history. The state that
 //! each member loads must also equal the backup's source in its leases, users and roles. Corrupt copies of the file, and a start
-//! with wrong flags, must be rejected.
+//! with wrong flags, must be rejected. A backup from a member that knows a leader must be current.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -75,6 +75,8 @@ impl Nemesis {
     /// Downloads a snapshot file from a member. Also returns the state from which the member made it.
     pub(super) async fn save(&self, number: u64) -> Result<(Bytes, Contents), String> {
         let (connection, sent) = (&self.connections[number as usize - 1], self.run_log.now());
+        let committed =
+            self.cluster.leader().map_or(0, |it| self.cluster.machine(it).observer.with(|seen| seen.applied));
         let (file, revision) = match connection.bounded(Box::pin(save(connection)), TIMEOUT).await.ok_or("no answer")? {
             Ok(saved) => saved,
             Err(status) => {
@@ -91,7 +93,13 @@ impl Nemesis {
             self.run_log
                 .report(NAME, format!("a backup from n{number} is labelled r{revision}, but it is of another state"));
         }
-        Ok((file, source.ok_or("the backup has the wrong revision")?))
+        let (source, knew_leader) = source.ok_or("the backup has the wrong revision")?;
+        let index = source.store.applied().0;
+        if knew_leader && index < committed {
+            let stale = format!("its backup ends at i{index}, although i{committed} was applied before the request");
+            self.run_log.report(NAME, format!("n{number} knows a leader, but {stale}"));
+        }
+        Ok((file, source))
     }
 
     pub(super) async fn backup(&self, step: &verb::Backup, id: &str) {

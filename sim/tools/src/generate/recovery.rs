@@ -4,7 +4,7 @@
 //! member is so far behind that it needs a Raft snapshot. A run with such a fault therefore restarts no other member,
 //! and keeps the whole Raft log in memory.
 
-use evenkeel_scenario::Selector::{All, Leader, RandomFollower};
+use evenkeel_scenario::Selector::{All, Leader, Node, RandomFollower};
 
 use super::choice::Choices;
 use super::draft::{Draft, Table};
@@ -19,6 +19,8 @@ use super::verb::Verb;
 const BACKUPS: f64 = 0.04;
 const RESTORES: f64 = 0.08;
 const BAD_SNAPSHOTS: f64 = 0.1;
+/// The fraction of the runs with a full disk in which a backup is requested from that member.
+const FULL_DISK_BACKUPS: f64 = 0.5;
 /// The fraction of runs that rehearse disaster recovery on copied disks, and the maximum number of copies.
 const RECOVERS: f64 = 0.1;
 const RECOVERIES_MAX: u64 = 4;
@@ -103,4 +105,18 @@ pub(super) fn add(draft: &mut Draft, frame: &Frame, diverges: bool, choices: &mu
         }
     }
     draft.steps.splice(0..0, steps);
+    back_up_full_disk(draft, frame, choices);
+}
+
+/// Requests a backup from a member shortly before its full disk gets space again.
+fn back_up_full_disk(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
+    if let Some(full) = draft.steps.iter_mut().find(|step| step.is("error", "enospc"))
+        && let (Some(at), Some(lasts)) = (full.millis("at"), full.millis("for"))
+        && choices.chance("full-backup", FULL_DISK_BACKUPS)
+    {
+        let number = choices.range("full-backup/node", 1, frame.nodes);
+        full.set("node", Node(number));
+        draft.steps.push(Table::step(at + 0.9 * lasts, Verb::Backup).with("node", Node(number)));
+        draft.mention("backup");
+    }
 }

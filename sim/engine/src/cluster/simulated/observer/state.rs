@@ -22,8 +22,8 @@ pub(super) struct Shown {
     /// The newest applied index that the member has certainly published.
     published: u64,
     has_backlog: bool,
-    /// The sources of the most recent backups, newest last.
-    backups: VecDeque<Contents>,
+    /// The sources of the most recent backups, newest last, and whether the member knew a leader.
+    backups: VecDeque<(Contents, bool)>,
     /// The backup's source that the next loaded state must equal, and whether the revision was bumped.
     restored: Option<(Contents, bool)>,
     /// The member's store, while a step follows it.
@@ -36,7 +36,7 @@ impl MemberObserver {
         let index = state.store.applied().0;
         match occasion {
             Occasion::BackedUp => {
-                shown.backups.push_back(Contents::of(state));
+                shown.backups.push_back((Contents::of(state), self.with(|seen| seen.standing.leader.is_some())));
                 let surplus = shown.backups.len().saturating_sub(BACKUPS_KEPT);
                 shown.backups.drain(..surplus);
                 return;
@@ -98,10 +98,10 @@ impl MemberObserver {
         self.run_log.observe(Observation::Condition { member: self.number, condition, holds });
     }
 
-    /// Returns the state from which the member made its newest backup at this revision.
-    pub fn backup_source(&self, revision: i64) -> Option<Contents> {
+    /// Returns the state from which the member made its newest backup at this revision, and whether it knew a leader.
+    pub fn backup_source(&self, revision: i64) -> Option<(Contents, bool)> {
         let shown = self.shown.lock().expect("one thread");
-        shown.backups.iter().rfind(|source| source.store.revision().0 == revision).cloned()
+        shown.backups.iter().rfind(|(source, _)| source.store.revision().0 == revision).cloned()
     }
 
     /// Forgets what was known about the member's disk, which is being replaced. With `restored`, the next state that the
