@@ -170,6 +170,10 @@ async fn recover(config: &Config, env: &Env, ids: Ids, found: checkpoint::Loaded
     failpoint!(env, "boot.before_wal");
     let (mut wal, mut recovered, missing) = open_wal(config, env, ids, &found).await?;
     failpoint!(env, "boot.wal_read");
+    if found.was_corrected {
+        let identity = options(config, ids).identity;
+        checkpoint::rewrite(disk, identity, found.start.index).await.map_err(|e| bad_data(config, e))?;
+    }
     recovered.hard_state = proven_hard_state(recovered.hard_state, found.start.term, ids);
     if config.force_new_cluster {
         force_new::begin(ids, config, &found.state, &mut wal, &mut recovered).await?;

@@ -367,6 +367,9 @@ mutant_table! {
     ForceNewDropsLog = 96, "force-new-drops-log", Own,
         "--force-new-cluster drops the entries after the checkpoint",
         scenario("recovery-from-a-copied-disk", "recovery");
+    CheckpointNotCorrected = 151, "checkpoint-not-corrected", Own,
+        "one flipped bit makes a checkpoint unusable",
+        scenario("flipped-checkpoint", "trust");
     RejoinKeepsMarker = 97, "rejoin-keeps-marker", Own,
         "a member that has rejoined keeps the marker file of the rejoin",
         scenario("corrupt-member-rejoins", "resources");

@@ -8,7 +8,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use evenkeel_raft::{Index, Mutants, Term, mutant};
-use evenkeel_storage::checkpoint::{CheckpointError, Sealed, newest as newest_file, prune, remove_temporary_files};
+use evenkeel_storage::checkpoint::{
+    CheckpointError, Sealed, newest as newest_file, open, prune, remove_temporary_files,
+};
 use evenkeel_storage::wal::Identity;
 use evenkeel_storage::{CheckpointHeader, CheckpointWriter, Disk, LogStart};
 
@@ -34,6 +36,8 @@ pub struct Loaded {
     pub start: LogStart,
     /// The storage version.
     pub storage: Version,
+    /// Whether the file has a flipped bit, which was corrected in memory. The state hash has confirmed the correction.
+    pub was_corrected: bool,
 }
 
 /// Loads the newest readable checkpoint. Returns `None` if there are no checkpoints.
@@ -62,7 +66,31 @@ pub async fn newest(disk: &dyn Disk, identity: Identity, mutants: Mutants) -> Re
     }
     mutant!(mutants, enabled CheckpointHalfJoint | RevDecrease =>
         let state = super::mutants::alter_loaded_state(state, mutants));
-    Ok(Some(Loaded { state, start, storage }))
+    let was_corrected = !reader.corrected_blocks().is_empty();
+    mutant!(mutants, CheckpointNotCorrected, when was_corrected => return Err("the checkpoint is corrupt".into()));
+    Ok(Some(Loaded { state, start, storage, was_corrected }))
+}
+
+/// Atomically replaces a checkpoint that [was corrected](Loaded::was_corrected) with an intact copy, so that it survives
+/// another flipped bit and earlier releases can read it. On a full disk, the file stays until the next checkpoint.
+pub(crate) async fn rewrite(disk: &Arc<dyn Disk>, identity: Identity, index: Index) -> Result<(), CheckpointError> {
+    tracing::error!(index = index.0, "corrected a flipped bit in the checkpoint; nothing is lost. Check the disk");
+    let copy = async {
+        let mut reader = open(&**disk, index, identity).await?;
+        let mut writer = CheckpointWriter::create(Arc::clone(disk), *reader.header()).await?;
+        while let Some(block) = reader.next_block().await? {
+            for (kind, record) in block.records() {
+                if writer.push(kind, record) {
+                    writer.flush().await?;
+                }
+            }
+        }
+        writer.finish().await
+    };
+    match copy.await {
+        Err(error) if is_checkpoint_out_of_space(&error) => remove_temporary_files(&**disk).await,
+        copied => copied.map(|_| ()),
+    }
 }
 
 /// Whether checkpoints exist and all of them are corrupt.

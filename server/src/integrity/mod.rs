@@ -7,6 +7,7 @@
 //! | the state differs from the majority's | `compare` | `state`: install a Raft snapshot from the leader |
 //! | the leader lacks committed entries | Raft | `contradiction`: none; the member stops and keeps its data |
 //! | the WAL's last batch is unreadable | startup ([`wal`]) | the leader sends the entries again |
+//! | a bit of the checkpoint has flipped | startup | `disk/checkpoint.rs`: the checksum locates the bit |
 //! | the WAL or the checkpoint is unreadable | startup | [`rejoin`]: join as a new member |
 //!
 //! Each member decides only about itself. A corrupt leader therefore cannot mark healthy members as corrupt, and the

@@ -70,6 +70,9 @@ impl Directory {
     pub async fn check(&self, mut progress: impl FnMut(&dyn Fn() -> String)) -> Result<Report, String> {
         let mut report = Report::default();
         self.check_recovery(&mut report).await?;
+        if self.checkpoint.was_corrected {
+            report.found(Verdict::Harmless, "the checkpoint has a flipped bit, which the next start corrects".into());
+        }
         if self.contradiction.is_some() {
             report.found(Verdict::Unusable, CONTRADICTED.to_owned());
         }

@@ -40,6 +40,7 @@ pub mod wal;
 mod advice;
 mod bytes_in;
 mod cache;
+mod crc;
 
 pub use advice::without_advice;
 pub use checkpoint::{CheckpointHeader, CheckpointReader, CheckpointWriter};

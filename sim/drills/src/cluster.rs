@@ -271,12 +271,12 @@ impl<'a> DrillCluster<'a> {
         *self.members[member].injector.0.lock().expect("one thread") = Some(fault);
     }
 
-    /// Stops a member, and flips a bit at the end of each of its checkpoints.
+    /// Stops a member, and inverts the last byte of each of its checkpoints.
     pub fn corrupt_checkpoints(&mut self, member: usize) {
         self.power_off(member);
-        self.log(member, "gets a flipped bit in each checkpoint");
+        self.log(member, "gets a corrupt byte in each checkpoint");
         let checkpoints = self.disk(member).files().into_iter().filter(|(file, _)| file.ends_with(".ckpt"));
-        checkpoints.for_each(|(file, len)| _ = self.disk(member).rot(&file, len - 1, 1));
+        checkpoints.for_each(|(file, len)| _ = self.disk(member).rot(&file, len - 1, 0xff));
     }
 
     /// Returns the file and the offset of each copy of a value on the member's disk.

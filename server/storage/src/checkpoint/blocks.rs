@@ -21,13 +21,14 @@ use crate::bytes_in::{take_u8, take_u32, take_u64};
 /// A block is closed once it has this many bytes.
 pub const BLOCK_BYTES: usize = 64 << 10;
 
-const MAGIC: u32 = u32::from_le_bytes(*b"EKcb");
-const HEADER: usize = 24;
+pub(super) const MAGIC: u32 = u32::from_le_bytes(*b"EKcb");
+pub(super) const HEADER: usize = 24;
 const RECORD_HEADER: usize = 5;
+pub(super) const PAYLOAD_BYTES_MAX: usize = BLOCK_BYTES + RECORD_HEADER + RECORD_BYTES_MAX;
 const KIND_DATA: u8 = 1;
 const KIND_END: u8 = 2;
 
-fn block_crc(salt: u64, rest: &[u8]) -> u32 {
+pub(super) fn block_crc(salt: u64, rest: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&salt.to_le_bytes()), rest)
 }
 
@@ -181,6 +182,12 @@ impl BlockDecoder {
         self.input.extend_from_slice(bytes);
     }
 
+    /// Discards the bytes that have not been decoded, and returns the offset from which the stream must be fed again.
+    pub(super) fn rewind(&mut self) -> u64 {
+        self.input.clear();
+        self.offset
+    }
+
     /// Returns whether the end block has been decoded. A stream that stops before it is truncated.
     pub fn ended(&self) -> bool {
         self.ended
@@ -249,7 +256,7 @@ impl BlockDecoder {
         if magic != MAGIC {
             return Err(self.bad("no block begins here"));
         }
-        if BLOCK_BYTES + RECORD_HEADER + RECORD_BYTES_MAX < header.payload_len {
+        if PAYLOAD_BYTES_MAX < header.payload_len {
             return Err(self.bad("it is too long"));
         }
         Ok(Some((crc, header)))

@@ -5,11 +5,13 @@
 //! interpret. The file is written under a temporary name, synced and renamed, and then the directory is synced. A crash
 //! at any moment therefore leaves either the old state or the new one.
 //!
-//! A checkpoint is verified completely before any of its records is used. If the newest one is corrupt, [`newest`]
+//! A checkpoint is verified completely before any of its records is used. One flipped bit in a block is corrected
+//! ([`CheckpointReader::corrected_blocks`]). If the newest checkpoint has worse corruption, [`newest`]
 //! falls back to an older one and reports that. The fallback works only if the WAL reaches back far enough; otherwise
 //! opening the WAL fails with [`WalError::Gap`](crate::WalError::Gap) or `MissingSegment`.
 
 pub mod blocks;
+mod correct;
 mod error;
 mod reader;
 mod writer;

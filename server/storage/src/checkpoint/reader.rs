@@ -5,7 +5,7 @@ use std::sync::Arc;
 use evenkeel_raft::Index;
 
 use super::blocks::{Block, BlockDecoder};
-use super::{CheckpointError, CheckpointHeader, KIND_HEADER, list, path};
+use super::{CheckpointError, CheckpointHeader, KIND_HEADER, correct, list, path};
 use crate::advice::BadHeader;
 use crate::disk::{Disk, File, OpenMode, read_at};
 use crate::wal::Identity;
@@ -103,6 +103,12 @@ impl CheckpointReader {
         self.blocks.len
     }
 
+    /// Returns the offsets of the blocks that have been read so far and had one flipped bit. The file is unchanged. In rare
+    /// cases, worse damage looks the same, so the caller must verify the records of such a checkpoint by other means.
+    pub fn corrected_blocks(&self) -> &[u64] {
+        &self.blocks.corrected
+    }
+
     /// Returns the next block of records, or `None` at the end.
     pub async fn next_block(&mut self) -> Result<Option<Block>, CheckpointError> {
         self.blocks.next().await
@@ -115,13 +121,23 @@ struct Blocks {
     name: String,
     len: u64,
     at: u64,
+    salt: u64,
     decoder: BlockDecoder,
+    corrected: Vec<u64>,
 }
 
 impl Blocks {
     async fn new(file: Arc<dyn File>, name: &str, index: Index) -> Result<Blocks, CheckpointError> {
         let len = file.len().await.map_err(CheckpointError::io(name, "reading the file size"))?;
-        Ok(Blocks { file, name: name.to_owned(), len, at: 0, decoder: BlockDecoder::new(index.0) })
+        Ok(Blocks {
+            file,
+            name: name.to_owned(),
+            len,
+            at: 0,
+            salt: index.0,
+            decoder: BlockDecoder::new(index.0),
+            corrected: Vec::new(),
+        })
     }
 
     async fn header(&mut self) -> Result<CheckpointHeader, CheckpointError> {
@@ -138,6 +154,20 @@ impl Blocks {
     }
 
     async fn next(&mut self) -> Result<Option<Block>, CheckpointError> {
+        let error = match self.decode_next().await {
+            Err(error @ CheckpointError::Damaged { .. }) => error,
+            outcome => return outcome,
+        };
+        self.at = self.decoder.rewind();
+        let block = correct::block(&*self.file, self.len, self.at, self.salt).await;
+        let block = block.map_err(CheckpointError::io(&self.name, "reading"))?.ok_or(error)?;
+        self.corrected.push(self.at);
+        self.at += block.len() as u64;
+        self.decoder.feed(&block);
+        self.decode_next().await
+    }
+
+    async fn decode_next(&mut self) -> Result<Option<Block>, CheckpointError> {
         loop {
             let block = self.decoder.next_block();
             let damaged = |offset, what| CheckpointError::Damaged { file: self.name.clone(), offset, what };

@@ -101,10 +101,27 @@ fn rotten_newest_gives_way_to_an_older_one_and_says_so() {
     let old = records(1, 200);
     run(write(&disk, 7, &old)).unwrap();
     run(write(&disk, 9, &records(2, 200))).unwrap();
-    disk.edit(&path(9), |bytes| bytes[90_000] ^= 4);
+    disk.edit(&path(9), |bytes| bytes[90_000] ^= 6);
     assert_eq!(read(&disk), (Some((7, old)), vec![9]));
     let error = run(newest(&disk, IDENTITY)).unwrap().rejected.remove(0).error.to_string();
     assert!(error.starts_with("checkpoint/0000000000000009.ckpt: corrupt at offset "), "{error}");
+}
+
+#[test]
+fn any_flipped_bit_is_corrected_and_two_in_a_block_are_rejected() {
+    // The steps reach every bit of a small file, and each block of a large one.
+    for (records, step) in [(vec![(1, vec![7; 20]), (2, vec![])], 1), (records(1, 800), 499_979)] {
+        let disk = TestDisk::new();
+        run(write(&disk, 7, &records)).unwrap();
+        let flip = |bit: usize| disk.edit(&path(7), |bytes| bytes[bit / 8] ^= 1 << (bit % 8));
+        for bit in (0..8 * disk.bytes(&path(7)).len()).step_by(step) {
+            flip(bit);
+            assert!(read(&disk) == (Some((7, records.clone())), vec![]), "bit {bit}");
+            flip(bit ^ 1);
+            assert!(read(&disk) == (None, vec![7]), "bit {bit} and its neighbor");
+            [bit, bit ^ 1].into_iter().for_each(flip);
+        }
+    }
 }
 
 #[test]

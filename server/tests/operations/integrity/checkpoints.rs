@@ -25,3 +25,23 @@ async fn a_backup_that_was_copied_over_newer_files_is_refused_and_keeps_its_chec
     assert!(node.ends().1.contains("a copy of a running member"));
     assert!(paths[0].exists());
 }
+
+#[tokio::test]
+async fn a_flipped_bit_in_the_only_checkpoint_is_corrected_on_disk() {
+    let mut cluster = filled(1, "--snapshot-count=2").await;
+    let node = &mut cluster.nodes[0];
+    node.add("--snapshot-count=1000");
+    restart(node);
+    // These are in the length of the first block, in the member ID and in a record.
+    for offset in [21, 42, 150] {
+        node.terminate();
+        let path = files(node, "checkpoint", ".ckpt").pop().unwrap();
+        let original = std::fs::read(&path).unwrap();
+        let file = std::fs::File::options().write(true).open(&path).unwrap();
+        file.write_all_at(&[original[offset] ^ 4], offset as u64).unwrap();
+        start(node);
+        node.logged("corrected a flipped bit");
+        assert_eq!((has(node, "a").await, has(node, "last").await), (Ok(true), Ok(true)));
+        assert_eq!(std::fs::read(&path).unwrap(), original);
+    }
+}

@@ -15,7 +15,7 @@ async fn is_whole_and_votes(cluster: &Cluster, at: usize) {
 fn spoil_checkpoint(node: &Node) {
     for path in files(node, "checkpoint", ".ckpt") {
         let mut bytes = std::fs::read(&path).unwrap();
-        *bytes.last_mut().unwrap() ^= 1;
+        *bytes.last_mut().unwrap() ^= 0xff;
         std::fs::write(path, bytes).unwrap();
     }
 }
@@ -121,7 +121,7 @@ async fn replacing_the_corrupt_member_gives_up_a_write_that_only_its_wal_has() {
 async fn a_corrupt_member_does_not_let_the_others_drop_a_write_that_only_its_wal_has() {
     let mut cluster = with_a_corrupt_member_and_a_torn_write().await;
     let [corrupt, torn, lagging] = &mut cluster.nodes[..] else { unreachable!() };
-    // Flipping the bit again repairs the checkpoint.
+    // Flipping the bits again repairs the checkpoint.
     spoil_checkpoint(corrupt);
     start(corrupt);
     for node in [torn, lagging] {

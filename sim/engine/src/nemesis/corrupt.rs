@@ -13,6 +13,7 @@ use evenkeel_check::{MemberId, Observation};
 use evenkeel_disk_model::Crash;
 use evenkeel_mvcc::{Store, ValueRef, VersionKind};
 use evenkeel_scenario::verb::{Corrupt, Corruption};
+use evenkeel_storage::checkpoint::BlockDecoder;
 
 use super::steps::Nemesis;
 use crate::cluster::simulated::observer::segment_file;
@@ -39,6 +40,20 @@ impl Nemesis {
             Corruption::Lease => Some(InjectedFault::WrongTtl),
             Corruption::Role => Some(InjectedFault::ExtraRole),
             Corruption::Value => None,
+            Corruption::Checkpoint => {
+                for number in self.members(&step.node, id, &[]) {
+                    if self.flip_checkpoint(number, id).is_some()
+                        && step.restart
+                        && self.cluster.machine(number).is_up()
+                    {
+                        self.fault_started();
+                        self.cluster.kill(number, Crash::Kill);
+                        self.cluster.start(number);
+                        self.fault_ended();
+                    }
+                }
+                return self.ended(id, None);
+            }
             Corruption::Snapshot => {
                 let in_transit = self.draws.chance(self.draws.label(&format!("step/{id}/transit")), 0.5);
                 let fault = if in_transit { InjectedFault::SnapshotInTransit } else { InjectedFault::SnapshotInMemory };
@@ -71,6 +86,22 @@ impl Nemesis {
         self.fault_ended();
         self.hits(id, is_injected);
         self.ended(id, (!is_injected).then_some("the member got no suitable data"));
+    }
+
+    /// Flips a bit in the member's newest checkpoint, if that is intact. The disk does not count this as a fault, because it
+    /// excuses no failure of the member.
+    fn flip_checkpoint(&self, number: u64, id: &str) -> Option<()> {
+        let disk = &self.cluster.machine(number).disk;
+        let (file, len) = disk.files().into_iter().filter(|(file, _)| file.ends_with(".ckpt")).max()?;
+        let index = u64::from_str_radix(file.strip_prefix("checkpoint/")?.strip_suffix(".ckpt")?, 16).ok()?;
+        let (bytes, mut decoder) = (disk.peek(&file, 0, len as usize)?, BlockDecoder::new(index));
+        decoder.feed(&bytes);
+        while decoder.next_block().ok()?.is_some() {}
+        decoder.ended().then(|| {
+            let bit = self.draws.below(self.draws.label(&format!("step/{id}/bit")), 8 * len);
+            disk.restore_bytes(&file, bit / 8, &[bytes[bit as usize / 8] ^ (1 << (bit % 8))]);
+            self.run_log.happened("fault.corrupt", Some(number));
+        })
     }
 
     /// Waits until `happens` returns true. Returns false after a timeout, or if all faults have ended.

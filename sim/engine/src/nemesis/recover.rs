@@ -150,7 +150,8 @@ impl Rehearsal<'_> {
         let (directory, report) = match check(&self.disk).await {
             Ok(checked) => checked,
             Err(reason) => {
-                let is_due = corrupted.as_ref().is_some_and(|file| file.ends_with(".ckpt"));
+                let is_one_bit = how == Some(FileFault::Flip) && !original.checkpoint.was_corrected;
+                let is_due = !is_one_bit && corrupted.as_ref().is_some_and(|file| file.ends_with(".ckpt"));
                 require(is_due, || format!("the offline tools cannot read an intact checkpoint: {reason}"))?;
                 self.note("unreadable", &reason);
                 return self.try_start(Verdict::Unusable).await.map(|()| Vec::new());

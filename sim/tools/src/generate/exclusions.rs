@@ -90,7 +90,8 @@ fn corrupt_at_most_one_disk(Draft { steps, .. }: &mut Draft) {
 }
 
 fn keep_divergence_repairable(Draft { cluster, steps, .. }: &mut Draft) {
-    let diverges = |step: &Table| step.does(Verb::Corrupt) && !step.is("what", "snapshot");
+    let diverges =
+        |step: &Table| step.does(Verb::Corrupt) && !step.is("what", "snapshot") && !step.is("what", "checkpoint");
     let end_a_process = [Verb::Restart, Verb::Attrition, Verb::Stop, Verb::Roll, Verb::Member, Verb::Restore];
     if any_step(steps, &end_a_process, &["error", "rot", corruption::KEY]) {
         steps.retain(|step| !diverges(step));
@@ -100,8 +101,9 @@ fn keep_divergence_repairable(Draft { cluster, steps, .. }: &mut Draft) {
 }
 
 fn keep_moves_possible(Draft { cluster, steps, .. }: &mut Draft) {
-    let conflicts = [Verb::Restore, Verb::Roll, Verb::Corrupt, Verb::Downgrade];
-    if any_step(steps, &conflicts, &["rot", "copied", "put_back", corruption::KEY]) {
+    let conflicts = [Verb::Restore, Verb::Roll, Verb::Downgrade];
+    let corrupts = steps.iter().any(|step| step.does(Verb::Corrupt) && !step.is("what", "checkpoint"));
+    if corrupts || any_step(steps, &conflicts, &["rot", "copied", "put_back", corruption::KEY]) {
         steps.retain(|step| !step.does(Verb::Move));
     } else if any_step(steps, &[Verb::Users], &[]) {
         steps.iter_mut().filter(|step| step.does(Verb::Move)).for_each(|step| step.set("rewrite_entries", false));

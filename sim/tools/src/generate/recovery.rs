@@ -21,6 +21,8 @@ const RESTORES: f64 = 0.08;
 const BAD_SNAPSHOTS: f64 = 0.1;
 /// The fraction of the runs with a full disk in which a backup is requested from that member.
 const FULL_DISK_BACKUPS: f64 = 0.5;
+/// The fraction of the runs with a timed restart in which a bit flips in every member's checkpoint.
+const FLIPPED_CHECKPOINTS: f64 = 0.3;
 /// The fraction of runs that rehearse disaster recovery on copied disks, and the maximum number of copies.
 const RECOVERS: f64 = 0.1;
 const RECOVERIES_MAX: u64 = 4;
@@ -106,6 +108,12 @@ pub(super) fn add(draft: &mut Draft, frame: &Frame, diverges: bool, choices: &mu
     }
     draft.steps.splice(0..0, steps);
     back_up_full_disk(draft, frame, choices);
+    let restarts = draft.steps.iter().filter(|step| step.does(Verb::Restart) || step.does(Verb::Attrition));
+    let times = Vec::from_iter(restarts.filter_map(|step| step.millis("at")));
+    if !times.is_empty() && choices.chance("flipped-checkpoint", FLIPPED_CHECKPOINTS) {
+        let at = choices.pick("flipped-checkpoint/at", &times);
+        draft.steps.push(Table::step(at, Verb::Corrupt).with("what", "checkpoint").with("node", All));
+    }
 }
 
 /// Requests a backup from a member shortly before its full disk gets space again.

@@ -22,7 +22,7 @@ pub(super) fn not_simulated(resolved: &Resolved) -> Option<String> {
     if let Some(group) = locking.filter(|_| ActiveCluster::IS_REAL || resolved.is_black_box()) {
         return Some(format!("client {}: locks and elections can be checked only with the white-box checks", group.id));
     }
-    let needs_checks = |step: &&Step| matches!(&step.action, Action::Corrupt(it) if it.what != Corruption::Snapshot);
+    let needs_checks = |step: &&Step| matches!(&step.action, Action::Corrupt(it) if ![Corruption::Snapshot, Corruption::Checkpoint].contains(&it.what));
     if let Some(step) =
         resolved.steps.iter().find(needs_checks).filter(|_| resolved.cluster.corrupt_check == Nanos::ZERO)
     {

@@ -34,7 +34,7 @@ impl SimCluster {
         if checkpoints.is_empty() || !is_listed || machine.rejoins() {
             return false;
         }
-        checkpoints.iter().for_each(|(path, len)| _ = machine.disk.rot(path, len - 1, 1));
+        checkpoints.iter().for_each(|(path, len)| _ = machine.disk.rot(path, len - 1, 0xff));
         *machine.rejoin.lock().expect("one thread") = Some(Rejoin::Automatic);
         machine.observer.forget_restored();
         self.will_join(number);
