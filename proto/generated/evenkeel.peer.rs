@@ -573,7 +573,7 @@ pub struct Query {
     /// The caller's member ID, or 0 if it has none yet.
     #[prost(uint64, tag = "2")]
     pub from: u64,
-    #[prost(oneof = "query::Question", tags = "3, 4")]
+    #[prost(oneof = "query::Question", tags = "3, 4, 15")]
     pub question: ::core::option::Option<query::Question>,
 }
 /// Nested message and enum types in `Query`.
@@ -585,11 +585,25 @@ pub mod query {
         WhoIsThere(super::WhoIsThere),
         #[prost(message, tag = "4")]
         Replace(super::Replace),
+        #[prost(message, tag = "15")]
+        Forward(super::Forward),
     }
 }
 #[allow(clippy::all)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WhoIsThere {}
+/// Asks a member to pass a query on to another member, which the caller cannot reach, and to return the response.
+/// The enclosing query has a cluster ID that no cluster has, so that earlier releases reject it.
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Forward {
+    /// A peer URL from the member list.
+    #[prost(string, tag = "1")]
+    pub url: ::prost::alloc::string::String,
+    /// An encoded `Query` that has no question, or `who_is_there`.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub query: ::prost::bytes::Bytes,
+}
 /// Asks the cluster to replace the member with these peer URLs, whose disk is empty, with a new member.
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

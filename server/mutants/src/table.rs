@@ -370,6 +370,9 @@ mutant_table! {
     CheckpointNotCorrected = 151, "checkpoint-not-corrected", Own,
         "one flipped bit makes a checkpoint unusable",
         scenario("flipped-checkpoint", "trust");
+    JoinNotForwarded = 152, "join-not-forwarded", Own,
+        "the queries of a joining member are not passed around a broken link",
+        scenario("rejoin-with-a-broken-link", "the member rejoins while the link is broken");
     RejoinKeepsMarker = 97, "rejoin-keeps-marker", Own,
         "a member that has rejoined keeps the marker file of the rejoin",
         scenario("corrupt-member-rejoins", "resources");

@@ -24,7 +24,7 @@ use evenkeel_raft::{Index, NodeId, Raft, mutant, quorum};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
-use super::{NOT_A_MEMBER, join, query, removal, started};
+use super::{NOT_A_MEMBER, forward, join, query, removal, started};
 use crate::consensus::Consensus;
 use crate::env::QUERY_TIMEOUT;
 use crate::member::{Context, address};
@@ -103,7 +103,7 @@ impl Task {
                 () = context.lifecycle.stopped() => return,
                 () = &mut timer => {
                     timer = context.timer(config.heartbeat_interval);
-                    queries.extend(self.due().into_iter().map(|(url, is_long)| report(&context, url, is_long)));
+                    queries.extend(self.due().into_iter().map(|(url, is_long)| report(&context, self.relays(&url), url, is_long)));
                     if !self.is_done() && next_log <= context.now() {
                         next_log = context.now() + LOG_INTERVAL;
                         self.log_waiting();
@@ -159,6 +159,13 @@ impl Task {
         due
     }
 
+    /// The members through which a joining member also reports to `url`, because its last report there has failed.
+    fn relays(&self, url: &str) -> Vec<String> {
+        let is_needed = !self.is_done() && !self.is_member() && matches!(self.peers[url].response, Some(Err(_)));
+        let reached = self.peers.iter().filter(|(_, peer)| is_needed && matches!(peer.response, Some(Ok(_))));
+        reached.map(|(url, _)| url.clone()).collect()
+    }
+
     fn responded(&mut self, url: &str, is_long: bool, response: Result<QueryAnswer, String>) {
         if let Ok(answer) = &response {
             self.recorded_by.insert(answer.from);
@@ -203,10 +210,20 @@ impl Task {
 }
 
 /// Reports the start to the member at `url`.
-async fn report(context: &Context, url: String, is_long: bool) -> (String, bool, Result<QueryAnswer, String>) {
+async fn report(
+    context: &Context,
+    relays: Vec<String>,
+    url: String,
+    is_long: bool,
+) -> (String, bool, Result<QueryAnswer, String>) {
     let question = Query { cluster_id: context.ids.cluster, from: context.ids.member, question: None };
     let timeout = if is_long { QUERY_TIMEOUT } else { context.config.election_timeout };
-    let response = query::ask_within(&context.env, &url, &question, timeout).await;
+    let mut response = query::ask_within(&context.env, &url, &question, timeout).await;
+    if response.is_err()
+        && let Some(answer) = forward::ask(&context.env, &relays, &url, &question, timeout).await
+    {
+        response = Ok(answer);
+    }
     (url, is_long, response)
 }
 

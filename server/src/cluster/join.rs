@@ -38,7 +38,7 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 
-use super::{bootstrap, query};
+use super::{bootstrap, forward, query};
 use crate::config::Config;
 use crate::env::Env;
 use crate::error::ServeError;
@@ -259,6 +259,11 @@ pub async fn existing(config: &Config, env: &Env, cluster_id: u64) -> Result<(Id
                 not_replaced(found.ids.member, "the cluster has no leader")
             }
             Ok(Found { ids, cluster, start: Start::Never }) => return Ok((ids, cluster)),
+            Ok(Found { ids, start: Start::InDoubt, .. }) if config.replace => ServeError::Refused(format!(
+                "the replacement cannot start as member {:x} yet, because too few voters respond. Check that the other \
+                 members run and can be reached, and then start this member again",
+                ids.member
+            )),
             Ok(Found { ids, start: Start::InDoubt, .. }) => in_doubt(ids.member),
             Ok(Found { ids, start: Start::Known, .. }) if config.replace => {
                 not_replaced(ids.member, "it has already been bootstrapped, and the cluster did not add a replacement")
@@ -352,17 +357,20 @@ async fn survey(config: &Config, env: &Env, cluster_id: u64, timeout: Duration) 
     let own_urls = bootstrap::own_urls(config).unwrap_or_default();
     let is_own = |member: &pb::Member| address::same(own_urls, &member.peer_urls);
     let (mut answers, mut confirmed_by) = (Vec::new(), Vec::new());
+    let (mut reached, mut silent) = (Vec::new(), Vec::new());
     let mut reason = "--initial-cluster names no other member".to_owned();
     while let Some((answer, url)) = queries.next().await {
         failpoint!(env, "membership.join_response");
         match answer {
             Ok(answer) => {
+                reached.push(url.clone());
                 confirmed_by.extend(answer.confirmed.then_some(url));
                 answers.push(normalize_urls(config, env, answer).await);
             }
             Err(error) => {
                 tracing::warn!(url, %error, "failed to get cluster information");
                 reason = format!("{url}: {error}");
+                silent.push(url);
             }
         }
         // A confirmed list without this machine may come from a member that was bootstrapped alone by mistake.
@@ -370,6 +378,13 @@ async fn survey(config: &Config, env: &Env, cluster_id: u64, timeout: Duration) 
             && !matches!(identify(config, &answers), Some(Ok(Found { start: Start::InDoubt, .. })))
         {
             break;
+        }
+    }
+    if !confirmed_by.is_empty() && matches!(identify(config, &answers), Some(Ok(Found { start: Start::InDoubt, .. }))) {
+        let forwarded =
+            join_all(silent.iter().map(|url| forward::ask(env, &reached, url, question, SURVEY_TIMEOUT))).await;
+        for answer in forwarded.into_iter().flatten() {
+            answers.push(normalize_urls(config, env, answer).await);
         }
     }
     let found = identify(config, &answers).unwrap_or_else(|| {

@@ -34,6 +34,7 @@ pub mod change;
 pub mod downgrade;
 pub mod first_start;
 pub mod force_new;
+mod forward;
 pub mod join;
 mod propose;
 pub mod query;

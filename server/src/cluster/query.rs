@@ -16,7 +16,7 @@ use prost::Message;
 use tokio::sync::oneshot;
 
 use super::change::Membership;
-use super::{Change, apply, member_id, rules, sorted, started, urls_are_valid};
+use super::{Change, apply, forward, member_id, rules, sorted, started, urls_are_valid};
 use crate::env::{Env, Network};
 use crate::member::{Ids, address};
 use crate::state::shared::Shared;
@@ -102,6 +102,12 @@ pub fn answer(membership: &Arc<Membership>, raft: &Raft, bytes: Bytes, reply: on
     let log = Log::of(raft, &membership.shared);
     tokio::spawn(async move {
         let answer = match Query::decode(bytes) {
+            Ok(Query { question: Some(Question::Forward(request)), .. }) => {
+                match forward::pass_on(&membership.context, &log.cluster, request).await {
+                    Ok(response) => return drop(reply.send(response)),
+                    Err(error) => Err(error),
+                }
+            }
             Ok(query) => respond(&membership, query, log).await,
             Err(error) => Err(error.to_string()),
         };
