@@ -223,6 +223,12 @@ mod tests {
     use crate::source::example;
 
     #[test]
+    fn the_simulator_has_the_dependency_of_the_run_time_support() {
+        let manifest: toml::Value = toml::from_str(include_str!("../../../Cargo.toml")).unwrap();
+        assert!(manifest["target"]["cfg(madsim)"]["dependencies"].get("libc").is_some());
+    }
+
+    #[test]
     fn the_order_depends_on_the_seed_but_not_on_line_numbers_or_excluded_code() {
         let ids = |before: &str, seed| {
             let source = example(&format!("{before}\nfn f() -> i8 {{ a + b + c < d }}"));
