@@ -41,40 +41,40 @@ const LATE: usize = 5;
 
 fn toy(input: RunInput) -> RunEnd {
     let RunInput { resolved, mut decisions, recorder, metrics } = input;
-    let planted = |name: &str| resolved.cluster.mutants.0.iter().any(|plant| plant.name == name);
+    let is_enabled = |name: &str| resolved.cluster.mutants.0.iter().any(|mutant| mutant.name == name);
     let odd = resolved.seed % 2 == 1;
     let salt = u64::from(evenkeel_sim::os::fork::salt());
     let mut recorder = recorder.lock().unwrap();
     for number in 0..3000u64 {
         let at = Duration::from_millis(number);
         recorder.event(at, "step", &[("number", number.into()), ("drawn", decisions.draw("toy").into())]);
-        if number == 1500 && planted("toy-panic") && odd {
+        if number == 1500 && is_enabled("toy-panic") && odd {
             panic!("the toy broke");
         }
-        if number == 1500 && planted("toy-abort") && odd {
+        if number == 1500 && is_enabled("toy-abort") && odd {
             std::process::abort();
         }
-        if number == 1500 && planted("toy-address") {
+        if number == 1500 && is_enabled("toy-address") {
             // Differs between processes, not between forks of one.
             let address = toy as fn(RunInput) -> RunEnd as usize;
             recorder.event(at, "address", &[("of", address.into())]);
         }
-        if number == 1500 && (planted("toy-salt") || planted("toy-salted")) {
+        if number == 1500 && (is_enabled("toy-salt") || is_enabled("toy-salted")) {
             recorder.event(at, "salt", &[("of", salt.into())]);
         }
     }
     // A message that takes long breaks the toy; the others do not matter.
     let times: Vec<u64> = (0..20).map(|_| decisions.draw("net/n1>n2/raft.append")).collect();
-    if planted("toy-late") {
+    if is_enabled("toy-late") {
         recorder.aside(
             Duration::from_millis(2_900),
             "draws",
             || serde_json::json!({"count": decisions.count(), "labels": {"net/n1>n2/raft.append": times.len()}}),
         );
     }
-    let violated = planted("toy-violation") && odd
-        || planted("toy-salted") && odd && salt != 0
-        || planted("toy-late") && times[LATE] > u64::MAX / 2;
+    let violated = is_enabled("toy-violation") && odd
+        || is_enabled("toy-salted") && odd && salt != 0
+        || is_enabled("toy-late") && times[LATE] > u64::MAX / 2;
     let verdict = match violated {
         true => Verdict::Violation {
             what: "toy".into(),
@@ -147,7 +147,7 @@ across = \"pre_vote\"
 compare = \"mean(true: count(elected)) < mean(false: count(elected))\"
 ";
 
-fn planted(bug: &str) -> String {
+fn with_mutant(bug: &str) -> String {
     format!("[cluster]\nmutants = [\"{bug}\"]\n{PLAIN}")
 }
 
@@ -184,7 +184,7 @@ fn a_green_suite_ends_with_a_table_and_exit_code_0() {
 }
 
 fn bench_sets_every_figure_beside_its_target() {
-    let files = Files::new(&[("a", &planted("toy-violation"))]);
+    let files = Files::new(&[("a", &with_mutant("toy-violation"))]);
     let (code, out) = files.sim("shrink @/a.toml --seed 1 --seconds 1 --out @/repro.toml");
     assert_eq!(code, 0, "{out}");
     let (code, out) = files.sim("bench --seeds 2 --long 100 --long-load 100 --repros @/repro.toml");
@@ -203,7 +203,7 @@ fn bench_sets_every_figure_beside_its_target() {
 }
 
 fn a_violation_is_told_with_its_time_events_and_replay_command() {
-    let files = Files::new(&[("a", &planted("toy-violation"))]);
+    let files = Files::new(&[("a", &with_mutant("toy-violation"))]);
     let (code, out) = files.sim("run @/a.toml");
     assert_eq!(code, 1);
     let failure = "FAILED @/a.toml seed 1\n  toy at 2.999000s: a toy must not be odd\n  last events:\n       2.998000s step number=2998 drawn=";
@@ -215,7 +215,7 @@ fn a_violation_is_told_with_its_time_events_and_replay_command() {
 }
 
 fn a_panic_and_an_abort_fail_their_run_only() {
-    let files = Files::new(&[("a", &planted("toy-panic")), ("b", &planted("toy-abort"))]);
+    let files = Files::new(&[("a", &with_mutant("toy-panic")), ("b", &with_mutant("toy-abort"))]);
     let (code, out) = files.sim("run @/a.toml --jobs 3");
     assert_eq!(code, 1);
     assert!(out.contains("  panic at 1.500000s: the toy broke (sim/tests/cli.rs:"), "{out}");
@@ -252,7 +252,7 @@ fn a_cell_can_be_chosen_and_then_cells_are_not_compared() {
 }
 
 fn a_repro_file_is_run_and_exported_like_a_scenario() {
-    let files = Files::new(&[("a", &planted("toy-violation"))]);
+    let files = Files::new(&[("a", &with_mutant("toy-violation"))]);
     assert_eq!(files.sim("shrink @/a.toml --seed 1 --seconds 1 --out @/repro.toml").0, 0);
     let (code, out) = files.sim("run @/repro.toml");
     assert_eq!(code, 1, "{out}");
@@ -292,7 +292,7 @@ fn what_fuzz_keeps_says_where_another_run_parts() {
 }
 
 fn a_shrunk_failure_keeps_the_seeds_draws_only_where_it_hangs_on_them() {
-    let files = Files::new(&[("a", &planted("toy-late"))]);
+    let files = Files::new(&[("a", &with_mutant("toy-late"))]);
     let seed = (0..6).find(|seed| files.sim(&format!("run @/a.toml --seed {seed}")).0 == 1).expect("some run is late");
     let (code, out) = files.sim(&format!("shrink @/a.toml --seed {seed} --seconds 20 --out @/repro.toml"));
     assert_eq!(code, 0, "{out}");
@@ -324,7 +324,7 @@ fn a_trace_holds_every_event_of_the_only_run() {
 }
 
 fn wrong_files_and_wrong_words_are_refused_with_exit_code_2() {
-    let files = Files::new(&[("a", PLAIN), ("bad", "[cluster]\nnodse = 3\n"), ("bug", &planted("toy-panik"))]);
+    let files = Files::new(&[("a", PLAIN), ("bad", "[cluster]\nnodse = 3\n"), ("bug", &with_mutant("toy-panik"))]);
     for line in [
         "run @/bad.toml",
         "run @",
@@ -358,7 +358,7 @@ fn equal_runs_in_two_processes_are_the_same() {
 }
 
 fn what_depends_on_addresses_is_found_and_located() {
-    let files = Files::new(&[("a", &planted("toy-address"))]);
+    let files = Files::new(&[("a", &with_mutant("toy-address"))]);
     let (code, out) = files.sim("run @/a.toml --seeds 0..3");
     assert_eq!(code, 0, "{out}");
     let (code, out) = files.sim("check-determinism @/a.toml --seeds 0..2");
@@ -372,7 +372,7 @@ fn what_depends_on_addresses_is_found_and_located() {
 }
 
 fn what_depends_on_the_salt_of_maps_is_found() {
-    let files = Files::new(&[("a", &planted("toy-salt"))]);
+    let files = Files::new(&[("a", &with_mutant("toy-salt"))]);
     let (code, out) = files.sim("check-determinism @/a.toml --seeds 0..2");
     assert_eq!(code, 1, "{out}");
     assert!(out.contains("    1    1.500000s salt of=1\n"), "{out}");

@@ -31,9 +31,9 @@ const BLOCKED: &str = "TOY_BLOCKED";
 
 fn toy(input: RunInput) -> RunEnd {
     let RunInput { resolved, recorder, .. } = input;
-    let planted = |name: &str| resolved.cluster.mutants.0.iter().any(|plant| plant.name == name);
+    let is_enabled = |name: &str| resolved.cluster.mutants.0.iter().any(|mutant| mutant.name == name);
     // The second is a bug of the gallery.
-    if planted("toy-abort") || planted("ci-ahead") {
+    if is_enabled("toy-abort") || is_enabled("ci-ahead") {
         std::process::abort();
     }
     let mut recorder = recorder.lock().unwrap();
@@ -42,7 +42,7 @@ fn toy(input: RunInput) -> RunEnd {
     if let Some(path) = std::env::var_os(BLOCKED) {
         fs::create_dir_all(path).unwrap();
     }
-    let verdict = match planted("toy-violation") && resolved.seed % 2 == 1 {
+    let verdict = match is_enabled("toy-violation") && resolved.seed % 2 == 1 {
         true => Verdict::Violation {
             what: "toy".into(),
             at_ns: 2_000_000,
@@ -380,7 +380,7 @@ fn a_file_that_cannot_be_written_is_refused_before_any_run() {
     assert!(!folder.has("none.html"), "there is nothing to show");
 }
 
-fn a_gallery_without_a_planted_bug_is_refused() {
+fn a_gallery_without_a_mutant_is_rejected() {
     let folder = Folder::new();
     assert_eq!(folder.sim("fuzz --seeds 2 --out @/f").0, 0);
     folder.scenario("a", "");
@@ -456,7 +456,7 @@ fn main() -> ExitCode {
         a_run_without_an_end_of_its_own_is_no_story,
         what_cannot_be_done_is_refused_at_once_with_the_next_step,
         a_file_that_cannot_be_written_is_refused_before_any_run,
-        a_gallery_without_a_planted_bug_is_refused,
+        a_gallery_without_a_mutant_is_rejected,
         it_ends_by_itself_when_nobody_reads_it_any_more,
     ];
     for (name, claim) in claims {

@@ -320,8 +320,8 @@ fn a_scenario_can_use_the_old_name_of_a_mutant() {
 #[test]
 fn a_doubt_without_a_reason_is_the_failure() {
     let source = std::fs::read_to_string(scenarios().join("snapshot-under-compaction.toml")).expect("a scenario");
-    let planted = source.replacen("[cluster]\n", "[cluster]\nmutants = [\"snapshot-no-hold\"]\n", 1);
-    let output = played(&planted, &["--seeds", "0..12"]);
+    let changed = source.replacen("[cluster]\n", "[cluster]\nmutants = [\"snapshot-no-hold\"]\n", 1);
+    let output = played(&changed, &["--seeds", "0..12"]);
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(text.contains("trust at ") && text.contains("its disk never failed"), "{text}");
 }

@@ -31,7 +31,7 @@ fn changed(folder: &Path, line: &str) -> String {
     scenario.to_str().expect("a plain path").to_owned()
 }
 
-/// A planted bug that everything-at-once finds at once, shrunk.
+/// Returns the shrunk repro file of a mutant that everything-at-once detects.
 fn shrunk(folder: &Path, bug: &str) -> PathBuf {
     let (from, repro) = (changed(folder, &format!("mutants = [\"{bug}\"]")), folder.join("repro.toml"));
     let to = repro.to_str().expect("a plain path");
@@ -41,7 +41,7 @@ fn shrunk(folder: &Path, bug: &str) -> PathBuf {
 }
 
 #[test]
-fn every_kept_repro_ends_as_it_says_and_by_its_planted_bug_alone() {
+fn every_regression_has_its_recorded_outcome_and_passes_without_its_mutant() {
     let output = sim(&["replay", scenarios().join("regressions").to_str().expect("a plain path")]);
     assert_eq!(output.status.code(), Some(0), "{}", told(&output));
     // A repro file without a mutant records a real bug, which must be fixed.
@@ -67,7 +67,7 @@ fn every_kept_repro_is_listed_and_each_bug_of_ours_explained() {
 }
 
 #[test]
-fn what_fails_in_any_case_is_not_taken_for_the_planted_bug() {
+fn an_unrelated_failure_is_not_attributed_to_the_mutant() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let path = changed(folder.path(), "mutants = [\"watch-from-now\"]");
     let mut text = std::fs::read_to_string(&path).expect("the scenario");
@@ -100,7 +100,7 @@ fn a_shrunk_failure_is_small_the_same_and_replays_to_the_last_event() {
 }
 
 #[test]
-fn the_page_of_a_repro_has_its_passing_twin_and_how_likely_the_failure_was() {
+fn the_page_of_a_repro_has_its_nearest_passing_run_and_how_likely_the_failure_was() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let (repro, page) = (scenarios().join("regressions/watch-time-travel.toml"), folder.path().join("page.html"));
     let (repro, to) = (repro.to_str().expect("a plain path"), page.to_str().expect("a plain path"));

@@ -224,8 +224,8 @@ impl MutantList {
 
     /// Returns an error for each name that is not in `known`.
     pub fn check(&self, source: &Source, what: &str, known: &[&str]) -> Vec<Problem> {
-        let strangers = self.0.iter().filter(|selection| !known.contains(&selection.name.as_str()));
-        strangers
+        let unknown_names = self.0.iter().filter(|selection| !known.contains(&selection.name.as_str()));
+        unknown_names
             .map(|selection| {
                 source.problem(selection.span.clone(), unknown(what, &selection.name, known.iter().copied()))
             })

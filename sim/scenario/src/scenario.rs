@@ -127,8 +127,8 @@ impl Scenario {
     pub fn check_failpoints(&self, known: &[&str]) -> Vec<Problem> {
         let is_known =
             |name: &str| known.iter().any(|point| covers(FAILPOINTS.current(name), FAILPOINTS.current(point)));
-        let strangers = self.points.iter().filter(|(name, _)| !is_known(name));
-        strangers
+        let unknown_names = self.points.iter().filter(|(name, _)| !is_known(name));
+        unknown_names
             .map(|(name, span)| {
                 let message = unknown("failpoint", name, known.iter().copied());
                 self.source.problem(span.clone(), message)
