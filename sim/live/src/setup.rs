@@ -1,10 +1,10 @@
 //! Turns the command line into a store and the programs under test, and rejects what cannot work before anything starts.
 
 use std::io::Write;
-use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use evenkeel_sim_base::error::Error;
+use evenkeel_sim_base::os::executables::{beside_this_program, find};
 use evenkeel_sim_base::os::output::writable;
 use evenkeel_sim_engine::cluster::process::members::ProcessEnv;
 use evenkeel_sim_engine::cluster::process::store::{BUILT_IN, Store};
@@ -29,20 +29,6 @@ pub fn print_store(name: &str, out: &mut dyn Write) -> Result<Status, Error> {
     Ok(Status::Passed)
 }
 
-fn is_executable(path: &Path) -> bool {
-    path.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
-}
-
-/// Finds a program as a shell would.
-fn find(program: &Path) -> Option<PathBuf> {
-    if 1 < program.components().count() {
-        return std::path::absolute(program).ok().filter(|path| is_executable(path));
-    }
-    std::env::split_paths(&std::env::var_os("PATH")?)
-        .map(|directory| directory.join(program))
-        .find(|path| is_executable(path))
-}
-
 /// Reads the description of the store, without looking for its binary.
 pub fn describe(args: &StoreArgs) -> Result<ProcessEnv, Error> {
     let (name, binary) = args.store.split_once('=').map_or((&*args.store, None), |(name, binary)| (name, Some(binary)));
@@ -52,8 +38,7 @@ pub fn describe(args: &StoreArgs) -> Result<ProcessEnv, Error> {
         ))
     })?;
     let mut store = Store::parse(&text).map_err(|error| usage(format!("{name}: {error}")))?;
-    let beside = std::env::current_exe().ok().map(|own| own.with_file_name(&store.command[0]));
-    match (binary, beside.filter(|path| name == "evenkeel" && is_executable(path))) {
+    match (binary, beside_this_program(&store.command[0]).filter(|_| name == "evenkeel")) {
         (Some(binary), _) => store.command[0] = binary.to_owned(),
         (None, Some(beside)) => store.command[0] = beside.display().to_string(),
         (None, None) => {}

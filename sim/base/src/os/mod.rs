@@ -1,5 +1,6 @@
 //! Services of the real operating system. They support the process around a run and are never simulated.
 //!
+//! - [`executables`] finds programs.
 //! - [`fork`] runs jobs in child processes.
 //! - [`panics`] records the first panic of a process.
 //! - [`interrupt`] handles Ctrl-C.
@@ -7,6 +8,7 @@
 //! - `processes` finds and kills trees of real processes.
 //! - `program` knows the command that starts this program.
 
+pub mod executables;
 pub mod fork;
 pub mod interrupt;
 pub mod output;

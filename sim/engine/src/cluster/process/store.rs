@@ -1,9 +1,9 @@
 //! The description of an etcd-compatible server: how to start a member, and what it lacks.
 
 use std::collections::BTreeMap;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use evenkeel_sim_base::os::executables::{beside_this_program, find};
 use serde::{Deserialize, Serialize};
 
 /// The descriptions that are built in, by name.
@@ -61,6 +61,9 @@ pub struct Store {
     /// Whether a member's status has the term of its last applied entry instead of its current term, as in etcd.
     #[serde(default)]
     pub reports_applied_term: bool,
+    /// Whether the program of `command` also provides the proxies of client groups, with `grpc-proxy start`.
+    #[serde(default)]
+    has_grpc_proxy: bool,
 }
 
 impl Store {
@@ -95,20 +98,13 @@ impl Store {
         store
     }
 
-    /// Returns the `evenkeel` binary that provides gRPC proxies: the store's own, or one beside this program or on the
+    /// Returns the binary that provides gRPC proxies: the store's own, or `evenkeel` beside this program or on the
     /// `PATH`.
-    #[allow(clippy::disallowed_methods, reason = "looks for a real file")]
     pub(crate) fn proxy_binary(&self) -> Option<PathBuf> {
-        if self.command[1..] == Store::evenkeel(Path::new("")).command[1..] {
+        if self.has_grpc_proxy {
             return Some(self.command[0].clone().into());
         }
-        let beside = std::env::current_exe().ok().map(|own| own.with_file_name("evenkeel"));
-        let path = std::env::var_os("PATH").unwrap_or_default();
-        let installed = std::env::split_paths(&path).map(|directory| directory.join("evenkeel"));
-        beside
-            .into_iter()
-            .chain(installed)
-            .find(|binary| binary.metadata().is_ok_and(|file| file.is_file() && file.mode() & 0o111 != 0))
+        beside_this_program("evenkeel").or_else(|| find("evenkeel".as_ref()))
     }
 
     fn templates(&self) -> impl Iterator<Item = &String> {
@@ -145,6 +141,13 @@ pub fn expand(template: &str, values: &[(&str, String)]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_store_with_additional_flags_still_provides_its_own_proxy() {
+        let mut store = Store::evenkeel("/opt/server".as_ref());
+        store.command.push("--log-level=debug".to_owned());
+        assert_eq!(store.proxy_binary(), Some("/opt/server".into()));
+    }
 
     #[test]
     fn only_placeholders_are_replaced_and_only_once() {
