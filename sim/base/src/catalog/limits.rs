@@ -3,22 +3,49 @@
 
 use evenkeel_types::limits::{Limit, Limits};
 
-/// The limits outside [`Limits`], each with its name, description, default value and minimum value.
-const ELSEWHERE: &[(&str, &str, u64, u64)] = &[
-    ("checkpoint_bytes", "applied payload bytes that trigger a checkpoint", 256 << 20, 1),
-    ("calls_per_connection", "maximum concurrent requests on one connection", 1 << 12, 8),
-    ("bytes_in_flight", "maximum bytes that a member buffers for its clients", 1 << 30, 8 << 20),
-    ("bytes_per_connection", "maximum bytes of the requests in flight on one connection", 1 << 28, 8 << 20),
-    ("calls_in_flight", "concurrent requests above which each connection gets a smaller share", 1 << 16, 8),
-    ("long_reads", "maximum concurrent range requests of many keys", 4, 1),
-    ("leases", "maximum number of leases", 1 << 25, 2),
-    ("watchers", "maximum number of watchers on a member", 1 << 20, 3),
-    ("watchers_per_stream", "maximum number of watchers on one stream", 1 << 17, 1),
-    ("watch_streams", "maximum number of watch streams on a member", 1 << 20, 3),
-    ("value_cache", "size of the in-memory value cache, in bytes", 256 << 10, 0),
-    ("watch_bytes", "maximum bytes of events in one watch response, unless a single revision is larger", 1 << 20, 1),
-    ("watch_slices", "maximum large history slices that watch streams hold at once", 16, 0),
-];
+/// Passes the limits outside [`Limits`] to the macro `$consumer`. A row has the name, the field of the server's `Config`,
+/// the default value, the minimum value and a description. This is a macro because only the engine knows `Config`.
+#[macro_export]
+macro_rules! config_limits {
+    ($consumer:ident) => {
+        $consumer! {
+            "checkpoint_bytes" => checkpoint_log_bytes, 256 << 20, 1,
+                "applied payload bytes that trigger a checkpoint";
+            "calls_per_connection" => capacity.calls_per_connection, 1 << 12, 8,
+                "maximum concurrent requests on one connection";
+            "bytes_in_flight" => capacity.bytes_in_flight, 1 << 30, 8 << 20,
+                "maximum bytes that a member buffers for its clients";
+            "bytes_per_connection" => capacity.bytes_per_connection, 1 << 28, 8 << 20,
+                "maximum bytes of the requests in flight on one connection";
+            "calls_in_flight" => capacity.calls_in_flight, 1 << 16, 8,
+                "concurrent requests above which each connection gets a smaller share";
+            "long_reads" => capacity.long_reads, 4, 1,
+                "maximum concurrent range requests of many keys";
+            "leases" => capacity.leases, 1 << 25, 2,
+                "maximum number of leases";
+            "watchers" => capacity.watchers, 1 << 20, 3,
+                "maximum number of watchers on a member";
+            "watchers_per_stream" => capacity.watchers_per_stream, 1 << 17, 1,
+                "maximum number of watchers on one stream";
+            "watch_streams" => capacity.watch_streams, 1 << 20, 3,
+                "maximum number of watch streams on a member";
+            "value_cache" => value_cache_bytes, 256 << 10, 0,
+                "size of the in-memory value cache, in bytes";
+            "watch_bytes" => watch_limits.batch.bytes, 1 << 20, 1,
+                "maximum bytes of events in one watch response, unless a single revision is larger";
+            "watch_slices" => watch_limits.large_slices, 16, 0,
+                "maximum large history slices that watch streams hold at once";
+        }
+    };
+}
+
+macro_rules! descriptions {
+    ($($name:literal => $($field:ident).+, $usual:expr, $least:expr, $about:literal;)+) => {
+        &[$(($name, $about, $usual, $least)),+]
+    };
+}
+
+const ELSEWHERE: &[(&str, &str, u64, u64)] = config_limits!(descriptions);
 
 /// Returns all limits.
 pub fn all() -> Vec<Limit> {

@@ -130,7 +130,7 @@ pub fn payload(data: &[u8], names: &Names) -> (String, Option<OpId>) {
         format!("data format {}", said.data_format)
     } else if said.login.is_some() {
         format!("login of {}", said.header.unwrap_or_default().username)
-    } else if changes_auth(&said) {
+    } else if is_auth_request(&said) {
         "users and roles".to_owned()
     } else if let Some(it) = &said.cluster_version_set {
         format!("cluster version {}", it.ver)
@@ -157,18 +157,11 @@ pub fn entries(entries: &[evenkeel_raft::Entry], names: &Names) -> (String, Vec<
     written(detail.collect())
 }
 
-fn changes_auth(request: &pb::InternalRaftRequest) -> bool {
-    request.auth_enable.is_some()
-        || request.auth_disable.is_some()
-        || request.auth_user_add.is_some()
-        || request.auth_user_change_password.is_some()
-        || request.auth_user_delete.is_some()
-        || request.auth_user_grant_role.is_some()
-        || request.auth_user_revoke_role.is_some()
-        || request.auth_role_add.is_some()
-        || request.auth_role_delete.is_some()
-        || request.auth_role_grant_permission.is_some()
-        || request.auth_role_revoke_permission.is_some()
+/// Returns whether the request is one of the Auth service, which has its own range of field numbers in a log entry.
+fn is_auth_request(request: &pb::InternalRaftRequest) -> bool {
+    const AUTH_FIELDS: std::ops::Range<u32> = 1000..1300;
+    let body = pb::InternalRaftRequest { header: None, id: 0, ..request.clone() }.encode_to_vec();
+    prost::encoding::decode_key(&mut &body[..]).is_ok_and(|(field, _)| AUTH_FIELDS.contains(&field))
 }
 
 fn written(entries: Vec<(u64, u64, (String, Option<OpId>))>) -> (String, Vec<u64>) {
