@@ -128,18 +128,20 @@ fn scenarios_hold_with_real_servers() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// The texts in a program, as far as they are texts.
-fn texts(program: &Path) -> String {
-    String::from_utf8_lossy(&std::fs::read(program).expect("it was built")).into_owned()
+/// Returns whether a program contains `text`. The unoptimized code of a test would search far more slowly than `grep`.
+fn contains(program: &Path, text: &str) -> bool {
+    let status = Command::new("grep").env("LC_ALL", "C").args(["-qaF", text]).arg(program).status().expect("grep runs");
+    assert!(matches!(status.code(), Some(0 | 1)), "grep cannot read {}", program.display());
+    status.success()
 }
 
 #[test]
 fn the_points_of_the_code_are_compiled_to_nothing_in_the_server() {
-    let (server, simulator) = (texts(&server()), texts(Path::new(env!("CARGO_BIN_EXE_sim"))));
+    let (server, simulator) = (server(), Path::new(env!("CARGO_BIN_EXE_sim")));
     for (name, _) in evenkeel::member::failpoints::POINTS {
-        assert!(simulator.contains(name), "{name} would not be found in a program that has it");
+        assert!(contains(simulator, name), "{name} would not be found in a program that has it");
         assert!(
-            !server.contains(name),
+            !contains(&server, name),
             "the server stands at {name}: the feature `mutants` is on, or `point!` is not nothing"
         );
     }
