@@ -11,6 +11,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use evenkeel_sim::catalog::mutants::{CATALOG, ScenarioTest};
+use evenkeel_sim::os::rotation::is_due;
 use serde_json::Value;
 
 /// A scenario, a change to it, and the check that detects the change.
@@ -211,13 +212,17 @@ fn played(scenario: &str, options: &[&str]) -> Output {
     sim(&[&["run", file.path().to_str().expect("a plain path")], options].concat())
 }
 
-/// Returns a case for each scenario in the table of mutants.
+/// Returns a case for each scenario in the table of mutants that is due. A mutant that `sim mutants --gate` does not
+/// test always keeps its first case.
 fn mutant_cases() -> Vec<MutationCase> {
     let mut cases = Vec::new();
-    for info in CATALOG {
-        for ScenarioTest { scenario, check, seed, controls, cell, .. } in info.scenarios.iter().cloned() {
-            let (change, seeds) = (Mutant(info.name), seed..seed + 1);
-            cases.push(MutationCase { scenario, change, check, seeds, controls, cell });
+    for (row, info) in (0..).zip(CATALOG) {
+        for (number, test) in (0..).zip(info.scenarios) {
+            if is_due(row + number) || number == 0 && info.gate.is_none() {
+                let ScenarioTest { scenario, check, seed, controls, cell, .. } = test.clone();
+                let (change, seeds) = (Mutant(info.name), seed..seed + 1);
+                cases.push(MutationCase { scenario, change, check, seeds, controls, cell });
+            }
         }
     }
     cases
@@ -226,7 +231,8 @@ fn mutant_cases() -> Vec<MutationCase> {
 #[test]
 fn every_scenario_fails_when_its_mechanism_is_off() {
     let mutant_cases = mutant_cases();
-    let cases: Vec<&MutationCase> = CASES.iter().chain(&mutant_cases).collect();
+    let due = (0..).zip(CASES).filter_map(|(number, case)| is_due(number).then_some(case));
+    let cases: Vec<&MutationCase> = due.chain(&mutant_cases).collect();
     let (next, controls) = (AtomicUsize::new(0), Mutex::new(BTreeSet::new()));
     // Most cases need only one run, so several cases execute in parallel.
     let work = || {

@@ -10,6 +10,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use evenkeel_sim::os::rotation::is_due;
+
 const RELEASES: [&str; 3] = ["db28b96", "f348a43", "aabe6eb"];
 
 /// Release 0.2.0 has the language version of 0.1.0, whose files all run. Its own files are all read, but only these run.
@@ -64,7 +66,8 @@ fn its_scenarios_and_repro_files_are_read_and_no_claim_is_broken() {
             let lines = significant_lines(&folder.path().join(file));
             lines != significant_lines(&today.join(file)) && already_run.insert(lines)
         };
-        let changed = Vec::from_iter(files.into_iter().filter(is_changed));
+        let changed = files.into_iter().filter(is_changed).zip(0..);
+        let changed = Vec::from_iter(changed.filter_map(|(file, number)| is_due(number).then_some(file)));
         if changed.is_empty() {
             continue;
         }

@@ -21,6 +21,8 @@ use evenkeel_raft_model::scopes::{self, MUTANT_CASES, MutantCase};
 
 /// The number of scopes that `--check` explores in parallel.
 const THREADS: usize = 2;
+/// If CI sets `EVENKEEL_TURN`, `--check` explores only one in this many scopes.
+const PARTS: usize = 4;
 
 fn main() -> ExitCode {
     // A failed assertion is reported as a violation with its trace, so suppress the default panic message.
@@ -87,7 +89,9 @@ fn usage() -> ExitCode {
 
 /// Checks that every scope is fully explored without a violation, and that every mutant is detected.
 fn check() -> ExitCode {
-    let scopes = scopes::all().into_iter().map(Job::Holds);
+    let turn = std::env::var("EVENKEEL_TURN").ok().and_then(|turn| turn.parse::<usize>().ok());
+    let (first, step) = turn.map_or((0, 1), |turn| (turn % PARTS, PARTS));
+    let scopes = scopes::all().into_iter().skip(first).step_by(step).map(Job::Holds);
     let jobs = Mutex::new(scopes.chain(MUTANT_CASES.iter().map(Job::Finds)).collect::<Vec<_>>().into_iter());
     let failures = Mutex::new(0_u32);
     let next = || jobs.lock().expect("no thread panics").next();

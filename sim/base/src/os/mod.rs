@@ -7,6 +7,7 @@
 //! - [`output`] prepares output files and writes messages to standard error.
 //! - `processes` finds and kills trees of real processes.
 //! - `program` knows the command that starts this program.
+//! - [`rotation`] chooses the cases of slow tests in CI.
 
 pub mod executables;
 pub mod fork;
@@ -16,3 +17,4 @@ pub mod panics;
 #[cfg(not(madsim))]
 pub mod processes;
 pub mod program;
+pub mod rotation;
