@@ -5391,6 +5391,9 @@ pub struct InternalRaftRequest {
     /// Ours, in data format 3: the cluster version that an imported entry sets. Its cluster_version_set stops older builds.
     #[prost(string, tag = "20004")]
     pub true_cluster_version: ::prost::alloc::string::String,
+    /// Ours: the proposer's CheckpointMeta.revision_bump, for members that have lost it. Older builds ignore it.
+    #[prost(int64, tag = "20040")]
+    pub revision_bump: i64,
 }
 /// A token itself is in no log.
 #[allow(clippy::all)]

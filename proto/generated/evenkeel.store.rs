@@ -30,6 +30,9 @@ pub struct CheckpointMeta {
     /// Set from cluster version 3.7 on.
     #[prost(message, optional, tag = "22")]
     pub compaction: ::core::option::Option<CompactionHash>,
+    /// The revision to which the last restore with --bump-revision raised the store, or 0. The hash does not cover it.
+    #[prost(int64, tag = "40")]
+    pub revision_bump: i64,
     /// Hash of the whole state, 16 bytes, little-endian.
     #[prost(bytes = "bytes", tag = "11")]
     pub state_hash: ::prost::bytes::Bytes,

@@ -26,7 +26,7 @@ use crate::disk::backup::read::{self, Fault};
 use crate::disk::checkpoint;
 use crate::member::Ids;
 use crate::release::{Release, Version};
-use crate::state::State;
+use crate::state::{Bump, State};
 
 /// The Raft log position that the restored data represents.
 const ENTRY: (Index, Term) = (Index(1), Term(1));
@@ -151,6 +151,7 @@ pub async fn restore(
     // Leases restart with their full TTL, because their holders need time to find the new cluster.
     let store = load::index(&contents, versions, (Revision(revision), floor), (ENTRY.0.0, ENTRY.1.0), &mut warnings)?;
     let mut state = State::new(store, cluster);
+    state.bump = if 0 < options.bump_revision { Bump(revision) } else { contents.bump };
     if auth != Auth::default() {
         state.set_auth(auth);
     }

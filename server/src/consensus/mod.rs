@@ -132,6 +132,9 @@ impl Consensus {
         mutant!(let _rewritten = Some(&mut request).map(|request| self.context.env.observer.proposing(request)));
         let len = request.encoded_len();
         let fits = quota::entry_bytes(&request, len, published) <= self.context.config.max_request_bytes;
+        // This field does not count against the client's limit.
+        request.revision_bump = published.bump().0;
+        let len = if request.revision_bump == 0 { len } else { request.encoded_len() };
         let data = fits.then(|| {
             let mut data = Data::from_iter(std::iter::repeat_n(0, len));
             request.encode_raw(&mut Data::get_mut(&mut data).expect("the buffer is not shared yet"));

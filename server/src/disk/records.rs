@@ -14,7 +14,7 @@ use prost::Message;
 
 use crate::release::{Release, Version};
 use crate::state::auth::stored;
-use crate::state::{Cluster, State, feature_gates};
+use crate::state::{Bump, Cluster, State, feature_gates};
 
 const CLUSTER: u8 = 1;
 const HEADER: u8 = 2;
@@ -80,6 +80,7 @@ impl Record<'_> {
                 if feature_gates::STORAGE_VERSION <= self.level {
                     meta.storage_version = self.level.cluster().to_owned();
                 }
+                meta.revision_bump = state.bump.0;
                 meta.state_hash = Bytes::copy_from_slice(&state.hash().to_le_bytes());
                 meta.encode(out).expect("a vector has room");
                 CLUSTER
@@ -251,7 +252,9 @@ impl Rebuild {
     pub fn unverified(self) -> Result<State, BadRecords> {
         let cluster = self.cluster.ok_or_else(|| bad("no record about the cluster"))?;
         let restore = self.restore.ok_or_else(|| bad("no header record"))?;
+        let bump = Bump(cluster.revision_bump);
         let mut state = State::new(restore.finish().map_err(bad)?, Cluster::from_proto(cluster));
+        state.bump = bump;
         if let Some(auth) = self.auth {
             state.set_auth(auth);
         }

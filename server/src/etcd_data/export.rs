@@ -6,7 +6,7 @@
 use std::io;
 
 use bytes::Bytes;
-use evenkeel_mvcc::{ByRevision, Revision, Store, ValueRef, VersionKind};
+use evenkeel_mvcc::{ByRevision, Store, ValueRef, VersionKind};
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::{Entry, Index, NodeId, Payload, Position, Term};
 use evenkeel_storage::bbolt::{Layout, Writer};
@@ -19,7 +19,7 @@ use super::wal::{Encoder, FIRST_FILE};
 use super::{DATABASE, members, origin, translate};
 use crate::boot;
 use crate::cluster::apply;
-use crate::disk::backup::schema;
+use crate::disk::backup::schema::{self, KeylessRows};
 use crate::env::Ids;
 use crate::offline::Directory;
 use crate::release::Release;
@@ -155,6 +155,8 @@ impl Export {
             }
             release = release.max(state.cluster().level());
         }
+        // The bump is older than every entry, so it counts even if only an uncommitted one reports it.
+        exported.bump = state.bump;
         check(&exported, directory.ids)?;
         let evenkeel_raft::HardState { term, vote } =
             boot::proven_hard_state(survey.hard_state(), directory.checkpoint.start.term, directory.ids);
@@ -209,7 +211,7 @@ impl Export {
             writer.close_bucket(name);
         }
         let slice = SLICE_VERSIONS_MIN.max(store.version_count() as usize / SLICES_MAX);
-        let (mut versions, mut written) = (ByRevision::new(store.revision(), slice), Revision::EMPTY_STORE);
+        let (mut versions, mut keyless) = (ByRevision::new(store.revision(), slice), KeylessRows::of(&self.state));
         let mut encoded = Vec::new();
         while !versions.is_done() {
             versions.scan(store, usize::MAX);
@@ -223,16 +225,14 @@ impl Export {
                 rows.push(row);
             }
             for (row, value) in rows.iter().zip(self.values.read(&places, Purpose::PassOn).await) {
-                written = row.main;
+                keyless.before(row.main, &mut writer);
                 encoded.clear();
                 let key_bytes = to_wire::bucket_row(row, value.map_err(|error| error.to_string())?, &mut encoded);
                 writer.put(&encoded[..key_bytes], &encoded[key_bytes..]);
             }
             offset += write(output, DATABASE, offset, &writer.take())?;
         }
-        if written < store.revision() {
-            writer.put(&schema::bumped(store.revision()), &[]);
-        }
+        keyless.finish(&mut writer);
         writer.close_bucket(schema::KEY);
         let layout = writer.finish();
         write(output, DATABASE, offset, &writer.take())?;

@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use evenkeel_mvcc::{LEASE_TTL_SECONDS_MAX, Revision, Store, VersionKind, VersionRow};
+use evenkeel_mvcc::{LEASE_TTL_SECONDS_MAX, Revision, VersionKind, VersionRow};
 use evenkeel_storage::value_crc;
 
 use super::source::Database;
@@ -90,7 +90,7 @@ pub fn difference(state: &State, database: &Database) -> Result<Option<&'static 
     }
     for sample in 0..=SAMPLES {
         let at = Revision((i128::from(revision.0) * i128::from(sample) / i128::from(SAMPLES)) as i64);
-        if first_from(at)?.is_some_and(|(row, value)| !has_version(store, &row, &value)) {
+        if first_from(at)?.is_some_and(|(row, value)| !has_version(state, &row, &value)) {
             return Ok(Some("the keys"));
         }
     }
@@ -111,7 +111,10 @@ pub fn difference(state: &State, database: &Database) -> Result<Option<&'static 
 }
 
 /// Returns whether the store agrees with a version in the file. The file may still have compacted versions.
-fn has_version(store: &Store, row: &VersionRow, value: &Bytes) -> bool {
+fn has_version(State { store, bump, .. }: &State, row: &VersionRow, value: &Bytes) -> bool {
+    if row.key.is_empty() {
+        return row.kind == VersionKind::Tombstone || row.main.0 <= bump.0;
+    }
     let found = store.get(&row.key, row.main.max(store.compacted()).0).filter(|found| found.modified <= row.main);
     match (found, row.kind) {
         (None, VersionKind::Put(_)) => row.main < store.compacted(),

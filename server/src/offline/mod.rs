@@ -122,7 +122,10 @@ impl Directory {
         let (index, term) = store.applied();
         let Ok(_) = store.apply(index + 1, term, &Command::Compact { revision: Revision(compacted) }, &NoValues);
         let values = ValueReader::new(survey.values(), &Store::new()).map_err(|error| error.to_string())?;
-        hash_kv(&store, revision, &values).await.map(|found| found.hash).map_err(|error| error.to_string())
+        hash_kv(&store, self.checkpoint.state.bump, revision, &values)
+            .await
+            .map(|found| found.hash)
+            .map_err(|error| error.to_string())
     }
 
     /// The first entry that needs a lost value. A member stops at this entry unless a peer supplies the value. The entries

@@ -299,7 +299,7 @@ impl Applier {
                 Effect::Refused(refusal) => Err(refusal),
                 Effect::Store(command, outcome) => {
                     if let Some(before) = uncompacted.filter(|_| outcome.result.is_ok()) {
-                        self.shared.hashes.compacted(&self.context, before, state.store.compacted());
+                        self.shared.hashes.compacted(&self.context, before, state.bump, state.store.compacted());
                     }
                     changes.clone_from(&outcome.events);
                     Ok(self.effects(command, outcome, &state.store, is_awaited))

@@ -16,7 +16,7 @@ pub async fn of_backup(file: &dyn Source, revision: i64) -> Result<(u32, i64, i6
     let contents = read::read(file, &mut held).await.map_err(|fault| fault.to_string())?;
     let revisions = (contents.newest(), contents.compacted);
     let store = load::index(&contents, std::mem::take(&mut held.versions), revisions, (1, 1), &mut Vec::new());
-    let found = hash_kv(&store.map_err(|fault| fault.to_string())?, revision, &held).await;
+    let found = hash_kv(&store.map_err(|fault| fault.to_string())?, contents.bump, revision, &held).await;
     found.map(|found| (found.hash, found.revision.0, found.compacted.0)).map_err(|error| error.to_string())
 }
 

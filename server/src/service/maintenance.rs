@@ -147,7 +147,7 @@ impl MaintenanceService {
         let store = self.shared.drop_off_thread(store);
         let found = match self.shared.hashes.at(Revision(request.revision)).await {
             Some(remembered) => remembered,
-            None => hash_kv::hash_kv(&store, request.revision, &*self.shared).await?,
+            None => hash_kv::hash_kv(&store, self.shared.published().bump(), request.revision, &*self.shared).await?,
         };
         Ok(pb::HashKvResponse {
             header: Some(self.consensus.header(store.revision().0)),

@@ -44,6 +44,7 @@ pub fn apply<'a>(
     inputs: MutantInputs,
 ) -> Result<Effect<'a>, Absent> {
     let effect = apply_request(state, position, request, command, memory, inputs)?;
+    state.bump.0 = state.bump.0.max(request.revision_bump);
     imported::applied(state, request, matches!(effect, Effect::Users));
     Ok(effect)
 }

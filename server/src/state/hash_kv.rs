@@ -7,7 +7,7 @@
 //! A version at or below the compact revision is included only if it is still live at the requested revision, and such
 //! tombstones are never included. If no key is live at that revision, etcd skips the liveness rule and includes all
 //! those versions, and so does Evenkeel. The hashes of recent compactions are cached after their history is gone; see
-//! `cache`.
+//! `cache`. The row of a revision bump ([`Bump`]) counts as a live key.
 
 mod cache;
 mod combine;
@@ -16,6 +16,7 @@ use bytes::Bytes;
 use evenkeel_mvcc::{Interval, LeaseId, RangeQuery, Revision, Store, ValueRef, VersionKind, VersionRow};
 use prost::encoding::{self, WireType};
 
+use super::Bump;
 use super::lookup::NoValues;
 use super::to_wire::{self, Fetch, ValueRequest};
 use crate::error::RequestError;
@@ -38,7 +39,12 @@ pub(crate) struct HashKv {
 }
 
 /// Hashes the history of `store` up to `revision`, or up to the current revision if that is 0.
-pub(crate) async fn hash_kv(store: &Store, revision: i64, values: &impl Fetch) -> Result<HashKv, RequestError> {
+pub(crate) async fn hash_kv(
+    store: &Store,
+    bump: Bump,
+    revision: i64,
+    values: &impl Fetch,
+) -> Result<HashKv, RequestError> {
     let compacted = store.compacted();
     if 0 < revision && revision < compacted.0 {
         return Err(RequestError::Compacted);
@@ -49,7 +55,7 @@ pub(crate) async fn hash_kv(store: &Store, revision: i64, values: &impl Fetch) -
     let revision = if revision == 0 { store.revision() } else { Revision(revision) };
     let in_order = || (live_keys(store, revision) == 0, store.versions_by_revision(Revision(0), revision));
     let (nothing_lives, mut versions) = values.work(store.usage().versions as usize, in_order);
-    let mut hasher = Hasher::new();
+    let (nothing_lives, mut hasher) = (nothing_lives && !bump.exists_at(revision), Hasher::new(bump));
     loop {
         let some: Vec<VersionRow> = versions.by_ref().take(VERSIONS_PER_TURN).collect();
         if some.is_empty() {
@@ -67,6 +73,7 @@ pub(crate) async fn hash_kv(store: &Store, revision: i64, values: &impl Fetch) -
             tokio::task::yield_now().await;
         }
     }
+    hasher.reach(revision);
     Ok(HashKv { hash: hasher.crc, compacted, revision })
 }
 
@@ -101,15 +108,24 @@ fn live_keys(store: &Store, revision: Revision) -> i64 {
 struct Hasher {
     crc: u32,
     buffer: Vec<u8>,
+    bump: Bump,
 }
 
 impl Hasher {
-    fn new() -> Hasher {
-        Hasher { crc: crc32c::crc32c(BUCKET), buffer: Vec::new() }
+    fn new(bump: Bump) -> Hasher {
+        Hasher { crc: crc32c::crc32c(BUCKET), buffer: Vec::new(), bump }
+    }
+
+    /// Hashes the row of the revision bump, if it is due at `revision`.
+    fn reach(&mut self, revision: Revision) {
+        if let Some(key) = self.bump.take_at(revision) {
+            self.crc = crc32c::crc32c_append(self.crc, &key);
+        }
     }
 
     /// Hashes a version and its value, which is empty for a tombstone.
     fn version(&mut self, version: &VersionRow, value: Bytes) {
+        self.reach(version.main);
         self.buffer.clear();
         to_wire::bucket_row(version, value, &mut self.buffer);
         self.crc = crc32c::crc32c_append(self.crc, &self.buffer);
@@ -121,6 +137,7 @@ impl Hasher {
         if value.is_empty() {
             return self.version(version, Bytes::new());
         }
+        self.reach(version.main);
         self.buffer.clear();
         to_wire::bucket_row(&VersionRow { lease: LeaseId::NONE, ..version.clone() }, Bytes::new(), &mut self.buffer);
         encoding::encode_key(VALUE_FIELD, WireType::LengthDelimited, &mut self.buffer);

@@ -11,6 +11,7 @@
 
 pub mod auth;
 pub mod buffers;
+mod bump;
 mod cluster;
 pub mod entry;
 pub(crate) mod events;
@@ -43,6 +44,7 @@ use crate::error::RequestError;
 use crate::member::Context;
 use auth::needs::Needs;
 
+pub use bump::Bump;
 pub use cluster::{Cluster, MemberInfo};
 
 /// The replicated state. Cloning is cheap: the key space is copy-on-write.
@@ -50,6 +52,8 @@ pub use cluster::{Cluster, MemberInfo};
 pub struct State {
     /// Keys, versions, leases.
     pub store: Store,
+    /// The last revision bump, which no hash of the state covers.
+    pub bump: Bump,
     cluster: Cluster,
     cluster_hash: u128,
     /// Like `cluster_hash`, but without the hash that the last compaction recorded.
@@ -66,6 +70,7 @@ impl State {
     pub fn new(store: Store, cluster: Cluster) -> State {
         let mut state = State {
             store,
+            bump: Bump::default(),
             cluster,
             cluster_hash: 0,
             cluster_content_hash: 0,

@@ -12,7 +12,7 @@ use evenkeel_auth::Auth;
 use evenkeel_raft::Index;
 use tokio::sync::watch;
 
-use super::{Cluster, State, quota};
+use super::{Bump, Cluster, State, quota};
 use crate::member::{Context, address};
 use crate::release::Version;
 
@@ -24,6 +24,7 @@ pub struct Published {
     leases: AtomicU64,
     revision: AtomicI64,
     compacted: AtomicI64,
+    bump: AtomicI64,
     /// The cluster version's major and minor numbers, 32 bits each. 0 means none, because there is no version 0.0.
     version: AtomicU64,
     changed: watch::Sender<()>,
@@ -58,6 +59,7 @@ impl Published {
         self.leases.store(state.store.lease_count() as u64, Ordering::Release);
         self.revision.store(state.store.revision().0, Ordering::Release);
         self.compacted.store(state.store.compacted().0, Ordering::Release);
+        self.bump.store(state.bump.0, Ordering::Release);
         self.version.store(state.cluster().version.map_or(0, packed), Ordering::Release);
         let mark = state.auth().map_or(0, |auth| auth.revision() << 1 | u64::from(auth.is_enabled()));
         if mark != self.auth_mark.load(Ordering::Relaxed) {
@@ -127,6 +129,11 @@ impl Published {
     /// The number of bytes that count against the quota.
     pub fn used_bytes(&self) -> u64 {
         self.used_bytes.load(Ordering::Acquire)
+    }
+
+    /// The last revision bump.
+    pub fn bump(&self) -> Bump {
+        Bump(self.bump.load(Ordering::Acquire))
     }
 
     /// The number of stored key versions.

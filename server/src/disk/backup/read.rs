@@ -13,7 +13,7 @@ use sha2::{Digest, Sha256};
 
 use super::{ignored_grants, schema};
 use crate::state::auth::stored;
-use crate::state::from_wire;
+use crate::state::{Bump, from_wire};
 
 const SHA_BYTES: u64 = 32;
 /// The database is a whole number of sectors long, so any remainder is the SHA-256.
@@ -94,6 +94,8 @@ pub struct Contents {
     pub version: String,
     /// The revision of the newest row.
     pub revision: i64,
+    /// The last revision bump.
+    pub bump: Bump,
     /// The compact revision. Older versions may still be present, because etcd deletes them gradually.
     pub compacted: Option<Revision>,
     /// The leases and their TTLs.
@@ -132,8 +134,10 @@ pub async fn read<V: Versions>(file: &dyn Source, versions: &mut V) -> Result<Co
             contents.hash = crc32c::crc32c_append(crc32c::crc32c_append(contents.hash, &key), &value);
             let (row, value) = version_of(&key, value)?;
             contents.revision = row.main.0;
-            // etcd records a revision bump as a row without a key.
-            if !row.key.is_empty() {
+            if row.key.is_empty() {
+                let is_bump = row.kind != VersionKind::Tombstone && row.sub == 0;
+                contents.bump = if is_bump { Bump(row.main.0) } else { Bump::default() };
+            } else {
                 versions.take(row, value).await?;
             }
         }
@@ -141,7 +145,7 @@ pub async fn read<V: Versions>(file: &dyn Source, versions: &mut V) -> Result<Co
     Ok(contents)
 }
 
-/// Reads all buckets except the key versions. The hash and the revision of the result are meaningless.
+/// Reads all buckets except the key versions. The hash, the revision and the bump of the result are meaningless.
 pub fn read_metadata(file: &dyn Source) -> Result<Contents, Fault> {
     let (mut reader, buckets) = open(file)?;
     let mut contents = Contents { bytes: reader.size(), ..Contents::default() };

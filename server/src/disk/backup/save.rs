@@ -16,7 +16,7 @@ use evenkeel_storage::bbolt::{Layout, Writer};
 use evenkeel_storage::{Hold, Purpose};
 use prost::Message;
 
-use super::schema::{self, Lease, Rows};
+use super::schema::{self, KeylessRows, Lease, Rows};
 use crate::env::Occasion;
 use crate::error::RequestError;
 use crate::member::Context;
@@ -42,8 +42,7 @@ pub struct Backup {
     /// Contains all versions up to `revision`, and possibly later ones.
     pinned: BlockingDrop<(Store, Hold)>,
     revision: Revision,
-    /// The revision of the newest row written so far.
-    written: Revision,
+    keyless: KeylessRows,
     version: Option<&'static str>,
     small: Vec<(&'static str, Rows)>,
     leases: Vec<Lease>,
@@ -73,6 +72,7 @@ impl Backup {
         let mut leases: Vec<_> =
             leases.map(|it| Lease { id: it.id.0, ttl: it.ttl_seconds, remaining: it.remaining_seconds }).collect();
         leases.sort_by_key(|lease| lease.id.to_be_bytes());
+        let keyless = KeylessRows::of(&state);
         let mut backup = Backup {
             context: context.clone(),
             shared: shared.clone(),
@@ -81,14 +81,15 @@ impl Backup {
             small: schema::small_buckets(&state),
             leases,
             pinned: shared.drop_off_thread((state.store, hold)),
-            written: Revision::EMPTY_STORE,
+            keyless,
             layout: None,
             writer: Writer::new(Layout::default()),
             next: Next::Small,
         };
         loop {
             if let Next::Done(layout) = backup.next {
-                return Ok(Backup { layout: Some(layout), writer: Writer::new(layout), next: Next::Small, ..backup });
+                let writer = Writer::new(layout);
+                return Ok(Backup { layout: Some(layout), writer, keyless, next: Next::Small, ..backup });
             }
             backup.next_pages().await?;
         }
@@ -147,9 +148,7 @@ impl Backup {
                 self.put(&rows).await?;
             }
             Next::Versions(_) => {
-                if self.written < self.revision {
-                    self.writer.put(&schema::bumped(self.revision), &[]);
-                }
+                self.keyless.finish(&mut self.writer);
                 self.writer.close_bucket(schema::KEY);
                 let layout = self.writer.finish();
                 assert!(self.layout.is_none_or(|told| told == layout), "both passes see the same versions");
@@ -185,7 +184,7 @@ impl Backup {
         };
         let mut encoded = Vec::new();
         for (row, value) in rows.iter().zip(values) {
-            self.written = row.main;
+            self.keyless.before(row.main, &mut self.writer);
             encoded.clear();
             let value = value.map_err(|error| to_wire::unreadable(&error))?;
             if self.layout.is_some() {

@@ -13,11 +13,12 @@ use std::collections::BTreeMap;
 
 use evenkeel_mvcc::Revision;
 use evenkeel_proto::etcdserverpb as pb;
+use evenkeel_storage::bbolt::Writer;
 use prost::Message;
 use serde_json::json;
 
 use crate::state::auth::stored;
-use crate::state::{State, feature_gates, to_wire};
+use crate::state::{Bump, State, feature_gates, to_wire};
 
 pub const KEY: &str = "key";
 pub const LEASE: &str = "lease";
@@ -122,11 +123,41 @@ pub fn revision(key: &[u8]) -> Option<(Revision, u32, bool)> {
     (0 <= main && matches!(mark, [] | [to_wire::TOMBSTONE])).then_some((Revision(main), sub, !mark.is_empty()))
 }
 
-/// The key of an empty row that records a bumped revision with no row of its own, because `etcdutl` takes the revision
-/// from the last row. The row is a tombstone because `HashKV` ignores tombstones at the compact revision.
-pub fn bumped(revision: Revision) -> Vec<u8> {
-    let mut key = Vec::new();
-    to_wire::bucket_revision(revision, 0, &mut key);
-    key.push(to_wire::TOMBSTONE);
-    key
+/// Adds the rows without a key to the `key` bucket, while the versions are written in revision order.
+#[derive(Clone, Copy)]
+pub struct KeylessRows {
+    unwritten: Bump,
+    /// The store's revision.
+    revision: Revision,
+    /// Whether a last row must record the store's revision, because `etcdutl` takes the revision from there.
+    needs_last: bool,
+}
+
+impl KeylessRows {
+    pub fn of(state: &State) -> KeylessRows {
+        let revision = state.store.revision();
+        // In etcd, that last row would delete the row of the bump.
+        let needs_last = Revision::EMPTY_STORE < revision && !state.bump.exists_at(revision);
+        KeylessRows { unwritten: state.bump, revision, needs_last }
+    }
+
+    /// Call this before each version, with its revision.
+    pub fn before(&mut self, revision: Revision, writer: &mut Writer) {
+        self.needs_last &= revision < self.revision;
+        if let Some(key) = self.unwritten.take_at(revision) {
+            writer.put(&key, &[]);
+        }
+    }
+
+    /// Call this after the last version.
+    pub fn finish(mut self, writer: &mut Writer) {
+        if self.needs_last {
+            let mut key = Vec::new();
+            to_wire::bucket_revision(self.revision, 0, &mut key);
+            // `HashKV` ignores tombstones at the compact revision.
+            key.push(to_wire::TOMBSTONE);
+            writer.put(&key, &[]);
+        }
+        self.before(self.revision, writer);
+    }
 }

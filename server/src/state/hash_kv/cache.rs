@@ -14,7 +14,7 @@ use std::time::Duration;
 use evenkeel_mvcc::{ByRevision, Revision, Store};
 use tokio::sync::watch;
 
-use super::{HashKv, Hasher, counts};
+use super::{Bump, HashKv, Hasher, counts};
 use crate::env::block_in_place;
 use crate::member::Context;
 use crate::util::duty_cycle::DutyCycle;
@@ -41,7 +41,7 @@ pub(crate) struct CompactionHashCache(Mutex<Compactions>);
 
 impl CompactionHashCache {
     /// Starts hashing a compaction at `revision`. `before` is the store as it was before the compaction.
-    pub fn compacted(&self, context: &Arc<Context>, before: Store, revision: Revision) {
+    pub fn compacted(&self, context: &Arc<Context>, before: Store, bump: Bump, revision: Revision) {
         let mut all = self.lock();
         // In a `HashKV` request, revision 0 means the current revision, so it could never be looked up.
         if revision.0 == 0 || UNFINISHED_MAX <= all.iter().filter(|(_, hash)| hash.borrow().is_none()).count() {
@@ -59,7 +59,7 @@ impl CompactionHashCache {
             tokio::select! {
                 biased;
                 () = found.closed() => {}
-                hash = of_compaction(&context, &before, revision, is_urgent) => { found.send_replace(Some(hash)); }
+                hash = of_compaction(&context, &before, bump, revision, is_urgent) => { found.send_replace(Some(hash)); }
             }
             block_in_place(&*context.env.clock, SLICE_VERSIONS_MIN < before.version_count() as usize, || drop(before));
         });
@@ -81,8 +81,14 @@ impl CompactionHashCache {
     }
 }
 
-async fn of_compaction(context: &Context, before: &Store, revision: Revision, is_urgent: impl Fn() -> bool) -> HashKv {
-    let (mut hasher, mut cycle) = (Hasher::new(), DutyCycle::new(DELAY_MAX));
+async fn of_compaction(
+    context: &Context,
+    before: &Store,
+    bump: Bump,
+    revision: Revision,
+    is_urgent: impl Fn() -> bool,
+) -> HashKv {
+    let (mut hasher, mut cycle) = (Hasher::new(bump), DutyCycle::new(DELAY_MAX));
     let mut versions = ByRevision::new(revision, SLICE_VERSIONS_MIN.max(before.version_count() as usize / SLICES_MAX));
     while !versions.is_done() {
         let began = context.now();
@@ -94,5 +100,6 @@ async fn of_compaction(context: &Context, before: &Store, revision: Revision, is
             context.pace(&mut cycle, began, is_urgent()).await;
         }
     }
+    hasher.reach(revision);
     HashKv { hash: hasher.crc, compacted: before.compacted(), revision }
 }

@@ -67,7 +67,7 @@ impl Rig {
 
     fn hash(&self, revision: i64) -> Result<HashKv, RequestError> {
         let mut context = std::task::Context::from_waker(std::task::Waker::noop());
-        let mut hashing = std::pin::pin!(hash_kv(&self.store, revision, &self.values));
+        let mut hashing = std::pin::pin!(hash_kv(&self.store, Bump::default(), revision, &self.values));
         loop {
             // It gives way to other tasks now and then; there are none here.
             if let std::task::Poll::Ready(hash) = hashing.as_mut().poll(&mut context) {

@@ -85,17 +85,25 @@ async fn a_bumped_revision_means_the_same_and_survives_the_next_move() {
     restore(copied.1, &database, &copied.0.nodes[0], &["--skip-hash-check=true"]).unwrap();
     let client = started(&mut ours.0);
     let bumped = keep(&old, "bumped", &save(&client).await);
-    assert!(said(system(true).unwrap().1.args(["snapshot", "status"]).arg(&bumped)).unwrap().contains(", 1033, "));
+    let status = |is_etcd| said(system(is_etcd).unwrap().1.args(["snapshot", "status"]).arg(&bumped)).unwrap();
+    assert!(status(true).contains(", 1033, "));
+    assert_eq!(status(false), status(true));
     let hash = client.ok("Maintenance/HashKV", "").await;
     restore(back.1, &bumped, &back.0.nodes[0], &[]).unwrap();
 
-    let expected = started(&mut theirs).ok("KV/Range", ALL).await;
+    let (etcd, mut later) = (started(&mut theirs), Vec::new());
+    let expected = etcd.ok("KV/Range", ALL).await;
     assert!(expected.starts_with("header{revision:1033}"));
-    for client in [client, started(&mut copied.0), started(&mut back.0)] {
+    for client in [etcd, client, started(&mut copied.0), started(&mut back.0)] {
         assert!(client.ok("KV/Range", ALL).await == expected);
         assert!(client.call("KV/Range", "key: 'old' revision: 1032").await.unwrap_err().contains("compacted"));
         assert_eq!(client.ok("Maintenance/HashKV", "").await, hash);
         client.script("KV/Put key: 'next'\nKV/Compact revision: 1034 physical: true").await;
+        // The row counts in the hash of a compaction, and as a live key in an otherwise empty store.
+        client.ok("KV/DeleteRange", ALL).await;
+        let hash = async |request| client.ok("Maintenance/HashKV", request).await;
+        later.push((hash("revision: 1034").await, hash("").await));
     }
+    assert!(later.iter().all(|hashes| *hashes == later[0]), "{later:#?}");
     assert!(said(util().args(["snapshot", "status"]).arg(database)).unwrap_err().contains("a running etcd"));
 }

@@ -48,8 +48,9 @@ pub async fn print(path: &Path, format: Format) -> Result<(), String> {
         }
         verified => verified.map_err(named)?,
     }
-    let Contents { hash, revision, bytes, version, .. } = read::read(&file, &mut live).await.map_err(named)?;
-    let keys = live.0.len();
+    let Contents { hash, revision, bump, bytes, version, .. } = read::read(&file, &mut live).await.map_err(named)?;
+    // etcdutl counts the row of a revision bump as a key.
+    let keys = live.0.len() + usize::from(bump.0 != 0);
     let cells = [format!("{hash:x}"), revision.to_string(), keys.to_string(), size(bytes), version.clone()];
     let text = match format {
         Format::Simple => cells.join(", "),
