@@ -135,6 +135,9 @@ pub async fn import(
     base.wal.sync_end_file().await.map_err(unwritten)?;
     checkpoint::write_initial(disk, source.log.ids, &state, start).await.map_err(unwritten)?;
     prune(&**disk, &[start.index]).await.map_err(unwritten)?;
+    base.warnings.extend(source.mislisted.iter().map(|id| {
+        format!("etcd listed member {id:x} as a voter, but it is a learner; promote it when all members have moved")
+    }));
     Ok(Imported { state, warnings: base.warnings })
 }
 

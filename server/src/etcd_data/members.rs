@@ -57,25 +57,34 @@ pub fn of_database(contents: &Contents) -> Result<Cluster, String> {
     })
 }
 
-/// The index and the name of the newest `.snap` file up to the entry `index`.
-pub fn newest_snapshot(files: &dyn Files, index: u64) -> Result<Option<(u64, String)>, String> {
-    let names = files.list(SNAP_DIR).map_err(|error| format!("cannot list member/{SNAP_DIR}: {error}"))?;
-    let snapshots = names.into_iter().filter_map(|name| Some((numbers_in(&name, ".snap")?.1, name)));
-    Ok(snapshots.filter(|(at, _)| *at <= index).max())
+/// The contents of a `.snap` file.
+pub struct Snap {
+    pub metadata: SnapshotMetadata,
+    store: Value,
 }
 
-/// Reads the members and the cluster version from a `.snap` file.
-pub fn of_snapshot(files: &dyn Files, name: &str) -> Result<Cluster, String> {
-    let file = files.open(&format!("{SNAP_DIR}/{name}"));
-    let bytes = file.and_then(|file| file.read(0, file.size().min(SNAP_BYTES_MAX) as usize));
-    let bytes = bytes.map_err(|error| format!("cannot read member/{SNAP_DIR}/{name}: {error}"))?;
-    let store = SnapFile::decode(bytes).ok().filter(|file| crc32c::crc32c(&file.data) == file.crc);
-    let store = store.and_then(|file| serde_json::from_slice::<Value>(&Snapshot::decode(file.data).ok()?.data).ok());
-    let store = store.ok_or_else(|| format!("member/{SNAP_DIR}/{name} is corrupt"))?;
-    let (own, keys) = (&store["Root"]["Children"]["0"]["Children"], &store["Root"]["Children"]["1"]);
-    if children(keys).next().is_some() {
-        return Err("the cluster has keys in the v2 API, which Evenkeel lacks, like etcd 3.6; delete them first".into());
-    }
+/// Reads the newest `.snap` file whose index and term `is_usable` accepts. Like etcd, this skips unreadable files.
+pub fn newest_snapshot(files: &dyn Files, is_usable: impl Fn(u64, u64) -> bool) -> Result<Option<Snap>, String> {
+    let names = files.list(SNAP_DIR).map_err(|error| format!("cannot list member/{SNAP_DIR}: {error}"))?;
+    let found = BTreeMap::from_iter(names.iter().filter_map(|name| Some((numbers_in(name, ".snap")?, name))));
+    Ok(found.into_iter().rev().filter(|((term, index), _)| is_usable(*index, *term)).find_map(|(named, name)| {
+        let file = files.open(&format!("{SNAP_DIR}/{name}")).ok()?;
+        let file = SnapFile::decode(file.read(0, file.size().min(SNAP_BYTES_MAX) as usize).ok()?).ok();
+        let Snapshot { data, metadata } =
+            Snapshot::decode(file.filter(|it| crc32c::crc32c(&it.data) == it.crc)?.data).ok()?;
+        let store = serde_json::from_slice(&data).ok()?;
+        ((metadata.term, metadata.index) == named).then_some(Snap { metadata, store })
+    }))
+}
+
+/// Whether clients have stored keys through the v2 API.
+pub fn has_v2_keys(snap: &Snap) -> bool {
+    children(&snap.store["Root"]["Children"]["1"]).next().is_some()
+}
+
+/// The member list and the cluster version in a `.snap` file.
+pub fn of_snapshot(snap: &Snap) -> Result<Cluster, String> {
+    let own = &snap.store["Root"]["Children"]["0"]["Children"];
     let member = |(id, node): (&String, &Value)| {
         let part = |name: &str| node["Children"][name]["Value"].as_str().and_then(|it| serde_json::from_str(it).ok());
         let [raft, attributes] =
@@ -96,7 +105,8 @@ fn children(node: &Value) -> impl Iterator<Item = (&String, &Value)> {
 
 /// The voters and the learners.
 pub fn conf_state(cluster: &Cluster) -> ConfState {
-    let (learners, voters) = cluster.members.keys().partition(|id| cluster.is_learner(**id));
+    let [voters, learners] =
+        [&cluster.configuration.voters, &cluster.configuration.learners].map(|ids| ids.iter().map(|id| id.0).collect());
     ConfState { voters, learners }
 }
 
@@ -127,6 +137,11 @@ pub fn snapshot_file(cluster: &Cluster, (index, term): (u64, u64)) -> (String, V
     (format!("{SNAP_DIR}/{term:016x}-{index:016x}.snap"), file.encode_to_vec())
 }
 
+/// Whether the change promotes a learner.
+pub fn is_promotion(change: &ConfChange) -> bool {
+    serde_json::from_slice::<Value>(&change.context).is_ok_and(|context| context["isPromote"] == true)
+}
+
 /// Applies a committed membership change, unless etcd rejects it. `may_learn` decides whether the limit on learners
 /// allows one more with this ID, given their current number.
 pub fn change(cluster: &mut Cluster, change: &ConfChange, may_learn: impl Fn(u64, usize) -> bool) {
@@ -137,7 +152,7 @@ pub fn change(cluster: &mut Cluster, change: &ConfChange, may_learn: impl Fn(u64
     let learners = cluster.members.values().filter(|info| info.is_learner).count();
     let is_add = [ConfChange::ADD, ConfChange::ADD_LEARNER].contains(&change.kind);
     match cluster.members.get_mut(&id) {
-        Some(info) if is_add => info.is_learner &= context["isPromote"] != true,
+        Some(info) if is_add => info.is_learner &= !is_promotion(change),
         Some(info) if change.kind == ConfChange::UPDATE && has_own_urls => info.peer_urls = new.peer_urls,
         Some(_) if change.kind == ConfChange::REMOVE => {
             cluster.members.remove(&id);
@@ -145,7 +160,7 @@ pub fn change(cluster: &mut Cluster, change: &ConfChange, may_learn: impl Fn(u64
         }
         Some(_) => {}
         None => {
-            let is_new = is_add && id != 0 && context["isPromote"] != true && !cluster.removed.contains(&id);
+            let is_new = is_add && id != 0 && !is_promotion(change) && !cluster.removed.contains(&id);
             if is_new && has_own_urls && (!new.is_learner || may_learn(id, learners)) {
                 cluster.members.insert(id, new);
             }

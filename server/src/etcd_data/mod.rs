@@ -2,8 +2,9 @@
 //!
 //! The member keeps its IDs, term, vote and Raft log. The two programs cannot exchange messages, so to Raft they are
 //! two sides of a partition, and the side with a quorum serves. Every committed entry is on a majority of the voters,
-//! and therefore on one member of any majority that has moved. This argument needs three things:
+//! and therefore on one member of any majority that has moved. This argument needs four things:
 //!
+//! - Both programs count the same voters (`configuration`).
 //! - The log is converted completely, including entries that are not known to be committed.
 //! - The old directory is durably retired before the member sends a message.
 //! - No membership change is pending. etcd activates a change when it is applied and Evenkeel when it is appended, so
@@ -14,6 +15,7 @@
 //! etcd has no place. The file system is reached through [`Files`] and [`export::Output`]; the production
 //! implementations and the exchange of the directories are in `bin/evenkeel/import_staging/`.
 
+mod configuration;
 pub mod export;
 pub mod import;
 mod members;
@@ -30,6 +32,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use evenkeel_storage::bbolt::Source;
+
+pub use members::snapshot_file;
 
 /// etcd's database file.
 pub const DATABASE: &str = "snap/db";

@@ -1,11 +1,11 @@
 //! Reads etcd's data directory, except for the keys, and decides whether it can be imported. Nothing is written.
 
 use evenkeel_proto::etcdserverpb::AlarmType;
-use evenkeel_raft::{HardState, NodeId, Term, mutant};
+use evenkeel_raft::{HardState, NodeId, Term};
 
 use super::translate::{self, Translated};
 use super::wal::Log;
-use super::{DATABASE, File, Files, SNAP_DIR, members};
+use super::{DATABASE, File, Files, SNAP_DIR, configuration};
 use crate::config::Config;
 use crate::disk::backup::read::{self, Contents};
 use crate::disk::backup::schema;
@@ -71,6 +71,8 @@ pub struct EtcdDirectory {
     pub committed: u64,
     /// The members and the cluster version as of that entry.
     pub cluster: Cluster,
+    /// The learners that etcd lists as voters.
+    pub(super) mislisted: Vec<u64>,
     /// Whether the directory is as `etcdutl snapshot restore` made it.
     pub is_restored: bool,
     pub(super) ttl_min: i64,
@@ -94,11 +96,8 @@ impl EtcdDirectory {
         from: u64,
         is_live: bool,
     ) -> Result<EtcdDirectory, String> {
-        let mut from = from.min(database.index.saturating_sub(config.snapshot_catchup_entries));
-        if database.contents.version.is_empty() {
-            from = from.min(members::newest_snapshot(files, database.index)?.map_or(0, |(index, _)| index));
-        }
-        let log = Log::read(files, from, is_live)?;
+        let from = from.min(database.index.saturating_sub(config.snapshot_catchup_entries));
+        let log = Log::read(files, from.min(configuration::first_needed(files, &database)?), is_live)?;
         if database.index < log.snapshot.0 && !is_live {
             // etcd has received a snapshot from its leader, but has not moved the file into place yet.
             database =
@@ -113,9 +112,9 @@ impl EtcdDirectory {
         }
         let is_restored = (log.first(), log.last(), log.hard_state.term) == (1, log.snapshot.0, 1) && 0 < log.last();
         let ttl_min = lease_ttl_min_seconds(config.election_timeout);
-        let mut directory =
-            EtcdDirectory { log, database, committed, cluster: Cluster::default(), is_restored, ttl_min };
-        directory.cluster = directory.replay_members(config, files)?;
+        let (cluster, mislisted) = Default::default();
+        let mut directory = EtcdDirectory { log, database, committed, cluster, mislisted, is_restored, ttl_min };
+        (directory.cluster, directory.mislisted) = configuration::read(config, files, &directory)?;
         directory.check(config)?;
         Ok(directory)
     }
@@ -131,44 +130,9 @@ impl EtcdDirectory {
         HardState { term: Term(stored.term.max(last_term)), vote }
     }
 
-    fn replay_members(&self, config: &Config, files: &dyn Files) -> Result<Cluster, String> {
-        let stored =
-            members::of_database(&self.database.contents).map_err(|why| format!("member/{DATABASE}: {why}"))?;
-        let (from, mut cluster) = match members::newest_snapshot(files, self.database.index)? {
-            _ if !self.database.contents.version.is_empty() => (self.database.index, stored.clone()),
-            Some((index, name)) => (index, members::of_snapshot(files, &name)?),
-            None => (0, Cluster::default()),
-        };
-        // etcd's limit may have been higher than it is now.
-        let may_learn = |id, learners| {
-            learners < config.max_learners || stored.members.contains_key(&id) || stored.removed.contains(&id)
-        };
-        for index in from + 1..=self.log.last() {
-            match self.entry(index)? {
-                Translated::Members(change) if index <= self.committed => {
-                    members::change(&mut cluster, &change, may_learn)
-                }
-                Translated::Members(_) => {
-                    mutant!(config.mutants, ImportIgnoresChange => continue);
-                    return Err(format!(
-                        "entry {index} changes the membership, and is not known to be committed; {LET_ETCD_APPLY}. If \
-                         most members already run Evenkeel, replace this member instead"
-                    ));
-                }
-                Translated::Request(request, _) if index <= self.committed => members::publish(&mut cluster, &request),
-                Translated::Unsupported(why @ translate::V2_DATA) => {
-                    return Err(format!(
-                        "entry {index} {why}; stop its clients, delete their keys, and wait until etcd has saved a snapshot"
-                    ));
-                }
-                Translated::Unsupported(why) if self.database.index < index => {
-                    return Err(format!("entry {index} {why}; {LET_ETCD_APPLY}"));
-                }
-                Translated::Empty | Translated::Request(..) | Translated::Unsupported(_) => {}
-            }
-        }
-        let configuration = Cluster::bootstrap(cluster.members.clone()).configuration;
-        Ok(Cluster { configuration, ..cluster })
+    /// Fails if etcd's member list has a wrong role. An import corrects it, but the operator plans the move by that list.
+    pub fn check_member_list(&self) -> Result<(), String> {
+        self.mislisted.first().map_or(Ok(()), |id| Err(configuration::disagreement(*id)))
     }
 
     fn check(&self, config: &Config) -> Result<(), String> {

@@ -40,6 +40,7 @@ pub const AUTH_ENABLED: &[u8] = b"authEnabled";
 pub const AUTH_REVISION: &[u8] = b"authRevision";
 pub const APPLIED_INDEX: &[u8] = b"consistent_index";
 pub const APPLIED_TERM: &[u8] = b"term";
+pub const CONF_STATE: &[u8] = b"confState";
 pub const CLUSTER_VERSION: &[u8] = b"clusterVersion";
 pub const DOWNGRADE: &[u8] = b"downgrade";
 
@@ -104,7 +105,7 @@ fn meta(state: &State) -> Rows {
     let mut rows = Rows::from([
         (APPLIED_INDEX.into(), index.to_be_bytes().into()),
         (APPLIED_TERM.into(), term.to_be_bytes().into()),
-        ("confState".into(), json!({"voters": voters, "learners": learners, "auto_leave": false}).to_string().into()),
+        (CONF_STATE.into(), json!({"voters": voters, "learners": learners, "auto_leave": false}).to_string().into()),
     ]);
     rows.extend(storage_version(state).map(|version| (STORAGE_VERSION.into(), version.into())));
     if state.store.compacted() != Revision::NEVER_COMPACTED {

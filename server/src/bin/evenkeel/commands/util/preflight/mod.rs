@@ -147,7 +147,7 @@ impl Preflight {
             (Ok(bytes), Some(layout)) => report.check("data directory", check_directory(layout, scratch, bytes)),
             (Ok(_), None) => report
                 .differences
-                .push("No data directory was checked, so v2 keys would go unnoticed. Run this on each member, with --data-dir.".into()),
+                .push("No data directory was checked, so v2 keys or a wrong member list would go unnoticed. Run this on each member, with --data-dir.".into()),
             (Err(problem), _) if Login::is_needed(&problem) => {
                 return Err(format!("{problem}; set --user to a user with the root role"));
             }
@@ -216,6 +216,7 @@ async fn download(client: &Client, path: &Path) -> Result<(), Box<dyn std::error
 fn check_directory(layout: &Layout, scratch: Scratch, bytes: u64) -> Result<String, String> {
     let file = ProgressFile::open(&scratch.0.join("backup.db")).map_err(|error| error.to_string())?;
     let live = EtcdDirectory::read_live(&Config::default(), &EtcdFiles::live(layout), Database::read(Arc::new(file))?)?;
+    live.check_member_list()?;
     let id = live.log.ids.member;
     drop((live, scratch));
     let probe = Scratch(layout.sibling(&format!("preflight-{}", std::process::id())));
