@@ -4,6 +4,7 @@
 //! and some earlier ones for members that lag. Evenkeel stores no commit index, so [`known_committed`] infers one.
 
 use std::io;
+use std::time::Duration;
 
 use bytes::Bytes;
 use evenkeel_mvcc::{ByRevision, Store, ValueRef, VersionKind};
@@ -23,11 +24,14 @@ use crate::disk::backup::schema::{self, KeylessRows};
 use crate::env::Ids;
 use crate::offline::Directory;
 use crate::release::Release;
+use crate::state::shared::Shared;
 use crate::state::values::ValueReader;
 use crate::state::{Cluster, State, format, replay, to_wire};
 
-/// The file in which a graceful shutdown records the last applied entry.
+/// The file that records an applied entry.
 const APPLIED_FILE: &str = "applied";
+/// How often a busy member checks whether it has to update that file.
+const APPLIED_INTERVAL: Duration = Duration::from_millis(50);
 /// The number of committed entries that the WAL keeps, which is how many etcd keeps for slow followers.
 const CATCH_UP_ENTRIES: u64 = 5_000;
 /// The versions are sorted by revision in at most this many slices, each of which requires a scan of the key index.
@@ -36,7 +40,8 @@ const SLICE_VERSIONS_MIN: usize = 1 << 16;
 /// The bytes of keys and values that are read and written at once.
 const STEP_BYTES: usize = 4 << 20;
 
-const START_AGAIN: &str = "start the member, wait until it serves, stop it with SIGTERM, and repeat the export";
+const START_AGAIN: &str = "start the member, wait until it serves, stop it with SIGTERM, and repeat the export. \
+     If most members already run etcd, it cannot serve, so remove it from the cluster and add a new etcd member";
 
 /// Receives etcd's files. Paths are relative to its directory `member`.
 pub trait Output: Send {
@@ -46,9 +51,29 @@ pub trait Output: Send {
 
 /// Records that the entry `applied` is committed. That stays true, so the file needs no sync and is never outdated.
 pub async fn record_applied(disk: &dyn Disk, (index, term): (u64, u64)) -> io::Result<()> {
+    // After a restart, a member without a quorum stays at its checkpoint.
+    if recorded_applied(disk).await.is_some_and(|known| (term, index) <= (known.term.0, known.index.0)) {
+        return Ok(());
+    }
     let mut bytes = [index.to_le_bytes(), term.to_le_bytes()].concat();
     bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
     disk.open(APPLIED_FILE, OpenMode::Create).await?.write_at(0, bytes.into()).await
+}
+
+/// Calls [`record_applied`] after each change of the members, the users or the cluster version, so that a killed member
+/// can be exported too. An export can leave all other entries for etcd to commit. This never returns.
+pub async fn keep_recording_applied<T>(disk: &dyn Disk, shared: &Shared) -> T {
+    let (mut applied, published, mut recorded) = (shared.applied(), shared.published(), None);
+    while applied.changed().await.is_ok() {
+        let changes = Some((published.membership_version(), published.auth_mark(), published.cluster_version()));
+        if std::mem::replace(&mut recorded, changes) != changes {
+            let position = shared.view().applied();
+            // Without the record, an export is at worst declined.
+            let _ = record_applied(disk, position).await;
+        }
+        tokio::time::sleep(APPLIED_INTERVAL).await;
+    }
+    std::future::pending().await
 }
 
 /// Returns the entry that [`record_applied`] has recorded, if the file is intact.

@@ -342,6 +342,24 @@ async fn a_crash_at_any_step_leaves_one_complete_directory() {
     assert_eq!(contents(node).await, expected);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_stays_exportable_after_a_kill_and_a_restart_without_a_quorum() {
+    let mut cluster = Cluster::serving(2);
+    let client = connect(&cluster.nodes[0]).await;
+    let status = async || client.status().await.unwrap();
+    until("the first checkpoint is written", async || status().await.storage_version() == "3.7.0").await;
+    client.member_update(status().await.header().unwrap().member_id(), [cluster.nodes[0].peer.clone()]).await.unwrap();
+    let (index, file) = (status().await.raft_index(), cluster.nodes[0].data().join("member/applied"));
+    until("the change is recorded", async || fs::read(&file).is_ok_and(|it| it.starts_with(&index.to_le_bytes())))
+        .await;
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    let node = &mut cluster.nodes[0];
+    node.start();
+    node.logged("this member has no quorum");
+    node.terminate();
+    output(&mut util("export-etcd", node)).unwrap();
+}
+
 /// Evenkeel has bootstrapped this cluster. Its members store when each lease was granted, which etcd does not.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_move_that_stops_halfway_is_visible_and_can_be_undone() {

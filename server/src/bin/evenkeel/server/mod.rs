@@ -202,7 +202,11 @@ async fn serve(settings: &Settings) -> Result<End, String> {
     };
     watchdog.runs(&server);
     network.show(server.inspector().clone());
-    let end = wait_for_exit(&server, &mut signals, &watchdog).await.or_else(unless_removed)?;
+    let end = tokio::select! {
+        biased;
+        end = wait_for_exit(&server, &mut signals, &watchdog) => end.or_else(unless_removed)?,
+        never = export::keep_recording_applied(&*disk, server.inspector().shared()) => never,
+    };
     if let End::Signaled(signal) = &end {
         tracing::info!(signal = name_of(*signal), "received signal; shutting down");
     }
