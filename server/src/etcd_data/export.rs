@@ -166,9 +166,10 @@ impl Export {
                 outcome?;
             }
             let data = apply_and_translate(&mut state, entry, *place, &values, committed < index).await?;
-            translated.push(messages::Entry { kind: messages::Entry::NORMAL, term, index, data });
+            let is_portable = data.is_some();
+            translated.extend(data.map(|data| messages::Entry { kind: messages::Entry::NORMAL, term, index, data }));
             // etcd cannot start from a snapshot at index 0.
-            if matches!(entry.payload, Payload::Config(_)) || index == 1 || index + CATCH_UP_ENTRIES <= committed {
+            if !is_portable || index == 1 || index + CATCH_UP_ENTRIES <= committed {
                 start = ((index, term), state.cluster().clone());
                 translated.clear();
             }
@@ -284,24 +285,31 @@ fn usable_wal(directory: &Directory) -> Result<&Survey, String> {
     Ok(survey)
 }
 
-/// Applies an entry, and returns its payload for etcd. `is_open` says whether etcd will apply it too.
+/// Applies an entry, and returns its payload for etcd, or `None` if etcd's log must begin after it. `is_open` says
+/// whether etcd will apply it too.
 async fn apply_and_translate(
     state: &mut State,
     entry: &Entry,
     place: ValueLocation,
     values: &ValueReader,
     is_open: bool,
-) -> Result<Bytes, String> {
+) -> Result<Option<Bytes>, String> {
     let mut request = pb::InternalRaftRequest::default();
     let data = if let Payload::Data(data) = &entry.payload { Some(data) } else { None };
     // If the payload is unreadable, applying it reports the reason.
     data.into_iter().for_each(|data| _ = format::read(Bytes::from_owner(data.clone()), &mut request));
-    if is_open && translate::is_second_grant(state, &request) {
+    let adds_long_name = schema::adds_long_name(&request);
+    if is_open && (adds_long_name || translate::is_second_grant(state, &request)) {
         return Err(format!("etcd may give entry {} another outcome than Evenkeel; {START_AGAIN}", entry.index));
     }
     let rejection = replay::apply(state, entry, place, values).await.map_err(|error| error.to_string())?;
-    let Some(data) = data else { return Ok(Bytes::new()) };
-    translate::to_etcd(data, request, rejection.is_none()).map_err(|why| format!("entry {} {why}", entry.index))
+    if adds_long_name || matches!(entry.payload, Payload::Config(_)) {
+        return Ok(None);
+    }
+    let Some(data) = data else { return Ok(Some(Bytes::new())) };
+    translate::to_etcd(data, request, rejection.is_none())
+        .map(Some)
+        .map_err(|why| format!("entry {} {why}", entry.index))
 }
 
 /// Rejects a state that etcd cannot continue from.
@@ -323,5 +331,5 @@ fn check(state: &State, ids: Ids) -> Result<(), String> {
     if cluster.alarmed(pb::AlarmType::Corrupt) {
         return Err(super::source::CORRUPT_ALARM.into());
     }
-    Ok(())
+    schema::check_names(state)
 }

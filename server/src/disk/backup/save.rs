@@ -68,6 +68,9 @@ impl Backup {
         hold: Hold,
     ) -> Result<Backup, RequestError> {
         state.show(context, Occasion::BackedUp);
+        if let Err(why) = schema::check_names(&state) {
+            tracing::warn!("restore this snapshot only with Evenkeel: {why}");
+        }
         let leases = state.store.lease_records();
         let mut leases: Vec<_> =
             leases.map(|it| Lease { id: it.id.0, ttl: it.ttl_seconds, remaining: it.remaining_seconds }).collect();

@@ -44,6 +44,28 @@ pub const CONF_STATE: &[u8] = b"confState";
 pub const CLUSTER_VERSION: &[u8] = b"clusterVersion";
 pub const DOWNGRADE: &[u8] = b"downgrade";
 
+/// bbolt's limit for a key. Only the names of users and roles can reach it, because a client's key is part of a value.
+const KEY_BYTES_MAX: usize = 32_768;
+
+/// Whether the request adds a user or role whose name etcd cannot store. etcd exits when it applies such a request.
+pub fn adds_long_name(request: &pb::InternalRaftRequest) -> bool {
+    let (users, roles) = (request.auth_user_add.iter(), request.auth_role_add.iter());
+    users.map(|it| &it.name).chain(roles.map(|it| &it.name)).any(|name| KEY_BYTES_MAX < name.len())
+}
+
+/// Fails if the state has a name that etcd cannot store. Releases up to 0.3.0 accept such names.
+pub fn check_names(state: &State) -> Result<(), String> {
+    let Some(auth) = state.auth() else { return Ok(()) };
+    let mut names = auth.users().map(|(name, _)| ("user", name)).chain(auth.roles().map(|(name, _)| ("role", name)));
+    let Some((kind, name)) = names.find(|(_, name)| KEY_BYTES_MAX < name.len()) else { return Ok(()) };
+    Err(format!(
+        "the name of the {kind} {:?}... has {} bytes, but etcd can store only {KEY_BYTES_MAX}; while Evenkeel serves, \
+         replace that {kind} with one that has a shorter name",
+        String::from_iter(name.chars().take(32)),
+        name.len()
+    ))
+}
+
 /// A lease, with its times in seconds.
 #[derive(Clone, PartialEq, Message)]
 pub struct Lease {

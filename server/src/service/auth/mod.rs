@@ -22,6 +22,7 @@ use super::middleware::rpc;
 use super::middleware::rpc::{Gate, Method};
 use crate::cluster::version::Versions;
 use crate::consensus::Consensus;
+use crate::disk::backup::schema;
 use crate::error::RequestError;
 use crate::member::Context;
 use crate::member::resources::Usage;
@@ -94,6 +95,9 @@ impl AuthService {
     }
 
     async fn change(&self, caller: Caller, mut request: pb::InternalRaftRequest) -> Result<Header, Status> {
+        if schema::adds_long_name(&request) {
+            return Err(RequestError::RequestTooLarge.into());
+        }
         self.hide_password(&mut request).await?;
         if !self.shared.published().has_users() {
             let users = self.current().await?;

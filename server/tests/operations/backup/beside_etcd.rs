@@ -2,6 +2,9 @@
 
 use std::process::Command;
 
+use evenkeel_proto::authpb::{Role, User};
+
+use super::dormant::with_rows;
 use super::{ALL, contents, fill, keep, restore, said, save, util};
 use crate::support::rpc::Rpc;
 use crate::support::{Cluster, reference};
@@ -106,4 +109,32 @@ async fn a_bumped_revision_means_the_same_and_survives_the_next_move() {
     }
     assert!(later.iter().all(|hashes| *hashes == later[0]), "{later:#?}");
     assert!(said(util().args(["snapshot", "status"]).arg(database)).unwrap_err().contains("a running etcd"));
+}
+
+#[tokio::test]
+async fn names_that_etcd_cannot_store_are_neither_added_nor_exported() {
+    let (Some(etcd), Some((mut cluster, tool))) = (reference("etcd"), system(false)) else { return };
+    let [longest, too_long] = [32_768, 32_769].map(|bytes| "n".repeat(bytes));
+    let password = bcrypt::hash("open sesame", 4).unwrap().into();
+    let root = User { name: "root".into(), password, roles: vec!["root".into()], options: None };
+    let role = Role { name: too_long.clone().into(), ..Role::default() };
+    let empty = save(&started(&mut Cluster::new(1))).await.into();
+    let file = keep(&cluster, "of-an-earlier-release", &with_rows(&empty, &[root], &[role]));
+    restore(tool, &file, &cluster.nodes[0], &["--skip-hash-check"]).unwrap();
+    let export = |cluster: &Cluster| said(util().args(["export-etcd", "--data-dir"]).arg(cluster.nodes[0].data()));
+    assert!(export(&cluster).unwrap_err().contains("has 32769 bytes"));
+
+    let client = as_root(started(&mut cluster)).await;
+    save(&client).await;
+    cluster.nodes[0].logged("restore this snapshot only with Evenkeel");
+    client.ok("Auth/RoleDelete", &format!("role: '{too_long}'")).await;
+    for (call, rest) in [("Auth/RoleAdd", ""), ("Auth/UserAdd", "password: 'secret'")] {
+        assert!(client.call(call, &format!("name: '{too_long}' {rest}")).await.unwrap_err().contains("too large"));
+        client.ok(call, &format!("name: '{longest}' {rest}")).await;
+    }
+    client.ok("KV/Put", &format!("key: '{too_long}'")).await;
+    cluster.nodes[0].kill();
+    export(&cluster).unwrap();
+    cluster.nodes[0].program = etcd;
+    as_root(started(&mut cluster)).await.ok("Maintenance/Defragment", "").await;
 }

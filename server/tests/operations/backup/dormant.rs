@@ -24,7 +24,7 @@ const PERMISSIONS: [(&str, i32, &str, &str); 6] = [
 ];
 
 /// The backup of an empty store with authentication enabled, and with these users and roles, in order. It has no checksum.
-fn with_rows(backup: &Bytes, users: &[User], roles: &[Role]) -> Bytes {
+pub(super) fn with_rows(backup: &Bytes, users: &[User], roles: &[Role]) -> Bytes {
     let write = |layout| {
         let (mut reader, mut writer) = (Reader::open(backup).unwrap(), Writer::new(layout));
         for bucket in reader.buckets().unwrap() {
