@@ -108,6 +108,7 @@ move_nodes() {
     done
     others=($((first % 3 + 1)) $(((first + 1) % 3 + 1)))
     step_on_nodes kubeadm-switch "$first"
+    eventually says '*imported' on_node "$first" "$(guide kubeadm-imported)"
     eventually says '*ETCD MEMBERS*' on_node "$first" "$(guide kubeadm-halfway)"
     create_object "halfway-$1"
     step_on_nodes kubeadm-switch "${others[@]}"
