@@ -2,6 +2,7 @@
 
 mod directories;
 mod load;
+mod past;
 mod rolling;
 
 use std::collections::BTreeMap;
