@@ -28,7 +28,8 @@ pub(super) fn values(path: &str, bytes: Vec<u8>) -> Result<Values, ConfigError> 
             "socket-options" => section(&mut values, "socket-", value).map_err(wrong)?,
             // This key is not the `--version` flag. etcd ignores it, and people use it to version their files.
             "version" => {}
-            name => match Flag::find(name) {
+            // etcd 3.5 and 3.6 spell this key differently from its flag.
+            name => match Flag::find(&name.replace("snapshot-catch-up-", "snapshot-catchup-")) {
                 Some(flag) => put(&mut values, flag, value).map_err(wrong)?,
                 None if is_set(value) => {
                     values.wants_v2_discovery |= name == "discovery";

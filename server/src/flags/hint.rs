@@ -1,6 +1,7 @@
 //! Suggests what the user may have meant by an unknown flag.
 
-use super::table::Flag;
+use super::removed;
+use super::table::{Effect, Flag};
 
 /// A flag name that is more edits away than this is not suggested.
 const EDITS_MAX: usize = 3;
@@ -13,13 +14,10 @@ pub(super) fn advice(name: &str) -> String {
             None => "etcd 3.7 has no experimental flags: remove it".into(),
         };
     }
-    match name {
-        "discovery" => "it belonged to etcd's v2 API: use --discovery-endpoints or --initial-cluster".into(),
-        "discovery-proxy" | "enable-v2" | "proxy" => "it belonged to etcd's v2 API: remove it".into(),
-        _ => match nearest(name) {
-            Some(known) => format!("did you mean --{known}?"),
-            None => "see --help for the list".into(),
-        },
+    match (removed::find(name).map(|flag| flag.effect), nearest(name)) {
+        (Some(Effect::Noop(why)), _) => why.into(),
+        (_, Some(known)) => format!("did you mean --{known}?"),
+        _ => "see --help for the list".into(),
     }
 }
 

@@ -71,7 +71,9 @@ impl Default for LogSettings {
 }
 
 pub(super) fn settings(values: &Values, warnings: &mut Vec<String>) -> Result<LogSettings, ConfigError> {
-    if values.text("logger") != "zap" {
+    if values.text("logger") == "capnslog" {
+        warnings.push("--logger=capnslog has no effect: the log has the format of zap".into());
+    } else if values.text("logger") != "zap" {
         return Err(ConfigError::config(format!(
             "unknown logger option {:?}; --logger must be zap",
             values.text("logger")

@@ -28,6 +28,7 @@ mod help;
 mod hint;
 mod limits;
 pub mod log;
+mod removed;
 mod settings;
 pub mod table;
 pub mod tls;

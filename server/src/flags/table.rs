@@ -170,7 +170,7 @@ const CLUSTERING: &[Flag] = &[
     flag("snapshot-catchup-entries", Uint, "5000", Used, "Number of Raft log entries to keep after a checkpoint, so that slow followers can catch up without a Raft snapshot."),
     flag("snapshot-transfer-rate", Uint, "67108864", Own, "Maximum total rate, in bytes per second, at which Raft snapshots are sent to other members. 0 means no limit."),
     flag("enable-grpc-gateway", Bool, "true", Used, "Serve the API as JSON over HTTP, under /v3/."),
-    flag("v2-deprecation", OneOf(&["write-only", "write-only-skip-check", "write-only-drop-data", "gone"]), "gone", Noop(V2), "Deprecation stage of etcd's v2 store."),
+    flag("v2-deprecation", OneOf(&["not-yet", "write-only", "write-only-skip-check", "write-only-drop-data", "gone"]), "gone", Noop(V2), "Deprecation stage of etcd's v2 store."),
 ];
 
 #[rustfmt::skip]

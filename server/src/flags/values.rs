@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::table::Flag;
-use super::{ConfigError, go, hint};
+use super::{ConfigError, go, hint, removed};
 use crate::release::Release;
 
 /// Where a value was set.
@@ -56,7 +56,7 @@ pub(super) struct Values {
     pub(super) warnings: Vec<String>,
     /// Environment variables used.
     pub(super) used_environment: Vec<(String, String)>,
-    /// Whether a variable or key requests the v2 discovery of etcd 3.6 and earlier, whose flag no longer exists.
+    /// Whether a flag, variable or key requests the v2 discovery of etcd 3.6 and earlier.
     pub(super) wants_v2_discovery: bool,
 }
 
@@ -86,7 +86,7 @@ pub(super) fn from_arguments(arguments: &[String]) -> Result<Parsed, ConfigError
             return Err(ConfigError::usage(format!("bad flag syntax: {argument}")));
         }
         let (name, value) = body.split_once('=').map_or((body, None), |(name, value)| (name, Some(value)));
-        let Some(flag) = Flag::find(name) else {
+        let Some(flag) = Flag::find(name).or(removed::find(name)) else {
             if name == "help" || name == "h" {
                 return Ok(Parsed::Help);
             }
@@ -103,7 +103,10 @@ pub(super) fn from_arguments(arguments: &[String]) -> Result<Parsed, ConfigError
         };
         flag.check(value)
             .map_err(|why| ConfigError::usage(format!("invalid value {value:?} for flag -{name}: {why}")))?;
-        values.put(flag, value.to_owned(), Source::CommandLine);
+        match removed::find(name) {
+            Some(_) => removed::ignore(&mut values, flag, value)?,
+            None => values.put(flag, value.to_owned(), Source::CommandLine),
+        }
     }
     if values.is_true("version") {
         return Ok(Parsed::Version(values.text("release-level").parse().expect("checked when set")));
