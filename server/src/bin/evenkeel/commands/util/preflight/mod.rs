@@ -1,6 +1,7 @@
 //! `util preflight`, which rehearses an import with a backup of the running cluster, and reports whether it can move.
 
 mod compare;
+mod older;
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File};
@@ -195,7 +196,9 @@ async fn rehearse(client: &Client, scratch: &Path, report: &mut Report) -> Resul
         ),
         "The quota counts the stored data instead of the file size, and defragmentation does nothing.".into(),
     ]);
-    if state.auth().is_some_and(|auth| auth.is_enabled()) {
+    let has_authentication = state.auth().is_some_and(|auth| auth.is_enabled());
+    report.differences.extend(older::differences(release, has_authentication));
+    if has_authentication {
         report.differences.push("Simple tokens end, as after a restart, so clients authenticate again.".into());
     }
     Ok(bytes)
