@@ -118,6 +118,9 @@ mutant_table! {
     AuthNotAtApply = 64, "auth-not-at-apply", Own,
         "a write is not authorized again when it is applied",
         scenario("users-among-faults", "access");
+    OpenAtEveryRelease = 153, "open-at-every-release", Own,
+        "the calls that etcd 3.5 serves without a login need none at later release levels either",
+        gate(119, "access");
     WatchOutlivesRight = 65, "watch-outlives-permission", Own,
         "a watch continues after its user has lost read permission",
         scenario("users-among-faults", "access");

@@ -63,7 +63,8 @@ impl<'a> List<'a> {
                     fetch(&next[..next.len().min(left)])
                 });
                 let Some(row) = history.at(main).and_then(|stored| stored.borrowed_row(key)) else { continue };
-                let bare = Row { value: ValueRef::EMPTY, lease: LeaseId::NONE, ..row };
+                let lease = if store.keys_only_has_leases { row.lease } else { LeaseId::NONE };
+                let bare = Row { value: ValueRef::EMPTY, lease, ..row };
                 return Some(if query.keys_only { bare } else { row });
             }
         })

@@ -10,7 +10,7 @@
 //! - `count` ignores the limit and the filters.
 //! - Sort order "none" with a target other than the key means ascending. However, the rows are fetched by key up to the
 //!   limit *before* they are sorted.
-//! - A keys-only response has no leases, unless it is sorted by value.
+//! - A keys-only response has no leases, unless it is sorted by value. See [`Store::set_keys_only_has_leases`].
 
 use crate::command::{RangeQuery, RangeResult, SortOrder, SortTarget};
 use crate::error::Error;
@@ -62,7 +62,7 @@ impl Store {
             result.more = true;
         }
         if query.keys_only {
-            let keeps_lease = query.target == SortTarget::Value;
+            let keeps_lease = self.keys_only_has_leases || query.target == SortTarget::Value;
             for row in &mut rows {
                 row.value = ValueRef::EMPTY;
                 row.lease = if keeps_lease { row.lease } else { LeaseId::NONE };

@@ -27,6 +27,7 @@ pub struct Store {
     /// The hash and size of all versions that are not dead. The hash also includes the leases.
     pub(crate) tally: Tally,
     pub(crate) expiry: CompactionTally,
+    pub(crate) keys_only_has_leases: bool,
 }
 
 /// How much is stored, for metrics and quota.
@@ -63,7 +64,14 @@ impl Store {
             applied: (0, 0),
             tally: Tally::default(),
             expiry: CompactionTally::of([]),
+            keys_only_has_leases: false,
         }
+    }
+
+    /// Sets whether every keys-only response includes the leases, as in etcd 3.6 and earlier. The setting affects only
+    /// responses, so it is neither hashed nor dumped.
+    pub fn set_keys_only_has_leases(&mut self, has_leases: bool) {
+        self.keys_only_has_leases = has_leases;
     }
 
     /// The newest revision.

@@ -108,7 +108,7 @@ impl Cluster for ClusterService {
         &self,
         request: Request<pb::MemberListRequest>,
     ) -> Result<Response<pb::MemberListResponse>, Status> {
-        let method = Method::unary(SERVICE, "MemberList").judged(AuthConsistency::Locally);
+        let method = Method::unary(SERVICE, "MemberList").judged(AuthConsistency::Locally).open_in_3_5();
         rpc::unary(&self.gate, method, request, |request| self.list(request)).await
     }
 

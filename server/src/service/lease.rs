@@ -137,6 +137,7 @@ impl LeaseService {
     ) -> Result<ResponseStream<pb::LeaseKeepAliveResponse>, Status> {
         let method = Method::bidi_stream(SERVICE, "LeaseKeepAlive");
         rpc::streaming_for(&self.gate, method, call_info, StreamOfRequests, |_, client, ending| async move {
+            let client = self.gate.access.for_keep_alive(client);
             Ok(KeepAlive::new(self.clone(), rpc::counted(&self.gate, method, requests), client, ending))
         })
         .await

@@ -75,6 +75,8 @@ impl MaintenanceService {
         let used = signed(database_bytes(&self.shared.state()));
         let release = self.context.config.release;
         let told = Release::V3_6 <= release;
+        // The protobuf library of etcd 3.6 and earlier writes a space after each field.
+        let end = if release < Release::V3_7 { " " } else { "" };
         Ok(pb::StatusResponse {
             header: self.header(),
             version: release.server().to_owned(),
@@ -83,7 +85,10 @@ impl MaintenanceService {
             raft_index: raft.committed,
             raft_term: raft.term,
             raft_applied_index: raft.applied,
-            errors: no_leader.into_iter().chain(self.shared.alarms().iter().map(alarm_text)).collect(),
+            errors: no_leader
+                .into_iter()
+                .chain(self.shared.alarms().iter().map(|alarm| alarm_text(alarm) + end))
+                .collect(),
             db_size_in_use: used,
             is_learner: raft.is_learner,
             storage_version: self.stored.storage().version().filter(|_| told).unwrap_or_default().to_owned(),
@@ -214,11 +219,12 @@ fn alarm_text(alarm: &pb::AlarmMember) -> String {
 impl Maintenance for MaintenanceService {
     async fn alarm(&self, request: Request<pb::AlarmRequest>) -> Result<Response<pb::AlarmResponse>, Status> {
         let method = Method::unary(SERVICE, "Alarm");
+        let method = if request.get_ref().action == AlarmAction::Get as i32 { method.open_in_3_5() } else { method };
         rpc::unary_for(&self.gate, method, request, |request, caller| self.answer_alarm(request, caller)).await
     }
 
     async fn status(&self, request: Request<pb::StatusRequest>) -> Result<Response<pb::StatusResponse>, Status> {
-        let method = Method::unary(SERVICE, "Status").judged(AuthConsistency::Locally).on_learners();
+        let method = Method::unary(SERVICE, "Status").judged(AuthConsistency::Locally).on_learners().open_in_3_5();
         rpc::unary(&self.gate, method, request, |_| self.answer_status()).await
     }
 

@@ -48,6 +48,11 @@ pub fn takes_effect(request: &pb::InternalRaftRequest, cluster: Release) -> bool
     request.lease_checkpoint.is_none() || LEASE_TIME <= cluster
 }
 
+/// Whether keys-only responses include leases at this cluster version. A new cluster, whose version is undecided, omits them.
+pub(super) fn keys_only_has_leases(cluster: Option<Version>) -> bool {
+    cluster.is_some_and(|version| Version::LOWEST < version && version < Release::V3_7.version())
+}
+
 /// Applies a new cluster version, and drops the parts of the state that it does not store. It ignores a version that
 /// cannot be parsed, and an increase while a downgrade is enabled.
 pub fn set_cluster_version(state: &mut State, text: &str) {

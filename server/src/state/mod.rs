@@ -95,6 +95,7 @@ impl State {
     /// Modifies the cluster metadata and updates its hash.
     pub fn change_cluster(&mut self, change: impl FnOnce(&mut Cluster)) {
         change(&mut self.cluster);
+        self.store.set_keys_only_has_leases(feature_gates::keys_only_has_leases(self.cluster.version));
         self.cluster_hash = self.cluster.hash();
         let compaction = self.cluster.compaction.map(|(revision, _)| (revision, 0));
         self.cluster_content_hash = Cluster { compaction, ..self.cluster.clone() }.hash();

@@ -20,6 +20,7 @@ use super::{Gateway, http_status, json};
 use crate::env::block_in_place;
 use crate::error::RequestError;
 use crate::member::budget::{Account, Reservation, SMALL_BYTES};
+use crate::release::Release;
 use crate::transport::call::{Encoded, Piece, Requests, Route, Work};
 use crate::transport::connection::ClientInfo;
 
@@ -128,7 +129,8 @@ impl Reader {
         let bytes = value.text.len() + ITEM_BYTES * value.items;
         self.charge(bytes)?;
         let (clock, input) = (&*self.gateway.context.env.clock, self.rpc.method.input());
-        let request = block_in_place(clock, QUICKLY_CONVERTED_BYTES < bytes, || json::parse(&input, &value.text))?;
+        let parse = if self.gateway.context.config.release == Release::V3_5 { json::parse_as_3_5 } else { json::parse };
+        let request = block_in_place(clock, QUICKLY_CONVERTED_BYTES < bytes, || parse(&input, &value.text))?;
         match self.gateway.message_bytes_max() {
             most if most < request.len() => Err(too_large(request.len(), most)),
             _ => Ok(request),
@@ -215,7 +217,11 @@ impl Writer {
         };
         match response.await {
             Ok((text, memory)) => self.pieces(None, text, memory),
-            Err(status) => self.pieces(Some(&status), error_body(&status).into(), Reservation::default()),
+            Err(status) => self.pieces(
+                Some(&status),
+                error_body(&status, self.gateway.context.config.release).into(),
+                Reservation::default(),
+            ),
         }
     }
 
@@ -269,11 +275,16 @@ fn head(failure: Option<&Status>, mut headers: HeaderMap) -> Response<()> {
     head
 }
 
-fn error_body(status: &Status) -> String {
-    json!({"code": status.code() as i32, "message": status.message()}).to_string()
+fn error_body(status: &Status, release: Release) -> String {
+    let mut body = json!({"code": status.code() as i32, "message": status.message()});
+    // Clients of etcd 3.5, such as Patroni, recognize by this field that they must log in again.
+    if release == Release::V3_5 {
+        body["error"] = status.message().into();
+    }
+    body.to_string()
 }
 
 /// Returns the response to a request that is rejected before its call starts.
-pub(super) fn error_page(status: &Status, headers: HeaderMap) -> Response<String> {
-    head(Some(status), headers).map(|()| error_body(status))
+pub(super) fn error_page(status: &Status, headers: HeaderMap, release: Release) -> Response<String> {
+    head(Some(status), headers).map(|()| error_body(status, release))
 }

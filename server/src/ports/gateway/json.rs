@@ -1,10 +1,12 @@
 //! Converts between protobuf and JSON with `prost-reflect`, in the dialect of etcd's gateway: fields have their names
 //! from the `.proto` files, default values are omitted, and unknown fields are ignored.
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::{Buf, Bytes};
 use prost::Message;
 use prost::encoding::{DecodeContext, decode_key, decode_varint, skip_field};
-use prost_reflect::{DeserializeOptions, DynamicMessage, MessageDescriptor, SerializeOptions};
+use prost_reflect::{DeserializeOptions, DynamicMessage, Kind, MessageDescriptor, SerializeOptions};
+use serde_json::Value;
 use tonic::Status;
 
 /// A larger message is converted one nested message at a time, because the reflected form of many small rows takes
@@ -22,6 +24,38 @@ pub(super) fn parse(descriptor: &MessageDescriptor, text: &[u8]) -> Result<Bytes
     match DynamicMessage::deserialize_with_options(descriptor.clone(), &mut deserializer, &READING) {
         Ok(message) => Ok(message.encode_to_vec().into()),
         Err(error) => Err(Status::invalid_argument(format!("proto: {:.ERROR_CHARS_MAX$}", error.to_string()))),
+    }
+}
+
+/// Like [`parse`], but also accepts the forms of bytes that etcd 3.5 does: base64 with line breaks, and arrays of numbers.
+pub(super) fn parse_as_3_5(descriptor: &MessageDescriptor, text: &[u8]) -> Result<Bytes, Status> {
+    parse(descriptor, text).or_else(|error| {
+        let mut message = serde_json::from_slice(text).map_err(|_| error)?;
+        normalize_bytes(&Kind::Message(descriptor.clone()), &mut message);
+        let text = message.to_string();
+        drop(message);
+        parse(descriptor, text.as_bytes())
+    })
+}
+
+/// No request has a repeated field of bytes. The JSON parser has limited the depth.
+fn normalize_bytes(kind: &Kind, value: &mut Value) {
+    match (kind, &mut *value) {
+        (Kind::Bytes, Value::String(text)) => text.retain(|it| !matches!(it, '\r' | '\n')),
+        (Kind::Bytes, Value::Array(items)) => {
+            if let Some(bytes) = items.iter().map(|it| it.as_u64()?.try_into().ok()).collect::<Option<Vec<u8>>>() {
+                *value = BASE64_STANDARD.encode(bytes).into();
+            }
+        }
+        (Kind::Message(_), Value::Array(items)) => items.iter_mut().for_each(|item| normalize_bytes(kind, item)),
+        (Kind::Message(message), Value::Object(fields)) => {
+            for (name, value) in fields {
+                if let Some(field) = message.get_field_by_name(name).or_else(|| message.get_field_by_json_name(name)) {
+                    normalize_bytes(&field.kind(), value);
+                }
+            }
+        }
+        _ => {}
     }
 }
 

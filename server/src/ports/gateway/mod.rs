@@ -23,6 +23,7 @@ use tonic::Status;
 use super::browsers::Admitted;
 use crate::config::REQUEST_OVERHEAD_BYTES;
 use crate::member::Context;
+use crate::release::Release;
 use crate::transport::connection::{ClientInfo, HttpReply, Router};
 use crate::transport::{CallInfo, websocket};
 use call::Call;
@@ -64,7 +65,9 @@ impl Gateway {
     /// Decides how to serve a request for which [`route_of`] finds a route.
     pub(super) fn serve(self: &Arc<Self>, request: Request<()>, browser: Admitted) -> HttpReply {
         let is_websocket = websocket::is_upgrade(&request);
-        let reject = |status: Status| HttpReply::now(call::error_page(&status, browser.headers.clone()));
+        let release = self.context.config.release;
+        let error_page = |status: Status| call::error_page(&status, browser.headers.clone(), release);
+        let reject = |status| HttpReply::now(error_page(status));
         if browser.is_forbidden {
             return reject(Status::permission_denied("evenkeel: this origin is not listed in --cors"));
         }
@@ -72,7 +75,11 @@ impl Gateway {
             return reject(Status::not_found("Not Found"));
         };
         if request.method() != Method::POST && !is_websocket {
-            return reject(Status::unimplemented("Method Not Allowed"));
+            let mut page = error_page(Status::unimplemented("Method Not Allowed"));
+            if release == Release::V3_5 {
+                *page.status_mut() = StatusCode::METHOD_NOT_ALLOWED;
+            }
+            return HttpReply::now(page);
         }
         let timeout = match timeout_of(request.headers()) {
             Ok(timeout) => timeout,

@@ -18,7 +18,7 @@ pub fn sign(secrets: &dyn Secrets, method: &str, name: &str, revision: u64, end:
     Some(format!("{message}.{}", BASE64.encode(secrets.sign(message.as_bytes())?)))
 }
 
-/// Returns the user and the expiry time of a token, if the token is valid at `now`.
+/// Returns the user and the expiry time of a token, if the token is authentic and its validity has begun at `now`.
 pub fn verify(secrets: &dyn Secrets, method: &str, token: &[u8], now: Duration) -> Option<(Caller, Duration)> {
     let (message, signature) = str::from_utf8(token).ok()?.rsplit_once('.')?;
     if !secrets.has_signed(message.as_bytes(), &BASE64.decode(signature).ok()?) {
@@ -31,6 +31,5 @@ pub fn verify(secrets: &dyn Secrets, method: &str, token: &[u8], now: Duration) 
     let (begin, end) = (claims.get("nbf").map_or(Some(Duration::ZERO), time)?, time(&claims["exp"])?);
     let name = claims["username"].as_str().filter(|name| !name.is_empty())?;
     let revision = claims["revision"].as_i64().filter(|revision| 0 < *revision)?.unsigned_abs();
-    (header["alg"] == method && (begin..end).contains(&now))
-        .then(|| (Caller::User(name.into(), Proof::Signed(revision)), end))
+    (header["alg"] == method && begin <= now).then(|| (Caller::User(name.into(), Proof::Signed(revision)), end))
 }

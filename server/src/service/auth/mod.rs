@@ -26,6 +26,7 @@ use crate::disk::backup::schema;
 use crate::error::RequestError;
 use crate::member::Context;
 use crate::member::resources::Usage;
+use crate::release::Release;
 use crate::state::auth::needs::Needs;
 use crate::state::auth::{self, stored};
 use crate::state::format;
@@ -79,17 +80,21 @@ impl AuthService {
         &self,
         name: &'static str,
         request: Request<Q>,
-        answer: fn(Header, &Users, Q) -> Result<R, RequestError>,
+        answer: fn(Header, &Users, Q, Release) -> Result<R, RequestError>,
     ) -> Result<Response<R>, Status> {
         // The response is built twice, because it must not be kept while the call waits for memory.
         let size = |request: &Q| {
             let users = self.shared.published().auth().unwrap_or_default();
-            (0, answer(None, &users, request.clone()).map_or(0, |response| response.encoded_len()))
+            (
+                0,
+                answer(None, &users, request.clone(), self.context.config.release)
+                    .map_or(0, |response| response.encoded_len()),
+            )
         };
         rpc::unary_sized(&self.gate, Method::unary(SERVICE, name), request, size, async |request, caller| {
             let users = self.current().await?;
             users.authorise(&caller, &request.needs(), &*self.shared).map_err(RequestError::from)?;
-            Ok(answer(self.header(), &users, request)?)
+            Ok(answer(self.header(), &users, request, self.context.config.release)?)
         })
         .await
     }
@@ -114,12 +119,13 @@ impl AuthService {
     }
 }
 
-/// Returns the permissions of a role. The root role has access to all keys, regardless of its grants.
-fn permissions(users: &Users, name: &str) -> Result<Vec<authpb::Permission>, RequestError> {
+/// Returns the permissions of a role. The root role has access to all keys, regardless of its grants, but etcd 3.5 lists
+/// only the grants.
+fn permissions(users: &Users, name: &str, release: Release) -> Result<Vec<authpb::Permission>, RequestError> {
     let role = users.role(name)?;
     let perm_type = authpb::permission::Type::Readwrite as i32;
     let everything = authpb::Permission { perm_type, key: Bytes::new(), range_end: Bytes::from_static(&[0]) };
-    Ok(if name == ROOT { vec![everything] } else { stored::permissions(role) })
+    Ok(if name == ROOT && Release::V3_5 < release { vec![everything] } else { stored::permissions(role) })
 }
 
 macro_rules! auth {
@@ -156,20 +162,20 @@ macro_rules! auth {
 
 auth! {
     shown {
-        auth_status "AuthStatus" AuthStatusRequest -> AuthStatusResponse = |header, users, _| {
+        auth_status "AuthStatus" AuthStatusRequest -> AuthStatusResponse = |header, users, _, _| {
             Ok(pb::AuthStatusResponse { header, enabled: users.is_enabled(), auth_revision: users.revision() })
         };
-        user_list "UserList" AuthUserListRequest -> AuthUserListResponse = |header, users, _| {
+        user_list "UserList" AuthUserListRequest -> AuthUserListResponse = |header, users, _, _| {
             Ok(pb::AuthUserListResponse { header, users: users.users().map(|(name, _)| name.to_owned()).collect() })
         };
-        role_list "RoleList" AuthRoleListRequest -> AuthRoleListResponse = |header, users, _| {
+        role_list "RoleList" AuthRoleListRequest -> AuthRoleListResponse = |header, users, _, _| {
             Ok(pb::AuthRoleListResponse { header, roles: users.roles().map(|(name, _)| name.to_owned()).collect() })
         };
-        user_get "UserGet" AuthUserGetRequest -> AuthUserGetResponse = |header, users, asked| {
+        user_get "UserGet" AuthUserGetRequest -> AuthUserGetResponse = |header, users, asked, _| {
             Ok(pb::AuthUserGetResponse { header, roles: users.user(&asked.name)?.roles.iter().cloned().collect() })
         };
-        role_get "RoleGet" AuthRoleGetRequest -> AuthRoleGetResponse = |header, users, asked| {
-            Ok(pb::AuthRoleGetResponse { header, perm: permissions(users, &asked.role)? })
+        role_get "RoleGet" AuthRoleGetRequest -> AuthRoleGetResponse = |header, users, asked, release| {
+            Ok(pb::AuthRoleGetResponse { header, perm: permissions(users, &asked.role, release)? })
         };
     }
     changed {

@@ -15,6 +15,7 @@ use crate::config::auth::Tokens;
 use crate::consensus::Consensus;
 use crate::error::RequestError;
 use crate::member::Context;
+use crate::release::Release;
 use crate::service::Dependencies;
 use crate::service::auth::freshness::Freshness;
 use crate::service::auth::jwt;
@@ -81,7 +82,7 @@ impl Access {
 
     fn holder(&self, token: &[u8]) -> Option<Caller> {
         let Context { config, env, .. } = &*self.context;
-        let token = token.strip_prefix(b"Bearer ").unwrap_or(token);
+        let token = without_scheme(token);
         let (sessions, known_by, now) = (self.shared.sessions(), fingerprint(token), self.context.now());
         if let Some(session) = sessions.resume(&known_by, now, config.auth.token_ttl) {
             mutant!(config.mutants, TokenOutlivesPassword, when session.expires_at.is_none() =>
@@ -91,9 +92,24 @@ impl Access {
             return session.expires_at.is_none_or(|end| env.clock.wall() < end).then_some(session.caller);
         }
         let Tokens::Jwt(keys) = &config.auth.tokens else { return None };
-        let (caller, end) = jwt::verify(&*env.secrets, &keys.method, token, env.clock.wall())?;
+        let (caller, end) = jwt::verify(&*env.secrets, &keys.method, token, env.clock.wall())
+            .filter(|(_, end)| env.clock.wall() < *end)?;
         sessions.add(known_by, Session { caller: caller.clone(), used_at: now, expires_at: Some(end) });
         Some(caller)
+    }
+
+    /// At release level 3.5, identifies the client of a keep-alive stream even by an expired JWT. etcd 3.5.21 does not check
+    /// keep-alives, so clients such as Patroni do not log in again for them. The user gains only what a stream that has
+    /// outlived its token allows anyway: its permissions apply, and a new password ends its access.
+    pub(in crate::service) fn for_keep_alive(&self, mut client: Client) -> Client {
+        let Context { config, env, .. } = &*self.context;
+        if let (Release::V3_5, Caller::BadToken, Some(token), Tokens::Jwt(keys)) =
+            (config.release, &client.caller, &client.token, &config.auth.tokens)
+            && let Some((caller, _)) = jwt::verify(&*env.secrets, &keys.method, without_scheme(token), env.clock.wall())
+        {
+            client.caller = caller;
+        }
+        client
     }
 
     /// Whether the call needs an authorization check. On a lagging member, a token may be the first sign that users
@@ -157,4 +173,8 @@ impl Access {
         }
         Ok(())
     }
+}
+
+fn without_scheme(token: &[u8]) -> &[u8] {
+    token.strip_prefix(b"Bearer ").unwrap_or(token)
 }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_auth::Caller;
+use evenkeel_raft::mutant;
 use futures_core::Stream;
 use futures_util::{StreamExt, stream};
 use tonic::{Code, Request, Response, Status};
@@ -63,12 +64,22 @@ pub(in crate::service) struct Method {
     judged: AuthConsistency,
     since: Option<(Release, &'static str)>,
     may_wait: bool,
+    is_open_in_3_5: bool,
 }
 
 impl Method {
     pub(in crate::service) const fn unary(service: &'static str, name: &'static str) -> Method {
         let judged = AuthConsistency::Usually;
-        Method { service, name, kind: "unary", learners: false, judged, since: None, may_wait: false }
+        Method {
+            service,
+            name,
+            kind: "unary",
+            learners: false,
+            judged,
+            since: None,
+            may_wait: false,
+            is_open_in_3_5: false,
+        }
     }
 
     pub(in crate::service) const fn server_stream(service: &'static str, name: &'static str) -> Method {
@@ -103,11 +114,22 @@ impl Method {
         self
     }
 
+    /// Makes members that run at release level 3.5 admit the call without a login, because clients of etcd 3.5.21 make it
+    /// before they log in. Such a call must change nothing, and reveal no key, lease or user.
+    pub(in crate::service) const fn open_in_3_5(mut self) -> Method {
+        self.is_open_in_3_5 = true;
+        self
+    }
+
     /// Admits or rejects the call, and returns its client.
     async fn admit(self, gate: &Gate, call_info: &CallInfo, request: &impl Needs) -> Result<Client, RequestError> {
         let mut client = gate.access.client(call_info);
         self.is_served(gate, call_info).await?;
-        gate.access.admit(&mut client, request, self.judged).await?;
+        let is_open = self.is_open_in_3_5 && gate.context.config.release == Release::V3_5;
+        mutant!(gate.context.config.mutants, OpenAtEveryRelease, when self.is_open_in_3_5 && !is_open => let is_open = true);
+        if !is_open {
+            gate.access.admit(&mut client, request, self.judged).await?;
+        }
         Ok(client)
     }
 

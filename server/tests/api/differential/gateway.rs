@@ -1,5 +1,6 @@
 //! Sends a request of the differential test through a server's JSON gateway.
 
+use evenkeel::release::Release;
 use prost_reflect::{DynamicMessage, SerializeOptions};
 use serde_json::{Value, json};
 use tonic::{Code, Status};
@@ -39,7 +40,7 @@ fn canonical(message: &DynamicMessage, options: &SerializeOptions) -> String {
 }
 
 /// Returns the response in the form of [`super::pair::ask`]. `style` selects among the ways to write a request.
-pub async fn ask(url: &str, token: Option<&str>, name: &str, request: &str, style: u8) -> Value {
+pub async fn ask(url: &str, token: Option<&str>, name: &str, request: &str, style: u8, release: Release) -> Value {
     let options = SerializeOptions::new().use_proto_field_name(style & 1 == 0).use_enum_numbers(style & 2 == 0);
     let body = canonical(&parsed(name, request), &options.stringify_64_bit_integers(style & 4 == 0));
     let header = ["Authorization: ", "Grpc-Metadata-Token: "][usize::from(style >> 3 & 1)];
@@ -50,7 +51,10 @@ pub async fn ask(url: &str, token: Option<&str>, name: &str, request: &str, styl
         response = response[if status == 200 { "result" } else { "error" }].take();
     }
     if status != 200 {
-        let code = Code::from_i32(number(&response["code"]) as i32);
+        // The errors of streams have the fields of all versions in Evenkeel.
+        let code = Code::from_i32(number(response.get("grpc_code").unwrap_or(&response["code"])) as i32);
+        let repeats = release == Release::V3_5 && !method(name).is_server_streaming();
+        assert_eq!(response.get("error"), repeats.then_some(&response["message"]), "{name}");
         let expected =
             [200, 499, 500, 400, 504, 404, 409, 403, 429, 400, 409, 400, 501, 500, 503, 500, 401][code as usize];
         assert_eq!(status, expected, "{name} {request:.200}: {response}");

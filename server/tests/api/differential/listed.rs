@@ -1,12 +1,14 @@
 //! The known differences that `docs/etcd.md` lists. Each one removes from a pair of responses only the part that it
 //! explains.
 
+use evenkeel::release::Release;
 use serde_json::{Value, json};
 
 use super::fields::{has_empty_range, items, list, messages, number, text};
 
 /// What was asked, and what an entry may have to know of the state.
 pub struct Call<'a> {
+    pub release: Release,
     pub method: &'a str,
     pub request: &'a Value,
     /// Of the same lease or member.
@@ -16,7 +18,7 @@ pub struct Call<'a> {
     pub compacted_at_zero: bool,
 }
 
-type Erase = fn(&Call<'_>, &mut Value, &mut Value);
+pub type Erase = fn(&Call<'_>, &mut Value, &mut Value);
 
 /// Its name, how the names of its methods begin, and what it does with our answer and etcd's.
 pub const LISTED: &[(&str, &str, Erase)] = &[
@@ -128,18 +130,18 @@ pub fn fails(answer: &Value, with: &str) -> bool {
     text(&answer["error"]).contains(with) || text(&answer["cancel_reason"]).contains(with)
 }
 
-fn refuses_caller(answer: &Value) -> bool {
+pub fn refuses_caller(answer: &Value) -> bool {
     ["permission denied", "user name is empty", "invalid auth token"].iter().any(|refusal| fails(answer, refusal))
 }
 
-fn all_if(explained: bool, ours: &mut Value, etcds: &Value) {
+pub fn all_if(explained: bool, ours: &mut Value, etcds: &Value) {
     if explained {
         ours.clone_from(etcds);
     }
 }
 
 /// Both must have the fields.
-fn any_value(ours: &mut Value, etcds: &Value, names: &[&str]) {
+pub fn any_value(ours: &mut Value, etcds: &Value, names: &[&str]) {
     for name in names {
         if let (Some(ours), Some(etcds)) = (ours.get_mut(name), etcds.get(name)) {
             ours.clone_from(etcds);

@@ -3,12 +3,13 @@
 
 use std::net::TcpListener;
 
+use evenkeel::release::Release;
 use serde_json::{Value, json};
 use tonic::Status;
 
 use super::fields::tree;
 use crate::support::rpc::{Answers, Rpc, method, words};
-use crate::support::{Cluster, TIMEOUT, reference};
+use crate::support::{Cluster, TIMEOUT, oracle_program, page, until};
 
 pub struct Pair {
     pub clients: [Rpc; 2],
@@ -21,9 +22,11 @@ pub struct Pair {
 
 impl Pair {
     /// None without etcd. `planted` are flags for ours alone.
-    pub fn start(flags: &[&str], planted: &[&str]) -> Option<Pair> {
+    pub fn start(version: &str, flags: &[&str], planted: &[&str]) -> Option<Pair> {
         let (mut servers, mut ports) = ([Cluster::new(1), Cluster::new(1)], Vec::new());
-        servers[1].nodes[0].program = reference("etcd")?;
+        servers[1].nodes[0].program = oracle_program(version, "etcd")?;
+        let release: Release = version.parse().unwrap();
+        servers[0].nodes[0].add(&format!("--release-level={release}"));
         // This bit decides the length of requests' ids, and so the largest request. A seed must not depend on a port.
         let has_long_ids =
             |url: &String| evenkeel::boot::member_id(std::slice::from_ref(url), "etcd-cluster") & 1 << 15 != 0;
@@ -52,6 +55,11 @@ impl Pair {
 
     /// Waits until both have their data at this level.
     pub async fn stores(&self, version: &str) {
+        // That version has no storage version.
+        if version == Release::V3_5.cluster() {
+            return until(version, async || self.endpoints.iter().all(|url| page(url, "/version").contains(version)))
+                .await;
+        }
         for client in &self.clients {
             let mut looks = tokio::time::interval(std::time::Duration::from_millis(20));
             let stored = async {

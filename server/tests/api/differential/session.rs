@@ -3,19 +3,20 @@
 //! The grammar generates the requests. This module keeps the two servers' states equal and useful for further requests:
 //! no lease is left to expire, alarms are soon disarmed, and a user whose token became invalid logs in again.
 
+use evenkeel::release::Release;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::SplitMix64;
 use serde_json::{Value, json};
 
 use super::fields::{has_empty_range, number, text, tree};
-use super::gateway;
 use super::grammar::expand;
 use super::known::Known;
-use super::listed::{Call, changed_twice, depth, fails};
+use super::listed::{Call, changed_twice, depth, fails, refuses_caller};
 use super::pair::{Pair, ask};
 use super::tally::Tally;
 use super::watchers::{WATCH, Watchers};
+use super::{gateway, older};
 use crate::support::rpc::{Rpc, parsed};
 
 /// Small, so that many requests reach it.
@@ -27,6 +28,7 @@ const ROOT: &str = "root";
 const CALLERS: &[&str] = &[ROOT, ROOT, ROOT, ROOT, ROOT, ROOT, "ann", "ann", "Zoë", "Zoë", "stranger", ""];
 
 pub struct Session<'a> {
+    release: Release,
     seed: u64,
     random: SplitMix64,
     pair: Pair,
@@ -38,14 +40,15 @@ pub struct Session<'a> {
 
 impl<'a> Session<'a> {
     /// None without etcd. `planted` are flags for ours alone.
-    pub async fn start(seed: u64, planted: &[&str], tally: &'a mut Tally) -> Option<Session<'a>> {
+    pub async fn start(version: &str, seed: u64, planted: &[&str], tally: &'a mut Tally) -> Option<Session<'a>> {
         let size = format!("--max-request-bytes={REQUEST_BYTES}");
         // The election timeout makes the shortest lease 5 s long.
-        let flags =
-            [&size, "--max-txn-ops=12", "--max-learners=2", "--auth-token-ttl=36000", "--election-timeout=3000"];
-        let (pair, random) = (Pair::start(&flags, planted)?, SplitMix64::seed_from_u64(seed));
-        pair.stores("3.7.0").await;
-        let mut session = Session { seed, random, pair, began: tally.calls, tally, known: Known::default() };
+        let mut flags = vec![&*size, "--max-txn-ops=12", "--auth-token-ttl=36000", "--election-timeout=3000"];
+        let release: Release = version.parse().unwrap();
+        flags.extend((Release::V3_5 < release).then_some("--max-learners=2"));
+        let (pair, random) = (Pair::start(version, &flags, planted)?, SplitMix64::seed_from_u64(seed));
+        pair.stores(release.cluster()).await;
+        let mut session = Session { release, seed, random, pair, began: tally.calls, tally, known: Known::default() };
         session.known.own_id = session.call(ROOT, "Maintenance/Status", "").await["leader"].take();
         Some(session)
     }
@@ -129,7 +132,7 @@ impl<'a> Session<'a> {
             "Auth/Authenticate" if self.known.failed_logins.get(name).is_some_and(|failed| 9 <= *failed) => {
                 Some("login-limit")
             }
-            _ => None,
+            _ => older::not_sent(self.release, &self.known, method, request),
         }
     }
 
@@ -148,6 +151,7 @@ impl<'a> Session<'a> {
 
     fn compare(&mut self, caller: &str, method: &str, request: &str, fields: &Value, answers: &[Value; 2]) {
         let call = Call {
+            release: self.release,
             method,
             request: fields,
             ids: &self.known.ids,
@@ -170,10 +174,23 @@ impl<'a> Session<'a> {
         let (clients, style) = (self.clients(caller), self.random.random::<u8>());
         let is_json = style < 64 && gateway::route(method).is_some();
         let send = async |side: usize, request| match is_json {
-            true => gateway::ask(&self.pair.endpoints[side], self.token(caller, side), method, request, style).await,
+            true => {
+                gateway::ask(&self.pair.endpoints[side], self.token(caller, side), method, request, style, self.release)
+                    .await
+            }
             false => ask(&clients[side], method, request).await,
         };
-        let answers: [Value; 2] = tokio::join!(send(0, &own), send(1, request)).into();
+        let answers: [Value; 2] = match older::unchecked(self.release, &self.known, method, fields) {
+            // etcd would execute what Evenkeel rejects, and the states would then differ.
+            Some(name) if self.may_be_refused(caller) => match send(0, &own).await {
+                ours if refuses_caller(&ours) => {
+                    *self.tally.not_sent.entry(name).or_default() += 1;
+                    return ours;
+                }
+                ours => [ours, send(1, request).await],
+            },
+            _ => tokio::join!(send(0, &own), send(1, request)).into(),
+        };
         self.tally.through_gateway += usize::from(is_json);
         let is_done = answers.iter().all(|answer| answer["error"].is_null());
         if is_done {
@@ -248,8 +265,10 @@ impl<'a> Session<'a> {
             let request = self.filled(pattern);
             let mut fields = tree(&parsed(WATCH, &request));
             let caller_matters = self.may_be_refused(caller) && has_empty_range(&fields);
-            if caller_matters {
-                *self.tally.not_sent.entry("empty-range-right").or_default() += 1;
+            if let Some(name) =
+                caller_matters.then_some("empty-range-right").or(self.parts_them(caller, WATCH, &fields))
+            {
+                *self.tally.not_sent.entry(name).or_default() += 1;
                 continue;
             }
             let Some(answer) = self.ask_both(caller, &mut streams, &request, &fields).await else { return };

@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use super::fields::{differences, list, text};
 use super::listed::{Call, LISTED};
+use super::older;
 
 /// Of one answer.
 const FIELDS_SHOWN_MAX: usize = 5;
@@ -37,7 +38,7 @@ impl Tally {
             return;
         }
         let [mut ours, mut etcds] = answers.clone();
-        for (name, method, erase) in LISTED {
+        for (name, method, erase) in older::listed(call.release).chain(LISTED.iter().copied()) {
             if !left.is_empty() && call.method.starts_with(method) {
                 erase(call, &mut ours, &mut etcds);
                 let before = std::mem::replace(&mut left, differences("", &ours, &etcds));

@@ -19,7 +19,7 @@ use crate::support::rpc::{Answers, Rpc, parsed};
 
 pub const WATCH: &str = "Watch/Watch";
 /// Always refused, and in its turn: so it shows that the request before it has all its answers.
-const MARK: &str = "create_request { start_revision: -1 }";
+const MARK: &str = "create_request { key: 'b' range_end: 'a' }";
 /// etcd drops a question for progress while a watcher catches up.
 const ASK_AGAIN: Duration = Duration::from_millis(25);
 

@@ -7,6 +7,7 @@ use evenkeel_check::access::AuthEvent;
 use evenkeel_check::history::{KeyRange, Range, Request};
 use evenkeel_check::{MemberId, OpId};
 use evenkeel_proto::{authpb, etcdserverpb as pb};
+use evenkeel_types::release::Release;
 use tonic::Status;
 
 use super::client::Client;
@@ -23,7 +24,8 @@ const AFTER_AUTHORIZATION: [&str; 5] = [
     "invalid downgrade target version",
     "role name not found",
 ];
-/// The RPCs that any user may call, but no anonymous client. A member authorizes them with its own copy of the users.
+/// The RPCs that any user may call, but an anonymous client only at release level 3.5. A member authorizes them with its own
+/// copy of the users.
 const FOR_USERS: [&str; 2] = ["Status", "MemberList"];
 /// The RPCs that require the root role, and that a member authorizes with its own copy of the users.
 const LOCAL: [&str; 4] = ["Defragment", "Hash", "HashKV", "Snapshot"];
@@ -64,9 +66,13 @@ impl Client {
         let op = OpId(OPS + sent.as_nanos() as u64);
         let read = Range { serializable: !LINEARIZABLE.contains(&rpc), ..Range::of(KeyRange::all()) };
         self.tell(AuthEvent::Calls(op, member, Request::Range(read), login));
+        let observer = &self.shared.observers[member.0 as usize - 1];
+        let is_open = || FOR_USERS.contains(&rpc) && observer.with(|seen| seen.release) == Some(Release::V3_5.minor());
+        let was_open = is_open();
         let outcome =
             connection.bounded(Box::pin(send(&connection, rpc, peer_url)), self.group.knobs.timeout.to_std()).await;
-        self.tell(match outcome.filter(|_| self.shared.run_log.is_checked(sent)) {
+        // The member may have restarted at another release level during the call.
+        self.tell(match outcome.filter(|_| self.shared.run_log.is_checked(sent) && !was_open && !is_open()) {
             Some(Err(status)) if status.message().contains("user name not found") => AuthEvent::UserNotFound(op, rpc),
             Some(Err(status)) => {
                 AuthEvent::Privileged(op, rpc, AFTER_AUTHORIZATION.iter().any(|text| status.message().contains(text)))

@@ -18,11 +18,16 @@ const FULL_DISK: f64 = 0.6;
 const SEGMENT_BYTES: u64 = 4_096;
 /// The fraction of the runs with users in which the user has stated permissions instead of random ones.
 const STATED: f64 = 0.25;
+/// The fraction of the upgrades with users that start at release level 3.5, where some calls need no login.
+const OLDEST_RELEASE: f64 = 0.7;
 
 /// Adds users to some runs.
 pub(super) fn add(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
     if choices.chance("users", SHARES[usize::from(frame.has(Family::BadDisk))]) {
         add_always(draft, frame, choices);
+        if frame.has(Family::Releases) && choices.chance("users/oldest", OLDEST_RELEASE) {
+            draft.cluster.set("release", "3.5");
+        }
     }
 }
 
