@@ -16,16 +16,16 @@ use crate::release::{Release, Version};
 use crate::state::auth::stored;
 use crate::state::{Bump, Cluster, State, feature_gates};
 
-const CLUSTER: u8 = 1;
-const HEADER: u8 = 2;
-const LEASE: u8 = 3;
-const VERSION: u8 = 4;
+pub(crate) const CLUSTER: u8 = 1;
+pub(crate) const HEADER: u8 = 2;
+pub(crate) const LEASE: u8 = 3;
+pub(crate) const VERSION: u8 = 4;
 /// A version and its value: the length of the version record (4 bytes), that record, and then the value.
 const VERSION_AND_VALUE: u8 = 5;
 /// A lease without its remaining TTL, as storage version 3.5 stores it.
-const LEASE_WITHOUT_TIME: u8 = 6;
+pub(crate) const LEASE_WITHOUT_TIME: u8 = 6;
 /// All users and roles. Requires data format 2 or later.
-const AUTH: u8 = 7;
+pub(crate) const AUTH: u8 = 7;
 
 /// The error for a record stream that does not describe a valid state.
 #[derive(Debug)]

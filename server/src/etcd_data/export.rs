@@ -7,26 +7,26 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
-use evenkeel_mvcc::{ByRevision, Store, ValueRef, VersionKind};
+use evenkeel_mvcc::Store;
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::{Entry, Index, NodeId, Payload, Position, Term};
 use evenkeel_storage::bbolt::{Layout, Writer};
 use evenkeel_storage::wal::{Survey, WAL_DIR};
-use evenkeel_storage::{Disk, OpenMode, Purpose, ReadPriority, ValueLocation};
-use prost::Message;
+use evenkeel_storage::{Disk, OpenMode, ReadPriority, ValueLocation};
 
 use super::messages::{self, HardState, Record, SnapshotRecord};
 use super::wal::{Encoder, FIRST_FILE};
 use super::{DATABASE, members, origin, translate};
 use crate::boot;
 use crate::cluster::apply;
-use crate::disk::backup::schema::{self, KeylessRows};
+use crate::disk::backup::pages::Pages;
+use crate::disk::backup::schema;
 use crate::env::Ids;
 use crate::offline::Directory;
 use crate::release::Release;
 use crate::state::shared::Shared;
 use crate::state::values::ValueReader;
-use crate::state::{Cluster, State, format, replay, to_wire};
+use crate::state::{Cluster, State, format, replay};
 
 /// The file that records an applied entry.
 const APPLIED_FILE: &str = "applied";
@@ -34,11 +34,6 @@ const APPLIED_FILE: &str = "applied";
 const APPLIED_INTERVAL: Duration = Duration::from_millis(50);
 /// The number of committed entries that the WAL keeps, which is how many etcd keeps for slow followers.
 const CATCH_UP_ENTRIES: u64 = 5_000;
-/// The versions are sorted by revision in at most this many slices, each of which requires a scan of the key index.
-const SLICES_MAX: usize = 16;
-const SLICE_VERSIONS_MIN: usize = 1 << 16;
-/// The bytes of keys and values that are read and written at once.
-const STEP_BYTES: usize = 4 << 20;
 
 const START_AGAIN: &str = "start the member, wait until it serves, stop it with SIGTERM, and repeat the export. \
      If most members already run etcd, it cannot serve, so remove it from the cluster and add a new etcd member";
@@ -226,42 +221,12 @@ impl Export {
     }
 
     async fn write_database(&self, output: &mut impl Output) -> Result<u64, String> {
-        let (store, mut writer, mut offset) = (&self.state.store, Writer::new(Layout::default()), 0);
-        // etcd would keep renewing a lease by its remaining TTL, unless it runs with lease checkpoints.
-        let lease = |id: i64, ttl| (id.to_be_bytes().into(), schema::Lease { id, ttl, remaining: 0 }.encode_to_vec());
-        let leases = store.lease_records().map(|it| lease(it.id.0, it.ttl_seconds)).collect();
-        let exported = origin::bucket(&self.state, self.ids.cluster, self.started.clone());
-        let extra = [(schema::LEASE, leases), (schema::EXPORTED, exported)];
-        for (name, rows) in schema::small_buckets(&self.state).into_iter().chain(extra) {
-            rows.iter().for_each(|(key, value)| writer.put(key, value));
-            writer.close_bucket(name);
+        let exported = (schema::EXPORTED, origin::bucket(&self.state, self.ids.cluster, self.started.clone()));
+        let (mut pages, mut offset) = (Pages::new(&self.state, &self.values, Layout::default(), Some(exported)), 0);
+        while let Some(bytes) = pages.next_pages().await.map_err(|error| error.to_string())? {
+            offset += write(output, DATABASE, offset, &bytes)?;
         }
-        let slice = SLICE_VERSIONS_MIN.max(store.version_count() as usize / SLICES_MAX);
-        let (mut versions, mut keyless) = (ByRevision::new(store.revision(), slice), KeylessRows::of(&self.state));
-        let mut encoded = Vec::new();
-        while !versions.is_done() {
-            versions.scan(store, usize::MAX);
-            let (mut rows, mut places, mut bytes) = (Vec::new(), Vec::new(), 0);
-            while bytes < STEP_BYTES
-                && let Some(row) = versions.take()
-            {
-                let place = if let VersionKind::Put(at) = row.kind { at } else { ValueRef::EMPTY };
-                bytes += row.key.len() + place.len as usize;
-                places.push(place);
-                rows.push(row);
-            }
-            for (row, value) in rows.iter().zip(self.values.read(&places, Purpose::PassOn).await) {
-                keyless.before(row.main, &mut writer);
-                encoded.clear();
-                let key_bytes = to_wire::bucket_row(row, value.map_err(|error| error.to_string())?, &mut encoded);
-                writer.put(&encoded[..key_bytes], &encoded[key_bytes..]);
-            }
-            offset += write(output, DATABASE, offset, &writer.take())?;
-        }
-        keyless.finish(&mut writer);
-        writer.close_bucket(schema::KEY);
-        let layout = writer.finish();
-        write(output, DATABASE, offset, &writer.take())?;
+        let layout = pages.layout;
         // The first pages describe the layout, which is known only now.
         write(output, DATABASE, 0, &Writer::new(layout).take())?;
         Ok(layout.bytes())

@@ -1,7 +1,8 @@
 //! Offline access to the data directory of a stopped member: inspects it, verifies it ([`check`]), and makes it usable
-//! again after data loss.
+//! again after data loss. [`salvage`] reads a directory that is too damaged for that.
 
 pub mod check;
+pub mod salvage;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

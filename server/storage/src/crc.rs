@@ -7,3 +7,9 @@ const POLYNOMIAL: u32 = 0x82f6_3b78;
 pub(crate) fn shift(difference: u32) -> u32 {
     (difference >> 1) ^ ((difference & 1) * POLYNOMIAL)
 }
+
+/// The inverse of [`shift`].
+pub(crate) fn unshift(difference: u32) -> u32 {
+    let carry = difference >> 31;
+    ((difference ^ (carry * POLYNOMIAL)) << 1) | carry
+}

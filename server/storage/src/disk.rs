@@ -98,3 +98,24 @@ pub trait File: Send + Sync {
 pub(crate) async fn read_at(file: &dyn File, range: Range<u64>) -> io::Result<Bytes> {
     file.read(vec![range], ReadPriority::One).await.pop().expect("a read returns one result for each range")
 }
+
+/// Reads a whole file from a failing disk. Pages that cannot be read are returned as zeros.
+pub(crate) async fn read_past_errors(file: &dyn File) -> io::Result<Vec<u8>> {
+    const CHUNK_BYTES: usize = 1 << 20;
+    const PAGE_BYTES: usize = 4 << 10;
+    /// No file of a member is this long, unless the file system has corrupted its length.
+    const FILE_BYTES_MAX: u64 = 16 << 30;
+    let (len, mut all) = (file.len().await?.min(FILE_BYTES_MAX) as usize, Vec::new());
+    all.try_reserve_exact(len)?;
+    let mut failed_until = 0;
+    while all.len() < len {
+        let is_retry = all.len() < failed_until;
+        let end = len.min(all.len() + if is_retry { PAGE_BYTES } else { CHUNK_BYTES });
+        match read_at(file, all.len() as u64..end as u64).await {
+            Ok(bytes) => all.extend_from_slice(&bytes),
+            Err(_) if is_retry => all.resize(end, 0),
+            Err(_) => failed_until = end,
+        }
+    }
+    Ok(all)
+}

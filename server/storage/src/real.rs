@@ -124,6 +124,13 @@ impl RealDisk {
         RealDisk::start(root, false, lock)
     }
 
+    /// Reads the WAL from `dir` instead of the recorded location. This is for a disk from [`RealDisk::open_to_read`].
+    #[doc(hidden)]
+    pub fn read_log_from(&mut self, dir: &Path) -> Result<(), OpenError> {
+        self.log = Some(Box::new(RealDisk::open_to_read(dir)?));
+        Ok(())
+    }
+
     fn start(root: PathBuf, unsafe_no_fsync: bool, lock: Option<fs::File>) -> Result<RealDisk, OpenError> {
         let failed = |source| OpenError::Io { path: root.clone(), source };
         let (jobs, queue) = sync_channel(JOBS_MAX);

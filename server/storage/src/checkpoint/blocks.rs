@@ -143,6 +143,18 @@ pub struct Block {
 }
 
 impl Block {
+    /// Verifies the block at the start of `bytes` apart from its stream. Returns its number, its length and its records, which
+    /// the end block does not have.
+    pub(super) fn find(bytes: &[u8], salt: u64) -> Option<(u32, usize, Option<Block>)> {
+        let mut fields = bytes.strip_prefix(&MAGIC.to_le_bytes())?;
+        let mut field = || take_u32(&mut fields);
+        let (crc, number, kind, _records, length) = (field()?, field()?, field()?, field()?, field()?);
+        let whole = bytes.get(..HEADER + length as usize).filter(|whole| block_crc(salt, &whole[8..]) == crc)?;
+        let records =
+            (kind == u32::from(KIND_DATA)).then(|| Block { payload: Bytes::copy_from_slice(&whole[HEADER..]) });
+        Some((number, whole.len(), records))
+    }
+
     /// Iterates over the records, each with its kind.
     pub fn records(&self) -> impl Iterator<Item = (u8, &[u8])> {
         let mut rest = &self.payload[..];
@@ -150,7 +162,7 @@ impl Block {
     }
 }
 
-fn take_record<'a>(rest: &mut &'a [u8]) -> Option<(u8, &'a [u8])> {
+pub(super) fn take_record<'a>(rest: &mut &'a [u8]) -> Option<(u8, &'a [u8])> {
     let kind = take_u8(rest)?;
     let len = take_u32(rest)? as usize;
     let (record, after) = rest.split_at_checked(len)?;

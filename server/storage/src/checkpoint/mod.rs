@@ -14,6 +14,8 @@ pub mod blocks;
 mod correct;
 mod error;
 mod reader;
+#[doc(hidden)]
+pub mod remains;
 mod writer;
 
 use bytes::BufMut;

@@ -255,6 +255,15 @@ impl BatchHeader {
         (header.segment == segment && header.offset == offset).then_some((header, chain))
     }
 
+    /// Computes a seed with which these bytes have a valid header checksum. A seed affects a checksum only through its own
+    /// CRC, so if the header is intact, the result works like the seed of its segment.
+    pub fn implied_seed(bytes: &[u8]) -> Option<u64> {
+        let mut fields = bytes.get(..BATCH_HEADER as usize)?.strip_prefix(&BATCH_MAGIC.to_le_bytes())?;
+        let difference = take_u32(&mut fields)? ^ header_crc(0, fields);
+        let bits = 8 * (size_of::<u64>() + fields.len());
+        Some((0..bits).fold(difference, |difference, _| crate::crc::unshift(difference)).into())
+    }
+
     /// Bytes of the whole batch, padding included.
     pub fn total_bytes(&self) -> u64 {
         sector_up(u64::from(BATCH_HEADER) + u64::from(self.payload_len))

@@ -33,6 +33,8 @@ mod mutants;
 mod recovery;
 mod relabel;
 mod release;
+#[doc(hidden)]
+pub mod remains;
 mod replay;
 mod salvage;
 pub(crate) mod scan;

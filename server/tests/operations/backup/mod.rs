@@ -4,6 +4,8 @@ mod beside_etcd;
 mod dormant;
 mod refusals;
 mod restored;
+mod salvage;
+mod salvage_model;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -5,6 +5,7 @@
 //!
 //! - `check` reports the copy as unusable exactly if a member refuses to start from it.
 //! - Nothing is lost unless `check` says so, except for writes that the WAL's end file does not cover yet.
+//! - `salvage` is right about every key that its report does not doubt.
 //! - `accept-loss` keeps the entries of the segments before the fault, and a power loss does not harm it.
 //! - The new cluster has one member and the state that the offline tools compute, and it accepts writes. Its committed
 //!   revisions equal those of the original cluster.
@@ -17,6 +18,8 @@ use evenkeel::config::Config;
 use evenkeel::env::{Event, Observer, Occasion, StateView};
 use evenkeel::offline::Directory;
 use evenkeel::offline::check::{Report, Verdict};
+use evenkeel::offline::salvage::{AUTH_IS_LOST, NOTHING_READABLE, Salvaged, salvage};
+use evenkeel::state::State;
 use evenkeel_check::backup::RestoredData;
 use evenkeel_check::suite::RECOVERY;
 use evenkeel_check::{MemberId, Observation};
@@ -146,7 +149,14 @@ impl Rehearsal<'_> {
         let (last, covered) = (original.last().await?, recorded_end(&self.disk));
         // A lost write may have replaced a longer run of entries, which are then kept.
         let highest = highest_index(&self.disk).await?.max(last.index);
+        let state = original.replay().await?;
         let corrupted = how.and_then(|how| self.corrupt(how));
+        // A fault in writes that the end file does not cover yet may leave no trace.
+        if corrupted.as_ref().is_none_or(|file| !file.ends_with(".seg"))
+            || Some((survey.end().0, survey.end().1.into())) <= covered
+        {
+            self.salvage(&state).await?;
+        }
         let (directory, report) = match check(&self.disk).await {
             Ok(checked) => checked,
             Err(reason) => {
@@ -190,6 +200,26 @@ impl Rehearsal<'_> {
             self.accept_loss(directory, &report, (kept, highest)).await?;
         }
         self.force_new_cluster(source).await
+    }
+
+    /// Compares what `util salvage` recovers with the state of the intact copy.
+    async fn salvage(&self, original: &State) -> Result<(), String> {
+        let Salvaged { state, report, .. } = match salvage(&self.disk.mount(), Default::default()).await {
+            Err(reason) if [AUTH_IS_LOST, NOTHING_READABLE].contains(&&*reason) => return Ok(()),
+            salvaged => salvaged?,
+        };
+        let difference = if report.is_complete() {
+            Contents::of_state(&state).difference(&Contents::of_state(original), false)
+        } else {
+            let value =
+                |of: &State, key: &[u8]| of.store.get(key, 0).map(|row| (row.value.len, row.value.crc, row.lease));
+            let mut keys = original.store.versions().chain(state.store.versions()).map(|row| row.key);
+            let wrong =
+                keys.find(|key| value(&state, key) != value(original, key) && !report.doubts(&state.store, key));
+            wrong.map(|key| format!("is wrong about \"{}\"", key.escape_ascii()))
+        };
+        difference
+            .map_or(Ok(()), |difference| Err(format!("the salvaged state {difference}, but the report is {report:?}")))
     }
 
     fn note(&self, verdict: &str, problems: &str) {

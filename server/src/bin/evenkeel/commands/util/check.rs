@@ -17,8 +17,8 @@ use super::{print, print_stderr};
 const PROGRESS_EVERY: Duration = Duration::from_secs(3);
 const REPLACE: &str =
     "move the data directory aside and start the member with --initial-cluster-state existing --replace";
-const RESTORE: &str = "restore a backup, or put back a copy of the directory that was made while the member was stopped. \
-     Either loses all later writes";
+const RESTORE: &str = "keep the directory, and run `evenkeel util salvage DIR --output FILE`. Restore that file, or a backup \
+     if that loses less";
 const FORCE_NEW: &str =
     "find the newest directory with `evenkeel util status`, and start its member with --force-new-cluster";
 /// `-L` follows the link to a separate `--wal-dir`.
@@ -43,7 +43,7 @@ pub async fn run(dir: &Path, format: Format) -> Result<(), String> {
             let report =
                 Report { verdict: Verdict::Unusable, problems: vec![without_advice(&why)], ..Report::default() };
             let advice = format!(
-                "Nothing can be read without a checkpoint that this build can use. If the checkpoint is corrupt and other \
+                "The member cannot start without a checkpoint that this build can use. If the checkpoint is corrupt and other \
                  members have a quorum, start this member, which normally rejoins by itself. If it refuses to start, \
                  {REPLACE}. If the others have no quorum, {FORCE_NEW}. If there are no other members, {RESTORE}."
             );
@@ -99,7 +99,7 @@ async fn advice(report: &Report, directory: &Directory) -> String {
             "Start the member; it recovers the lost data from the other members. Check the disk.".to_owned()
         }
         Verdict::Degraded => {
-            format!("The member starts, but it has no peer to repair it from. To get the data back, {RESTORE}.")
+            format!("The member starts, but it has no peer to repair it from. To recover what is readable, {RESTORE}.")
         }
         Verdict::Unusable if has_other_voters => format!(
             "If the other members have a quorum, start this member, which normally rejoins by itself. If it refuses to start, \
@@ -115,7 +115,7 @@ async fn advice(report: &Report, directory: &Directory) -> String {
              original. Restore a backup only if its revision is higher than the one that `accept-loss` prints."
         ),
         Verdict::Unusable => format!(
-            "To get the data back, {RESTORE}. To continue without the lost data, {COPY}, and run `evenkeel util \
+            "To recover what is readable, {RESTORE}. To continue in place without the lost data, {COPY}, and run `evenkeel util \
              accept-loss` on the original."
         ),
     };

@@ -16,6 +16,7 @@ mod preflight;
 mod prepare;
 mod reachability;
 mod restore;
+mod salvage;
 mod status;
 mod table;
 mod top;
@@ -82,6 +83,9 @@ enum Command {
         #[arg(long)]
         force: bool,
     },
+    /// Write a snapshot file of all that can be recovered from a damaged data directory, and list what is lost or
+    /// uncertain. Only reads the directory.
+    Salvage(salvage::Salvage),
     /// Check whether a running etcd cluster can move to Evenkeel, how long that takes and what would differ. Changes
     /// nothing. Exits with status 1 if the cluster cannot move.
     Preflight(Box<preflight::Preflight>),
@@ -193,6 +197,7 @@ async fn run(command: Command, called: &'static str, format: status::Format) -> 
         Command::Check(dir) => check::run(dir.path(), format).await,
         Command::Wal(Wal::Dump(dump)) => dump.run(format).await,
         Command::AcceptLoss { dir, force } => directory::accept_loss(dir.path(), force, format).await,
+        Command::Salvage(salvage) => salvage.run(format).await,
         Command::Preflight(preflight) => preflight.run(format).await,
         Command::PrepareImport(prepare) => prepare.run().await,
         Command::ExportEtcd(dir) => export::run(dir.path()).await,
