@@ -83,17 +83,33 @@ impl Integrity {
     async fn until_agreed(&self, log: &WeakLog) {
         // Use the count from the time of the comparison: the state may since have been replaced, but only in memory.
         let states = self.differed.borrow().states;
+        let (mut old, mut hold) = (None, None);
         while self.context.damage.differs() {
+            let state = self.shared.drop_off_thread(self.shared.state());
+            if states == self.shared.recent_hashes().states() {
+                old = Some(state);
+            } else if let Some(replaced) = &old
+                && self.keep_differences(replaced).await
+            {
+                old = None;
+            }
+            drop(hold.take());
             let poll = self.poll(|_| false).await;
+            if poll.verdict() == Verdict::Outvoted {
+                let old_values = self.shared.values().hold();
+                if self.replace_state(&poll).await {
+                    hold = Some(old_values);
+                    continue;
+                }
+            }
             match poll.verdict() {
-                Verdict::Outvoted if self.replace_state(&poll).await => continue,
                 Verdict::Agreed if states == self.shared.recent_hashes().states() => {
                     tracing::info!("a majority confirmed this member's data; serving clients again");
                     // A compaction may have removed the difference, in which case its cached hash is wrong.
                     self.shared.hashes.forget();
                     return self.context.damage.set_differs(false);
                 }
-                Verdict::Agreed if self.make_durable(log).await => {
+                Verdict::Agreed if old.is_none() && self.make_durable(log).await => {
                     self.context.damage.set_differs(false);
                     return self.repaired();
                 }

@@ -4,7 +4,7 @@
 //! | Corruption | Detected by | Repair |
 //! |---|---|---|
 //! | a value on disk fails its checksum | any read, and `scrub` | `values`: fetch it from any member |
-//! | the state differs from the majority's | `compare` | `state`: install a Raft snapshot from the leader |
+//! | the state differs from the majority's | `compare` | `state`: install a Raft snapshot from the leader; `diverged` keeps what it replaces |
 //! | the leader lacks committed entries | Raft | `contradiction`: none; the member stops and keeps its data |
 //! | the WAL's last batch is unreadable | startup ([`wal`]) | the leader sends the entries again |
 //! | a bit of the checkpoint has flipped | startup | `disk/checkpoint.rs`: the checksum locates the bit |
@@ -18,6 +18,7 @@
 
 mod compare;
 pub(crate) mod contradiction;
+mod diverged;
 pub mod rejoin;
 mod scrub;
 mod state;

@@ -8,7 +8,7 @@ use evenkeel::member::Ids;
 use evenkeel::state::from_wire;
 use evenkeel::state::lookup::NoValues;
 use evenkeel_mvcc::Command;
-use evenkeel_proto::etcdserverpb::DeleteRangeRequest;
+use evenkeel_proto::etcdserverpb::{DeleteRangeRequest, PutRequest};
 use evenkeel_raft::Mutants;
 use evenkeel_storage::Disk;
 use evenkeel_storage::checkpoint::stored_identity;
@@ -20,6 +20,12 @@ const DIFFERS: &str = "found data inconsistency with peers";
 
 /// Stops the member, and deletes a key in its checkpoint.
 async fn diverge(node: &mut Node, key: &'static str) {
+    let delete = from_wire::delete_range(&DeleteRangeRequest { key: key.into(), ..Default::default() });
+    diverge_by(node, Command::DeleteRange(delete)).await;
+}
+
+/// Stops the member, and applies a command to its checkpoint.
+async fn diverge_by(node: &mut Node, command: Command) {
     let index = |path: &PathBuf| u64::from_str_radix(path.file_stem().unwrap().to_str().unwrap(), 16).unwrap() as f64;
     let applied = metric(node, "etcd_server_proposals_applied_total");
     until("a checkpoint has the key", async || {
@@ -32,8 +38,7 @@ async fn diverge(node: &mut Node, key: &'static str) {
     let identity = stored_identity(&*disk).await.unwrap().unwrap();
     let mut found = checkpoint::newest(&*disk, identity, Mutants::NONE).await.unwrap().unwrap();
     let (index, term) = found.state.store.applied();
-    let delete = from_wire::delete_range(&DeleteRangeRequest { key: key.into(), ..Default::default() });
-    let Ok(outcome) = found.state.store.apply(index + 1, term, &Command::DeleteRange(delete), &NoValues);
+    let Ok(outcome) = found.state.store.apply(index + 1, term, &command, &NoValues);
     assert!(outcome.events.is_some());
     found.state.store.misname(index, term);
     let ids = Ids { cluster: identity.cluster_id, member: identity.member_id };
@@ -165,4 +170,17 @@ async fn entries_do_not_wait_for_ever_for_a_state_that_does_not_arrive() {
     let applied = |at: usize| metric(&cluster.nodes[at], "etcd_server_proposals_applied_total");
     until("it applies what it has held", async || applied(2) == applied(0)).await;
     assert_eq!(has(&cluster.nodes[2], "a").await, Err(WITHHELD.into()));
+}
+
+#[tokio::test]
+async fn a_repair_keeps_the_keys_that_only_the_outvoted_member_had() {
+    let mut cluster = filled(3, "--snapshot-count=5").await;
+    let (node, put) = (&mut cluster.nodes[2], PutRequest { key: "only-here".into(), ..Default::default() });
+    diverge_by(node, Command::Put(from_wire::put(&put, &from_wire::unplaced))).await;
+    node.start();
+    node.logged(REPAIRED);
+    let file = &files(node, "", ".db")[0];
+    offline::util(&["snapshot", "status", file.to_str().unwrap()], 0);
+    let kept = String::from_utf8_lossy(&std::fs::read(file).unwrap()).into_owned();
+    assert!(kept.contains("only-here") && !kept.contains(&value("a")));
 }

@@ -158,6 +158,8 @@ const FILES: &[(&str, usize)] = &[
     ("*.spare", 3),
     // The record of the WAL's end.
     ("wal-end", 1),
+    // The keys that each repair of a diverged state has replaced.
+    ("*.db", 3),
     // These make etcd and older releases refuse the directory.
     ("snap", 1),
     ("wal/.evenkeel.wal", 1),
