@@ -375,7 +375,7 @@ mutant_table! {
         scenario("flipped-checkpoint", "trust");
     JoinNotForwarded = 152, "join-not-forwarded", Own,
         "the queries of a joining member are not passed around a broken link",
-        scenario("rejoin-with-a-broken-link", "the member rejoins while the link is broken");
+        gate(220, "single fault: the successor gets its data");
     RejoinKeepsMarker = 97, "rejoin-keeps-marker", Own,
         "a member that has rejoined keeps the marker file of the rejoin",
         scenario("corrupt-member-rejoins", "resources");

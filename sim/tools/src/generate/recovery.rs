@@ -19,8 +19,10 @@ use super::verb::Verb;
 const BACKUPS: f64 = 0.04;
 const RESTORES: f64 = 0.08;
 const BAD_SNAPSHOTS: f64 = 0.1;
-/// The fraction of the runs with a full disk in which a backup is requested from that member.
-const FULL_DISK_BACKUPS: f64 = 0.5;
+/// The fraction of the suitable runs in which backups are requested from a member with a full disk.
+const FULL_DISK_BACKUPS: f64 = 0.25;
+/// A run has too few writes to fill larger WAL segments.
+const FILLED_SEGMENT_BYTES: f64 = 8_192.0;
 /// The fraction of the runs with a timed restart in which a bit flips in every member's checkpoint.
 const FLIPPED_CHECKPOINTS: f64 = 0.3;
 /// The fraction of runs that rehearse disaster recovery on copied disks, and the maximum number of copies.
@@ -107,7 +109,9 @@ pub(super) fn add(draft: &mut Draft, frame: &Frame, diverges: bool, choices: &mu
         }
     }
     draft.steps.splice(0..0, steps);
-    back_up_full_disk(draft, frame, choices);
+    if !diverges {
+        back_up_full_disk(draft, frame, choices);
+    }
     let restarts = draft.steps.iter().filter(|step| step.does(Verb::Restart) || step.does(Verb::Attrition));
     let times = Vec::from_iter(restarts.filter_map(|step| step.millis("at")));
     if !times.is_empty() && choices.chance("flipped-checkpoint", FLIPPED_CHECKPOINTS) {
@@ -116,15 +120,16 @@ pub(super) fn add(draft: &mut Draft, frame: &Frame, diverges: bool, choices: &mu
     }
 }
 
-/// Requests a backup from a member shortly before its full disk gets space again.
+/// Fills a member's disk, and requests backups from it when it may have fallen behind.
 fn back_up_full_disk(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
-    if let Some(full) = draft.steps.iter_mut().find(|step| step.is("error", "enospc"))
-        && let (Some(at), Some(lasts)) = (full.millis("at"), full.millis("for"))
-        && choices.chance("full-backup", FULL_DISK_BACKUPS)
-    {
+    let fills = draft.cluster.number("segment_bytes").is_some_and(|bytes| bytes <= FILLED_SEGMENT_BYTES);
+    let others_write = 3 <= frame.nodes && !frame.has(Family::BadDisk);
+    if fills && others_write && choices.chance("full-backup", FULL_DISK_BACKUPS) {
         let number = choices.range("full-backup/node", 1, frame.nodes);
-        full.set("node", Node(number));
-        draft.steps.push(Table::step(at + 0.9 * lasts, Verb::Backup).with("node", Node(number)));
+        let span = frame.until_ms - frame.from_ms;
+        let step = |part: f64, verb| Table::step(frame.from_ms + part * span, verb).with("node", Node(number));
+        draft.steps.push(step(0.2, Verb::Disk).with("error", "enospc").with("for", ms(0.8 * span)));
+        draft.steps.extend([0.7, 0.95].map(|part| step(part, Verb::Backup)));
         draft.mention("backup");
     }
 }

@@ -260,7 +260,7 @@ mod tests {
         assert!(abouts(RARE, 0..100).is_subset(&abouts("default", 1_234..1_234 + 225)));
         assert!(abouts(RACES, 0..100).is_subset(&abouts("default", 1_234..1_234 + 225)));
         assert!(abouts(IMPORTS, 0..100).is_subset(&abouts("default", 1_234..1_234 + 150)));
-        assert!(abouts(TOPOLOGIES, 0..100).is_subset(&abouts("default", 1_234..1_234 + 210)));
+        assert!(abouts(TOPOLOGIES, 0..100).is_subset(&abouts("default", 1_234..1_234 + 240)));
     }
 
     #[test]

@@ -8,7 +8,7 @@ use crate::generate::draft::table;
 use crate::generate::value::{numbered, one_way, two_way};
 use crate::generate::verb::Verb;
 
-pub(super) const SITUATIONS: [(&str, Fault); 7] = [
+pub(super) const SITUATIONS: [(&str, Fault); 8] = [
     ("only a ring of one-way links works", only_a_ring_works),
     ("a link to the leader flaps", link_flaps),
     ("only a member with an outdated log reaches a quorum", outdated_member_is_the_hub),
@@ -16,6 +16,7 @@ pub(super) const SITUATIONS: [(&str, Fault); 7] = [
     ("the leader can send but not receive", leader_receives_nothing),
     ("an operator tries to remove the only relay", relay_is_not_removed),
     ("one member does not support relaying", relaying_is_not_agreed),
+    ("a member is replaced while one of its links is broken", replacement_needs_a_relay),
 ];
 
 /// The time for routes to form, and for two elections if that has taken too long.
@@ -133,4 +134,17 @@ fn relaying_is_not_agreed(run: &mut Run, _: &mut Choices) {
     run.add(run.step(START, Verb::Cut).with("link", two_way(Node(1), Node(2))));
     run.expect("no message is relayed", "acks(cut_off)", "== 0");
     run.expect_served_within(BRIEF_REQUEST);
+}
+
+/// The successor of n2 needs responses from both other voters, but reaches only one of them.
+fn replacement_needs_a_relay(run: &mut Run, choices: &mut Choices) {
+    const JOIN_MS: f64 = 20_000.0;
+    run.draft.clients[0].set("rate", 5);
+    run.draft.cluster.set("nodes", 3);
+    run.period.1 = START + 10.0 + JOIN_MS / run.election_ms;
+    run.lead_from_n1(Node(1));
+    run.add(run.step(START, Verb::Cut).with("link", two_way(Node(2), Node(run.variant(&[1, 3])))));
+    let replace = run.step(START + 2.0, Verb::Member).with("change", "replace").with("node", Node(2));
+    run.add(replace.with("rejoin", choices.chance("single/rejoin", 0.5)));
+    run.expect("the successor gets its data", "count(snapshot)", ">= 1");
 }
