@@ -39,8 +39,9 @@ async fn a_flipped_bit_in_the_only_checkpoint_is_corrected_on_disk() {
         let original = std::fs::read(&path).unwrap();
         let file = std::fs::File::options().write(true).open(&path).unwrap();
         file.write_all_at(&[original[offset] ^ 4], offset as u64).unwrap();
-        start(node);
+        node.start();
         node.logged("corrected a flipped bit");
+        node.logged(READY);
         assert_eq!((has(node, "a").await, has(node, "last").await), (Ok(true), Ok(true)));
         assert_eq!(std::fs::read(&path).unwrap(), original);
     }
