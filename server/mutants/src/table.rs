@@ -183,6 +183,12 @@ mutant_table! {
     ImportDropsStartRecords = 135, "import-drops-start-records", Own,
         "an import from etcd forgets which members have started",
         gate(4, "recovery");
+    ImportTrustsMemberList = 154, "import-trusts-member-list", Own,
+        "an import from etcd takes the voters from the member list instead of the Raft configuration",
+        gate(4, "recovery");
+    ImportDropsBump = 155, "import-drops-bump", Own,
+        "an import from etcd drops the row that a revision bump has left",
+        gate(4, "recovery");
     ProxyJoinsFutureWatch = 136, "proxy-joins-future-watch", Own,
         "the gRPC proxy moves a watcher to a watch whose start revision does not exist yet",
         gate(94, "recovery");

@@ -111,6 +111,8 @@ impl Replay<'_> {
         let voters = raft.voters.iter().map(|id| member(id, false));
         let members = voters.chain(raft.learners.iter().map(|id| member(id, true))).collect();
         let updated = BTreeSet::from_iter(raft.learners.iter().copied().filter(|id| listed.is_voter(*id)));
+        mutant!(self.config.mutants, ImportTrustsMemberList, differs !updated.is_empty() =>
+            let members = listed.members.clone());
         self.after(snap.metadata.index, Cluster { members, ..listed }, updated)
     }
 

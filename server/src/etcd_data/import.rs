@@ -173,6 +173,7 @@ impl Base {
         let store = load::index(&contents, versions, revisions, applied, &mut warnings).map_err(|why| invalid(&why))?;
         let mut state = State::new(store, members::of_database(&contents).map_err(|why| invalid(&why))?);
         state.bump = contents.bump;
+        mutant!(config.mutants, ImportDropsBump, differs state.bump.0 != 0 => state.bump.0 = 0);
         let is_restored = matches!(origin, Origin::Exported(it) if origin::restore(&mut state, &contents, it));
         if !is_restored {
             state.set_auth(contents.users().map_err(|why| invalid(&why))?);

@@ -5,16 +5,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use evenkeel::etcd_data::DATABASE;
+use evenkeel::config::Config;
 use evenkeel::etcd_data::export::{Export, known_committed};
 use evenkeel::etcd_data::import::{import, prepare};
 use evenkeel::etcd_data::messages::{Entry, HardState, Record};
 use evenkeel::etcd_data::source::{Database, EtcdDirectory};
 use evenkeel::etcd_data::wal::FIRST_FILE;
+use evenkeel::etcd_data::{DATABASE, snapshot_file};
 use evenkeel::offline::Directory;
+use evenkeel::release::Release;
 use evenkeel::restore::{Options, RestoreError, restore};
+use evenkeel::state::{Bump, MemberInfo};
 use evenkeel_client::GetOptions;
 use evenkeel_proto::etcdserverpb as pb;
+use evenkeel_raft::NodeId;
 use evenkeel_sim_engine::cluster::connection::ROOT;
 use evenkeel_sim_engine::env::disk::SimDisk;
 use evenkeel_sim_engine::nemesis::migrate::files_of;
@@ -44,6 +48,7 @@ pub async fn imported_log(side: &SideCluster<'_>) -> Result<(), String> {
     let export = Export::of(&directory, known_committed(&directory, None)).await?;
     let (files, mut config) = (files_of(&export).await?, side.config(MACHINES[0]));
     config.initial_cluster.truncate(1);
+    administrative_past(side, &config, &directory).await?;
 
     for revision in [FUTURE, 0] {
         let mut wal = export.wal_head();
@@ -98,6 +103,35 @@ pub async fn imported_log(side: &SideCluster<'_>) -> Result<(), String> {
     cluster.require_keys(0, keys + 1).await?;
     let online = cluster.client(0).hash_kv(0).await.must_succeed("HashKV")?.hash();
     require_equal("the hash of the imported data before its first start", offline, online)
+}
+
+/// etcd 3.5 was restored with a revision bump, lists a learner as a voter, and has left its newest `.snap` file empty.
+async fn administrative_past(side: &SideCluster<'_>, config: &Config, directory: &Directory) -> Result<(), String> {
+    const LEARNER: u64 = 0xdef;
+    let mut export = Export::of(directory, known_committed(directory, None)).await?;
+    export.state.bump = Bump(1);
+    export.state.change_cluster(|cluster| {
+        (cluster.version, cluster.compaction) = (Some(Release::V3_5.version()), None);
+        cluster
+            .members
+            .insert(LEARNER, MemberInfo { peer_urls: vec!["http://learner:2380".into()], ..Default::default() });
+        cluster.configuration.learners.insert(NodeId(LEARNER));
+    });
+    let (mut files, (index, term)) = (files_of(&export).await?, export.state.store.applied());
+    for index in [index - 1, index] {
+        let (name, bytes) = snapshot_file(export.state.cluster(), (index, term));
+        files.insert(name, if index < export.hard_state.commit { bytes.into() } else { Bytes::new() });
+    }
+    let (source, disk) = (EtcdDirectory::read(config, &files, 0)?, empty_disk(side));
+    import(config, &source, &disk.mount(), false).await.must_succeed("the import")?;
+    let state = Directory::read(disk.mount()).await?.checkpoint.state;
+    require_equal("the imported configuration", &state.cluster().configuration, &export.state.cluster().configuration)?;
+    require_equal("the imported revision bump", state.bump, export.state.bump)?;
+
+    // At version 3.6, the same member may be a voter in etcd.
+    export.state.change_cluster(|cluster| cluster.version = Some(Release::V3_6.version()));
+    files.insert(DATABASE.into(), files_of(&export).await?[DATABASE].clone());
+    require_failure("reading a wrong member list of etcd 3.6", EtcdDirectory::read(config, &files, 0), "disagree")
 }
 
 /// etcd has committed requests of several users without applying them. The import must authorize them by etcd's rules, which differ
