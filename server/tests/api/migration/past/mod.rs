@@ -42,7 +42,7 @@ const DISAGREEMENT: &str = "member list and its Raft configuration disagree";
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_with_a_random_past_moves_and_returns() {
     let variable = |name, default: &str| std::env::var(name).unwrap_or_else(|_| default.into());
-    let (seeds, versions) = (variable("MIGRATION_PASTS", "0..1"), variable("MIGRATION_VERSIONS", "3.7.3"));
+    let (seeds, versions) = (variable("MIGRATION_PASTS", "11..12"), variable("MIGRATION_VERSIONS", "3.7.3"));
     let (first, end) = seeds.split_once("..").expect("MIGRATION_PASTS is a range");
     for seed in first.parse::<u64>().unwrap()..end.parse().unwrap() {
         let Some(mut operator) = Operator::start(seed, &versions, [5, 25, 10_000][seed as usize % 3]).await else {

@@ -55,6 +55,7 @@ pub struct Operator {
     /// The directory of each available etcd, by minor version.
     pub releases: BTreeMap<u32, PathBuf>,
     pub minor: u32,
+    snapshot_count: u64,
 }
 
 /// Repeats a call until it succeeds, because any step can cause an election.
@@ -97,7 +98,7 @@ impl Operator {
              --strict-reconfig-check=false --logger=zap"
         );
         cluster.nodes.iter_mut().for_each(|node| flags.split(' ').for_each(|flag| node.add(flag)));
-        let mut operator = Operator { random, cluster, roles: BTreeMap::new(), releases, minor };
+        let mut operator = Operator { random, cluster, roles: BTreeMap::new(), releases, minor, snapshot_count };
         operator.choose_initial_members();
         operator.start_etcd().await;
         Some(operator)
@@ -266,7 +267,7 @@ impl Operator {
             }
             Step::Defragment => _ = retry("defragment", async || client.defragment().await).await,
             Step::Restart => self.restart(self.minor).await,
-            Step::Upgrade if self.releases.contains_key(&(self.minor + 1)) => self.restart(self.minor + 1).await,
+            Step::Upgrade if self.releases.contains_key(&(self.minor + 1)) => self.upgrade(&client).await,
             Step::Downgrade | Step::CancelDowngrade if 5 < self.minor => {
                 let lower = self.minor - 1;
                 let downgrade = async |action| client.downgrade(action, format!("3.{lower}.0")).await;
@@ -283,6 +284,19 @@ impl Operator {
             }
             Step::AddLearner | Step::Remove | Step::Upgrade | Step::Downgrade | Step::CancelDowngrade => {}
         }
+    }
+
+    async fn upgrade(&mut self, client: &Client) {
+        // etcd 3.7 panics at the v2 requests that 3.5 has written, so a snapshot must follow them.
+        if self.minor == 6 {
+            let usual = format!("--snapshot-count={}", self.snapshot_count);
+            self.each(|node| node.add("--snapshot-count=5"));
+            self.restart(self.minor).await;
+            write(client, 0).await;
+            self.settle().await;
+            self.each(|node| node.add(&usual));
+        }
+        self.restart(self.minor + 1).await;
     }
 
     async fn restart(&mut self, minor: u32) {
