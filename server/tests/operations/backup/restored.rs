@@ -1,5 +1,13 @@
 //! Tests of the contents of a snapshot file, and of the cluster that is restored from it.
 
+use std::sync::Arc;
+
+use evenkeel::disk::checkpoint::write_initial;
+use evenkeel::offline::Directory;
+use evenkeel::state::Bump;
+use evenkeel_storage::Disk;
+use evenkeel_storage::real::RealDisk;
+
 use super::{ALL, contents, fill, keep, pieces, restore, save, util};
 use crate::support::rpc::Rpc;
 use crate::support::{Cluster, READY, TIMEOUT};
@@ -66,4 +74,25 @@ async fn members_of_different_backups_make_no_cluster() {
     }
     new.nodes[0].logged("cluster ID mismatch");
     assert!(!new.nodes[0].killed().contains(READY));
+}
+
+#[tokio::test]
+async fn a_member_that_has_lost_the_revision_bump_gets_it_back() {
+    let (old, mut new) = (Cluster::serving(1), Cluster::new(2));
+    let file = keep(&old, "backup", &save(&Rpc::to(&old.nodes[0].endpoint)).await);
+    for node in &new.nodes {
+        restore(util(), &file, node, &["--bump-revision=1000", "--mark-compacted"]).unwrap();
+    }
+    {
+        // Release 0.3.0 writes the checkpoint like this.
+        let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(&new.nodes[1].data().join("member"), true).unwrap());
+        let Directory { ids, mut checkpoint, .. } = Directory::read(disk.clone()).await.unwrap();
+        assert_eq!(std::mem::take(&mut checkpoint.state.bump), Bump(1_001));
+        write_initial(&disk, ids, &checkpoint.state, checkpoint.start).await.unwrap();
+    }
+    new.start();
+    let [first, second] = [0, 1].map(|at| Rpc::to(&new.nodes[at].endpoint));
+    first.ok("KV/Put", "key: 'a'").await;
+    second.ok("KV/Range", "key: 'a'").await;
+    assert_eq!(second.ok("Maintenance/HashKV", "").await, first.ok("Maintenance/HashKV", "").await);
 }
