@@ -154,6 +154,39 @@ mutant_table! {
     ImportDatesLeases = 126, "import-dates-leases", Own,
         "an imported lease counts as granted at the index of etcd's database file",
         gate(105, "state-hash"), scenario("move-among-faults", "state-hash");
+    CopySharesWal = 156, "copy-shares-wal", Own,
+        "a copy of a data directory uses the separate WAL of the original",
+        gate(30, "recovery");
+    MovedWalNotFound = 157, "moved-wal-not-found", Own,
+        "a WAL that was moved to where `--wal-dir` points is not found",
+        gate(30, "recovery");
+    EmptyDirectoryTakesWal = 158, "empty-directory-takes-wal", Own,
+        "an empty data directory takes over an existing WAL",
+        gate(30, "recovery");
+    ForeignDirectoryTakesWal = 159, "foreign-directory-takes-wal", Own,
+        "a data directory takes over the WAL of another member",
+        gate(30, "recovery");
+    OutdatedWalAdopted = 160, "outdated-wal-adopted", Own,
+        "a data directory is linked to an incomplete copy of its WAL",
+        gate(30, "recovery");
+    BootstrapsBesideData = 161, "bootstraps-beside-data", Own,
+        "a member bootstraps although `--data-dir` is one level away from its data",
+        gate(30, "recovery");
+    ImportFlagBootstraps = 162, "import-flag-bootstraps", Own,
+        "`--import-etcd-data` on an empty directory creates a new cluster",
+        gate(30, "recovery");
+    ImportsWithoutFlag = 163, "imports-without-flag", Own,
+        "the directory of an etcd member is adopted as if etcdutl had restored it",
+        gate(30, "recovery");
+    ImportNotResumed = 164, "import-not-resumed", Own,
+        "a start does not complete an import that has crashed after the exchange",
+        gate(30, "recovery");
+    StagingNotSynced = 165, "staging-not-synced", Own,
+        "an import exchanges the directories before the new files are durable",
+        gate(30, "recovery");
+    PreparedNotVerified = 166, "prepared-not-verified", Own,
+        "an import uses prepared values without reading them again",
+        gate(30, "recovery");
     RelayAlsoSendsDirectly = 127, "relay-also-sends-directly", Own,
         "a relayed message is also sent on the direct link",
         gate(10, "linearizable");

@@ -11,9 +11,6 @@ use crate::wal::is_out_of_space;
 
 /// The empty file with the name of etcd's snapshot directory.
 pub const GUARD: &str = "snap";
-/// The guard file in a separate `--wal-dir`, which etcd might be given together with another data directory. etcd
-/// treats the file as a WAL that it cannot read.
-pub(crate) const WAL_GUARD: &str = ".evenkeel.wal";
 
 /// Creates the guard unless it exists. Returns false if the disk is too full even for an empty file.
 pub async fn install(disk: &dyn Disk) -> io::Result<bool> {

@@ -1,7 +1,7 @@
 //! A member's persistent storage: the write-ahead log (WAL), the values and the checkpoints.
 //!
 //! - [`disk`] defines the I/O interface. The server uses [`real::RealDisk`], and the simulator has its own
-//!   implementation.
+//!   implementation. [`file_system`] is its companion for whole directories, on which [`wal_dir`] finds a separate WAL.
 //! - [`wal`] is the WAL. It is written in batches, with one sync for each batch. It stores every entry exactly once,
 //!   and therefore also serves as the value log.
 //! - [`value_log`] reads values from WAL segments through a bounded cache, and tracks how much garbage each segment
@@ -32,10 +32,12 @@
 pub mod bbolt;
 pub mod checkpoint;
 pub mod disk;
+pub mod file_system;
 pub mod guard;
 pub mod real;
 pub mod value_log;
 pub mod wal;
+pub mod wal_dir;
 
 mod advice;
 mod bytes_in;

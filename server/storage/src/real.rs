@@ -21,20 +21,24 @@ use std::{fmt, io, thread};
 use futures_channel::oneshot;
 
 use crate::disk::{Disk, File, OpenMode, Pending};
+use crate::file_system::LOCK_FILE;
 use crate::wal::{END_FILE, WAL_DIR};
+use crate::wal_dir::{self, Placement};
 
 mod file;
-mod log_dir;
+mod file_system;
 mod pool;
 mod read_ahead;
+mod scratch;
 
-pub use log_dir::LogDirError;
+pub use crate::wal_dir::LogDirError;
+pub use file_system::FILE_SYSTEM;
+pub use scratch::ScratchDisk;
 
 use file::RealFile;
 use pool::{Job as Waiting, Pool, QueueEnd};
 use read_ahead::ReadAhead;
 
-const LOCK: &str = "lock";
 /// The capacity of the I/O thread's queue. When it is full, the caller blocks.
 const JOBS_MAX: usize = 1024;
 /// The number of threads in the pool.
@@ -79,7 +83,7 @@ impl std::error::Error for OpenError {}
 /// A data directory, locked for this process.
 pub struct RealDisk {
     shared: Arc<Shared>,
-    /// The WAL directory, if it is separate (`--wal-dir`).
+    /// The WAL directory, if it is separate (`--wal-dir`). It has its own threads, so checkpoints do not delay its syncs.
     log: Option<Box<RealDisk>>,
 }
 
@@ -105,7 +109,7 @@ impl RealDisk {
             move |source| OpenError::Io { path, source }
         };
         create_root(&root, unsafe_no_fsync).map_err(failed(&root))?;
-        let lock_path = root.join(LOCK);
+        let lock_path = root.join(LOCK_FILE);
         let lock = OpenOptions::new().create(true).truncate(false).write(true).mode(0o600).open(&lock_path);
         let lock = lock.map_err(failed(&lock_path))?;
         locked(lock.try_lock(), &root)?;
@@ -115,10 +119,10 @@ impl RealDisk {
     /// Opens the directory of a stopped member for reading. Nothing is created, so the file system may be read-only.
     pub fn open_to_read(root: impl AsRef<Path>) -> Result<RealDisk, OpenError> {
         let root = root.as_ref().to_owned();
-        let lock = match fs::File::open(root.join(LOCK)) {
+        let lock = match fs::File::open(root.join(LOCK_FILE)) {
             Ok(lock) => Some(lock),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-            Err(source) => return Err(OpenError::Io { path: root.join(LOCK), source }),
+            Err(source) => return Err(OpenError::Io { path: root.join(LOCK_FILE), source }),
         };
         lock.iter().try_for_each(|lock| locked(lock.try_lock_shared(), &root))?;
         RealDisk::start(root, false, lock)
@@ -128,6 +132,26 @@ impl RealDisk {
     #[doc(hidden)]
     pub fn read_log_from(&mut self, dir: &Path) -> Result<(), OpenError> {
         self.log = Some(Box::new(RealDisk::open_to_read(dir)?));
+        Ok(())
+    }
+
+    /// Uses `wanted` as the WAL directory, or the data directory if it is `None`. Call this before any other use of the
+    /// disk.
+    pub fn place_log(&mut self, wanted: Option<&Path>) -> Result<(), LogDirError> {
+        self.place_wal(&Placement::at(wanted))
+    }
+
+    /// Like [`RealDisk::place_log`], with all flags that help to tell a moved data directory from a copy.
+    pub fn place_wal(&mut self, placement: &Placement) -> Result<(), LogDirError> {
+        let lock = |dir: &Path| RealDisk::open(dir, self.shared.unsafe_no_fsync);
+        self.log = wal_dir::place(FILE_SYSTEM, &self.shared.root, placement, lock)?.map(Box::new);
+        Ok(())
+    }
+
+    /// Locks a separate WAL directory for a tool that modifies the WAL of a stopped member. Fails if the WAL belongs to
+    /// another data directory, since a copy of a data directory still links to the WAL of the original.
+    pub fn claim_log(&mut self) -> Result<(), LogDirError> {
+        self.log = wal_dir::claim(FILE_SYSTEM, &self.shared.root, |dir| RealDisk::open(dir, false))?.map(Box::new);
         Ok(())
     }
 
@@ -166,7 +190,7 @@ impl Drop for RealDisk {
 fn locked(attempt: Result<(), fs::TryLockError>, root: &Path) -> Result<(), OpenError> {
     attempt.map_err(|error| match error {
         fs::TryLockError::WouldBlock => OpenError::Locked { dir: root.to_owned() },
-        fs::TryLockError::Error(source) => OpenError::Io { path: root.join(LOCK), source },
+        fs::TryLockError::Error(source) => OpenError::Io { path: root.join(LOCK_FILE), source },
     })
 }
 

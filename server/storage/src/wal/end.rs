@@ -87,6 +87,11 @@ impl EndRecord {
 
     /// Returns `None` unless the sector is an intact record of this member.
     pub fn decode(sector: &[u8], identity: Identity, seed: u64) -> Option<EndRecord> {
+        EndRecord::decode_any(sector, seed).filter(|(owner, _)| *owner == identity).map(|(_, record)| record)
+    }
+
+    /// Returns an intact record and the member that wrote it.
+    pub fn decode_any(sector: &[u8], seed: u64) -> Option<(Identity, EndRecord)> {
         let (body, mut stored) = sector.split_at_checked(SECTOR as usize - 4)?;
         let fields = &mut body.strip_prefix(&MAGIC)?;
         if take_u32(&mut stored)? != checksum(seed, body) || take_u32(fields)? != VERSION {
@@ -104,15 +109,7 @@ impl EndRecord {
         let missing = MissingEntries { last: position(fields)?, is_certain: flags & FLAG_LOSS_IS_CERTAIN != 0 };
         let missing = (missing.last != Position::default()).then_some(missing);
         let changes_membership = flags & FLAG_CHANGES_MEMBERSHIP != 0;
-        (owner == identity).then_some(EndRecord {
-            segment,
-            durable,
-            in_flight,
-            changes_membership,
-            last,
-            hard_state,
-            missing,
-        })
+        Some((owner, EndRecord { segment, durable, in_flight, changes_membership, last, hard_state, missing }))
     }
 
     /// Reads the end file.

@@ -30,6 +30,7 @@ mod fence;
 pub(crate) mod format;
 mod loss;
 mod mutants;
+pub(crate) mod pairing;
 mod recovery;
 mod relabel;
 mod release;
