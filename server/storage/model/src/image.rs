@@ -16,6 +16,12 @@ pub struct Image {
     pages: BTreeMap<u64, Arc<Page>>,
 }
 
+impl PartialEq for Image {
+    fn eq(&self, other: &Image) -> bool {
+        self.len == other.len && self.same(other, 0..self.len)
+    }
+}
+
 impl Image {
     /// Bytes in the image, holes included.
     pub fn len(&self) -> u64 {

@@ -9,6 +9,7 @@
 //! - [`Image`] holds the contents of one file.
 //! - [`Store`] holds all files and directories of one disk and applies faults and crashes. It reads no clock; the
 //!   caller passes the time.
+//! - [`Tree`] holds the directories of a whole machine, for the code that runs while its member is down.
 //! - [`Choices`] supplies all random decisions. The user of the model implements it.
 //!
 //! # Limitations
@@ -29,6 +30,7 @@ mod store;
 mod syncs;
 #[cfg(test)]
 mod tests;
+mod tree;
 mod writeback;
 
 pub use calls::Handle;
@@ -40,3 +42,4 @@ pub use image::Image;
 pub use store::Pace;
 pub use store::{Counters, Latencies, Store};
 pub use syncs::{SyncState, Ticket};
+pub use tree::Tree;

@@ -10,7 +10,7 @@ use super::Choices;
 use super::fault::Faults;
 use super::image::Image;
 use super::inode::Inode;
-use super::names::{Ino, NameChange, Names, Target, normal, parent};
+use super::names::{Ino, NameChange, Names, Target, ancestors, normal, parent};
 use super::syncs::InFlight;
 
 /// Counters of a disk's operations.
@@ -241,6 +241,26 @@ impl Store {
         (self.copy, self.last_ino, self.last_seq) =
             (Some(source.contents()), self.last_ino.max(source.last_ino), self.last_seq.max(source.last_seq));
         self.put_back();
+    }
+
+    /// Returns the contents of all files, by path.
+    pub fn images(&self) -> BTreeMap<String, Image> {
+        self.names.files().map(|(path, ino)| (path.to_owned(), self.inodes[&ino].view.clone())).collect()
+    }
+
+    /// Durably replaces the disk's contents with these files.
+    pub fn set_images(&mut self, files: BTreeMap<String, Image>) {
+        self.wipe();
+        for (path, view) in files {
+            self.last_ino += 1;
+            let ino = Ino(self.last_ino);
+            self.inodes.insert(ino, Inode { durable: view.clone(), view, ..Inode::default() });
+            for dir in ancestors(parent(&path)) {
+                self.names.change(0, NameChange::Link { path: dir.to_owned(), target: Target::Dir });
+            }
+            self.names.change(0, NameChange::Link { path, target: Target::File(ino) });
+        }
+        self.names = self.names.settled();
     }
 
     fn contents(&self) -> Copied {
