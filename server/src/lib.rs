@@ -16,6 +16,8 @@ pub mod config;
 #[doc(hidden)]
 pub mod consensus;
 #[doc(hidden)]
+pub mod data_dir;
+#[doc(hidden)]
 pub mod disk;
 pub mod env;
 pub mod error;

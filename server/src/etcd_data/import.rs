@@ -16,7 +16,8 @@ use evenkeel_mvcc::Store;
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::{Entry, HardState, Index, Mutants, Payload, Term, mutant};
 use evenkeel_storage::checkpoint::prune;
-use evenkeel_storage::{Batch, Disk, LogStart, Pending, Wal, guard};
+use evenkeel_storage::wal::{Dump, Dumped};
+use evenkeel_storage::{Batch, Disk, LogStart, Wal, guard, without_advice};
 
 use super::origin::{self, Origin};
 use super::source::{CORRUPT_ALARM, Database, EtcdDirectory, LET_ETCD_APPLY};
@@ -67,22 +68,6 @@ pub struct Imported {
     pub warnings: Vec<String>,
 }
 
-/// The last step of an import, which replaces etcd's directory with the staging directory.
-pub trait Switch {
-    /// Exchanges the two directories atomically.
-    fn exchange(&self) -> Pending;
-    /// Makes the exchange durable.
-    fn sync(&self) -> Pending;
-}
-
-/// Retires etcd's directory. If the exchange were lost in a power failure, the member would forget its later votes and
-/// acknowledgments, so it must not start before this returns.
-pub async fn take_over(mutants: Mutants, switch: &impl Switch) -> std::io::Result<()> {
-    switch.exchange().await?;
-    mutant!(mutants, ImportNotSynced => return Ok(()));
-    switch.sync().await
-}
-
 /// Copies the backup that `live` was read with to an empty `disk`, on which an [`import`] can later continue.
 pub async fn prepare(config: &Config, live: &EtcdDirectory, disk: &Arc<dyn Disk>) -> Result<Imported, ImportError> {
     let Base { mut wal, state, warnings, .. } = Base::load(config, live, &Origin::Etcd, disk).await?;
@@ -109,7 +94,7 @@ pub async fn import(
     let Database { contents, index, .. } = &source.database;
     let origin = if source.is_restored { Origin::Etcd } else { origin::at(&source.log, contents, *index)? };
     let mut base = match is_prepared {
-        true => Base::open(config, source, disk).await.map_err(ImportError::Unprepared)?,
+        true => Base::open(config, source, disk).await.map_err(|why| ImportError::Unprepared(without_advice(&why)))?,
         false => Base::load(config, source, &origin, disk).await?,
     };
     let has_returned = matches!(origin, Origin::Exported(_)) && base.is_exact;
@@ -205,8 +190,23 @@ impl Base {
             return Err("etcd has not written any request since the export".into());
         }
         let (wal, _) = Wal::open(disk.clone(), options, found.start).await.map_err(|error| error.to_string())?;
+        // This fails if a segment is missing.
+        ValueReader::new(wal.values(), &found.state.store).map_err(|error| error.to_string())?;
+        verify_prepared(config, disk).await?;
         Ok(Base { wal, state: found.state, is_exact: true, warnings: source.database.contents.dropped_grants.clone() })
     }
+}
+
+/// Verifies every checksum of a prepared WAL. Once etcd's files are retired, it can be the only copy of the values.
+async fn verify_prepared(config: &Config, disk: &Arc<dyn Disk>) -> Result<(), String> {
+    mutant!(config.mutants, PreparedNotVerified => return Ok(()));
+    let mut dump = Dump::open(disk.clone(), 0).await.map_err(|error| error.to_string())?;
+    while let Some((_, item)) = dump.next_item().await.map_err(|error| error.to_string())? {
+        if let Dumped::Corruption(error) = item {
+            return Err(error.to_string());
+        }
+    }
+    Ok(())
 }
 
 /// Writes and applies the entries after the base.

@@ -12,8 +12,8 @@
 //!
 //! [`source`] reads etcd's directory, [`import`] converts it, and [`export`] converts back. [`wal`], `members` and
 //! [`messages`] know etcd's formats. [`translate`] converts single entries, and `origin` preserves the state for which
-//! etcd has no place. The file system is reached through [`Files`] and [`export::Output`]; the production
-//! implementations and the exchange of the directories are in `bin/evenkeel/import_staging/`.
+//! etcd has no place. The file system is reached through [`Files`] and [`export::Output`]. `data_dir`
+//! stages and exchanges the directories.
 
 mod configuration;
 pub mod export;

@@ -1,4 +1,4 @@
-//! Small concurrency and scheduling helpers that know nothing about a member.
+//! Small helpers, mostly for concurrency and scheduling, that know nothing about a member.
 
 pub mod blocking_drop;
 pub(crate) mod duty_cycle;
@@ -6,3 +6,6 @@ pub mod lock;
 pub mod poll_on_wake;
 pub(crate) mod random;
 pub mod rate_limiter;
+mod size;
+
+pub use size::size;

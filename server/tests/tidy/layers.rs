@@ -24,6 +24,7 @@ const BINARY_LAYERS: Layers =
 const SERVER_LAYERS: Layers = &[
     &["lib"],
     &["old_paths"],
+    &["data_dir"],
     &["etcd_data", "flags"],
     &["restore", "offline"],
     &["boot"],

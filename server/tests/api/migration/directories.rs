@@ -407,3 +407,83 @@ async fn a_move_that_stops_halfway_is_visible_and_can_be_undone() {
     assert_eq!(connect(first).await.hash_kv(0).await.unwrap().hash(), hash);
     assert!(!first.killed().contains("applied snapshot"), "it catches up from the imported log");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wrong_path_does_not_bootstrap_an_empty_cluster() {
+    let Some((etcd, _)) = etcd_cluster(1) else { return };
+    for mut cluster in [etcd, Cluster::new(1)] {
+        cluster.start();
+        let (parent, node) = (cluster.directory().to_owned(), &mut cluster.nodes[0]);
+        node.kill();
+        for (dir, imports, advice) in [
+            (parent.clone(), false, format!("set --data-dir={}", node.data().display())),
+            (node.data().join("member"), false, "must name the parent".into()),
+            (parent.join("empty"), true, "has no data to import".into()),
+        ] {
+            let mut start = evenkeel(node.arguments());
+            let log =
+                output(start.arg(format!("--import-etcd-data={imports}")).arg("--data-dir").arg(&dir)).unwrap_err();
+            assert!(log.contains(&advice) && !log.contains("fatal") && !dir.join("member").exists(), "{log}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_member_joins_with_the_import_flag_left_on() {
+    let mut cluster = Cluster::serving(1);
+    cluster.join();
+    let [old, new] = &mut cluster.nodes[..] else { unreachable!() };
+    connect(old).await.member_add([new.peer.clone()], None).await.unwrap();
+    switch_to_evenkeel(new);
+    serves(new);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_prepared_directory_that_has_decayed_is_not_used() {
+    let overwrite = |path: &Path| OpenOptions::new().write(true).open(path).unwrap().write_all_at(b"x", 9_000).unwrap();
+    for corrupt in [overwrite, |path: &Path| fs::remove_file(path).unwrap()] {
+        let Some((mut cluster, _)) = etcd_cluster(1) else { return };
+        cluster.start();
+        let (file, node) = (cluster.directory().join("backup.db"), &mut cluster.nodes[0]);
+        fill(node, 1).await;
+        save(node, &file);
+        output(util("prepare-import", node).arg(&file)).unwrap();
+        corrupt(&node.data().join("member.import/wal/0000000000000001.seg"));
+        let expected = contents(node).await;
+        node.kill();
+        switch_to_evenkeel(node);
+        node.start();
+        node.logged("the prepared directory cannot be used");
+        node.logged(READY);
+        assert_eq!(contents(node).await, expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn preflight_and_preparation_spare_etcds_disk() {
+    const ON_A_SMALL_DISK: &str = r#"
+        mount -t tmpfs -o size=200m tmpfs "$2"
+        cp -a --sparse=always "$1/." "$2"
+        "$0" util preflight --data-dir "$2" --endpoints "$4" 2>&1 || true
+        "$0" util prepare-import --data-dir "$2" "$3" 2>&1 || true
+        test "$(ls -A "$2")" = member"#;
+    let Some((mut cluster, _)) = etcd_cluster(1) else { return };
+    cluster.start();
+    let (file, node) = (cluster.directory().join("backup.db"), &cluster.nodes[0]);
+    fill(node, 1).await;
+    // SIGXFSZ kills the command after it has saved the backup, when it allocates a WAL segment.
+    let mut killed = Command::new("sh");
+    killed.args(["-c", r#"ulimit -c 0; ulimit -f 4096; exec "$0" util preflight --data-dir "$1" --endpoints "$2""#]);
+    let status = output(killed.arg(crate::support::server()).arg(node.data()).arg(&node.endpoint)).unwrap_err();
+    assert!(status.contains("SIGXFSZ"), "{status}");
+    assert_eq!(fs::read_dir(node.data()).unwrap().count(), 1, "a killed preflight leaves no file");
+
+    if std::env::var_os("EVENKEEL_TEST_NO_NAMESPACES").is_some() {
+        return skip("EVENKEEL_TEST_NO_NAMESPACES is set");
+    }
+    save(node, &file);
+    let (mut commands, small) = (Command::new("unshare"), tempfile::tempdir().unwrap());
+    commands.args(["-rm", "sh", "-ec", ON_A_SMALL_DISK]).arg(crate::support::server());
+    let printed = output(commands.args([node.data(), small.path(), &file]).arg(&node.endpoint)).unwrap();
+    assert!(printed.contains("the rehearsal needs") && printed.contains("the import needs"), "{printed}");
+}

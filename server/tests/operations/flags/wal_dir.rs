@@ -1,4 +1,5 @@
-//! Tests that every misconfiguration of `--wal-dir` is rejected and leaves the data unchanged.
+//! Tests that every misconfiguration of `--wal-dir` is rejected and leaves the data unchanged, and that moved
+//! directories are told from copies.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -128,4 +129,47 @@ async fn a_restored_member_starts_after_its_directories_were_renamed() {
         still_has_it(point(node, &wal)).await;
         still_has_it(node).await;
     }
+}
+
+#[tokio::test]
+async fn a_copy_starts_only_with_a_wal_of_its_own() {
+    let (mut cluster, log) = with_key(true).await;
+    let (node, mut second) = (&mut cluster.nodes[0], Cluster::new(1));
+    node.kill();
+    let (copy, data, own) = (&mut second.nodes[0], node.data().to_owned(), log.with_extension("copy"));
+    shell(&format!("cp -aT {data:?} {:?}", copy.data()));
+    refused(copy, "copy the WAL too");
+    refused(point(copy, &log), "copy the WAL too");
+    // In a container, the original is not visible.
+    shell(&format!("mv {data:?} {data:?}.hidden"));
+    refused(copy, "copy the WAL too");
+    // Release 0.3.0 writes only the guard file.
+    shell(&format!("mv {data:?}.hidden {data:?}; rm {log:?}/owner"));
+    copy.add("--force-new-cluster");
+    refused(copy, "copy the WAL too");
+    shell(&format!("cp -a {log:?} {own:?}"));
+    let sums = || shell(&format!("cksum {log:?}/*.seg {log:?}/.evenkeel.wal"));
+    let before = sums();
+    still_has_it(point(copy, &own)).await;
+    assert_eq!(sums(), before);
+    still_has_it(node).await;
+}
+
+#[tokio::test]
+async fn moved_directories_are_found_but_an_old_wal_is_not_used() {
+    let (mut cluster, log) = with_key(false).await;
+    let (node, [new, old]) = (&mut cluster.nodes[0], ["new", "old"].map(|it| log.with_extension(it)));
+    node.kill();
+    let data = node.data().to_owned();
+    // `rm DIR/*` has left the guard file of an earlier member behind.
+    shell(&format!(
+        "mkdir {log:?}; echo 1 >{log:?}/.evenkeel.wal; mv {data:?}/member/wal/* {log:?}; cp -a {log:?} {old:?}"
+    ));
+    still_has_it(point(node, &log)).await;
+    // A move to another file system changes the inode numbers.
+    shell(&format!("cp -a {data:?} {new:?}; rm -r {data:?}; mv {new:?} {data:?}"));
+    still_has_it(node).await;
+    shell(&format!("mkdir {new:?}; mv {log:?}/*.seg {new:?}"));
+    refused(point(node, &old), "lacks this member's newest writes");
+    still_has_it(point(node, &new)).await;
 }

@@ -1,6 +1,7 @@
 //! The simulated implementation of the server's `Disk` trait. Each process incarnation has its own mount, which a crash
 //! invalidates.
 
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::io;
 use std::ops::Range;
@@ -10,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use evenkeel_disk_model::{
-    Choice, Choices, Counters, Crash, CrashReport, Faults, Handle, Latencies, Store, SyncState, Ticket,
+    Choice, Choices, Counters, Crash, CrashReport, Faults, Handle, Image, Latencies, Store, SyncState, Ticket,
 };
 use evenkeel_scenario::Label;
 use evenkeel_storage::{Disk, File, OpenMode, Pending, ReadPriority, Reading};
@@ -109,6 +110,16 @@ impl SimDisk {
     /// Replaces the contents with those of `source`. Call this only while no process is running.
     pub fn replace_with(&self, source: &SimDisk) {
         source.0.with(|source, _| self.0.with(|store, _| store.copy_from(source)));
+    }
+
+    /// See [`Store::images`].
+    pub fn images(&self) -> BTreeMap<String, Image> {
+        self.0.with(|store, _| store.images())
+    }
+
+    /// See [`Store::set_images`]. Call this only while no process is running.
+    pub fn set_images(&self, files: BTreeMap<String, Image>) {
+        self.0.with(|store, _| store.set_images(files));
     }
 
     /// See [`Store::truncate`].

@@ -3,31 +3,38 @@
 //! Both directions pass through etcd's real file formats, so they run the shipped export and import. The files of a
 //! stand-in are made to look like those of a killed etcd: the database file and the commit index lag, the WAL has an
 //! overwritten tail, and its last frame is torn. The member keeps its identity, so all checkers apply across the move.
+//!
+//! The files are converted in the directory tree of a `machine`, where `procedure` and `relocate` add crashes and an
+//! operator's mistakes. The member then continues on the files that its data directory leads to.
+
+mod machine;
+mod procedure;
+mod relocate;
 
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use evenkeel::config::Config;
 use evenkeel::etcd_data::export::{Export, Output, known_committed};
-use evenkeel::etcd_data::import::{ImportError, Switch, import, prepare, take_over};
 use evenkeel::etcd_data::messages::{self, Record};
-use evenkeel::etcd_data::source::{Database, EtcdDirectory};
-use evenkeel::etcd_data::{DATABASE, verify, wal};
+use evenkeel::etcd_data::{DATABASE, wal};
 use evenkeel::offline::Directory;
+use evenkeel::restore::{Options, restore};
 use evenkeel_check::suite::RECOVERY;
-use evenkeel_disk_model::{Crash, Keep, Latencies};
+use evenkeel_disk_model::Latencies;
 use evenkeel_raft::{Entry, Mutants, Payload, Position};
 use evenkeel_scenario::verb::{self, Program, RestartKind};
 use evenkeel_sim_base::record::trace::Value;
-use evenkeel_storage::Pending;
 
 use super::steps::Nemesis;
 use crate::cluster::{Cluster, Host};
 use crate::env::disk::SimDisk;
+use machine::{Images, Machine, Outcome};
+use procedure::Converted;
 
 const NO_DELAY: std::ops::Range<Duration> = Duration::ZERO..Duration::ZERO;
 /// A conversion takes no time, so that other steps cannot change the machine's disk in the meantime.
@@ -66,22 +73,6 @@ pub async fn files_of(export: &Export) -> Result<BTreeMap<String, Bytes>, String
     let mut image = Image::default();
     export.write(&mut image).await?;
     Ok(image.0.into_iter().map(|(path, bytes)| (path, bytes.into())).collect())
-}
-
-/// Records whether the exchange of the directories has been synced.
-#[derive(Default)]
-struct Exchange(AtomicBool);
-
-impl Switch for Exchange {
-    fn exchange(&self) -> Pending {
-        self.0.store(false, Ordering::Relaxed);
-        Box::pin(std::future::ready(Ok(())))
-    }
-
-    fn sync(&self) -> Pending {
-        self.0.store(true, Ordering::Relaxed);
-        Box::pin(std::future::ready(Ok(())))
-    }
 }
 
 /// The conversion of one machine's data.
@@ -164,11 +155,11 @@ impl Nemesis {
                 directory,
             };
             match step.to {
-                Program::Etcd => conversion.to_etcd(step.kind == RestartKind::Clean).await,
+                Program::Etcd => conversion.to_etcd(old.images(), step.kind == RestartKind::Clean).await,
                 Program::Evenkeel => conversion.to_evenkeel().await,
             }
         };
-        let new = converted.await.inspect_err(|why: &String| {
+        let new = converted.await.map_err(|why| why.to_string()).inspect_err(|why: &String| {
             if !REASONS_TO_DECLINE.iter().any(|reason| why.contains(reason)) {
                 self.run_log.report(RECOVERY, format!("n{number} cannot change its program: {why}"));
             }
@@ -176,14 +167,14 @@ impl Nemesis {
         if self.is_quiesced() || files != machine.disk.files() {
             return Err("another step has interfered".into());
         }
-        let (exchange, is_etcd) = (Exchange::default(), step.to == Program::Etcd);
-        let mutants = if is_etcd { Mutants::NONE } else { machine.config.mutants };
-        take_over(mutants, &exchange).await.expect("the simulated exchange does not fail");
-        new.crash(Crash::PowerLoss(Keep::Nothing));
-        machine.disk.replace_with(&new);
+        machine.disk.set_images(new.files);
         machine.observer.forget_wal();
-        let unsynced = Some(old).filter(|_| !exchange.0.load(Ordering::Relaxed));
-        self.cluster.set_program(number, is_etcd, step.rewrite_entries, unsynced);
+        self.cluster.set_program(
+            number,
+            step.to == Program::Etcd,
+            step.rewrite_entries,
+            new.is_unsynced.then_some(old),
+        );
         Ok(())
     }
 }
@@ -199,10 +190,6 @@ impl Conversion<'_> {
         self.directory.wal.iter().flat_map(|wal| wal.entries()).map(|(entry, _)| entry)
     }
 
-    fn staging(&self) -> SimDisk {
-        SimDisk::new("staging", &self.nemesis.draws, INSTANT_DISK)
-    }
-
     fn require_committed(&self, what: &str, index: u64) -> Result<(), String> {
         let committed = self.committed.max(self.applied);
         super::recover::require(index <= committed, || {
@@ -211,7 +198,7 @@ impl Conversion<'_> {
     }
 
     /// Exports the data. The stand-in can start only on Evenkeel's files, so it imports them again.
-    async fn to_etcd(&self, was_shut_down: bool) -> Result<SimDisk, String> {
+    async fn to_etcd(&self, files: Images, was_shut_down: bool) -> Outcome<Converted> {
         let applied = self.entries().find(|entry| was_shut_down && entry.index.0 == self.applied);
         let committed = known_committed(&self.directory, applied.map(|it| Position { index: it.index, term: it.term }));
         let committed = if 1 < self.directory.cluster().members.len() {
@@ -221,41 +208,61 @@ impl Conversion<'_> {
             // only when a running member applies it, so the entries that none has applied stay in the log.
             committed.min(self.applied)
         };
-        let files = files_of(&Export::of(&self.directory, committed).await?).await?;
-        let (config, disk) = (Config { mutants: Mutants::NONE, ..self.config.clone() }, self.staging());
-        let source = EtcdDirectory::read(&config, &files, u64::MAX)?;
-        import(&config, &source, &disk.mount(), false).await.map_err(|error| error.to_string())?;
-        Ok(disk)
+        let export = Export::of(&self.directory, committed).await?;
+        let config = Config { mutants: Mutants::NONE, ..self.config.clone() };
+        let mut machine = Machine::new(self.nemesis, &self.label, config)?;
+        machine.place_wal(&machine.flags)?;
+        machine.install(files)?;
+        machine.relocate(false).await?;
+        machine.export(&export).await?;
+        machine.import().await
     }
 
     /// Imports the files that a killed etcd with this log could have left, sometimes on top of an earlier backup.
-    async fn to_evenkeel(&self) -> Result<SimDisk, String> {
+    async fn to_evenkeel(&self) -> Outcome<Converted> {
         let changes = || self.entries().filter(|it| matches!(it.payload, Payload::Config(_))).map(|it| it.index.0);
         let oldest = changes().filter(|index| *index <= self.applied).max().unwrap_or(1);
         let oldest = oldest.max(self.directory.checkpoint.start.index.0).min(self.applied);
         let stored = self.draw("stored", oldest, self.applied);
-        let (config, files, mut disk) = (&self.config, self.etcd_files(stored).await?, self.staging());
-        let source = EtcdDirectory::read(config, &files, 0)?;
-        let mut imported = Err(ImportError::Unprepared(String::new()));
+        let files = self.etcd_files(stored).await?;
+        let mut machine = Machine::new(self.nemesis, &self.label, self.config.clone())?;
         if self.draw("prepared", 0, 1) == 1 {
-            let earlier = self.etcd_files(self.draw("backup", oldest, stored)).await?;
-            let live =
-                EtcdDirectory::read_live(config, &earlier, Database::read(Arc::new(earlier[DATABASE].clone()))?)?;
-            verify::compare_with_live(&live.database, &files)?;
-            prepare(config, &live, &disk.mount()).await.map_err(|error| error.to_string())?;
-            disk.crash(Crash::PowerLoss(Keep::Nothing));
-            imported = import(config, &source, &disk.mount(), true).await;
+            let mut earlier = self.etcd_files(self.draw("backup", oldest, stored)).await?;
+            let backup = earlier.insert(DATABASE.into(), files[DATABASE].clone()).expect("etcd has a database file");
+            machine.install_etcd(&earlier)?;
+            machine.prepare(&backup).await?;
         }
-        if let Err(ImportError::Unprepared(reason)) = &imported {
-            self.nemesis.run_log.log("unprepared", &[("reason", Value::Text(reason))]);
-            disk = self.staging();
-            imported = import(config, &source, &disk.mount(), false).await;
+        machine.install_etcd(&files)?;
+        let converted = machine.import().await?;
+        if machine.one_in(8, "restore-with-etcdutl") {
+            Box::pin(self.adopt_restored(&files[DATABASE])).await?;
         }
-        self.require_committed("the import", imported.map_err(|error| error.to_string())?.state.store.applied().0)?;
+        self.require_committed("the import", converted.directory.checkpoint.start.index.0)?;
         match changes().find(|index| self.applied < *index) {
-            Some(index) => Err(format!("the import has ignored the pending membership change in entry {index}")),
-            None => Ok(disk),
+            Some(index) => Err(format!("the import has ignored the pending membership change in entry {index}").into()),
+            None => Ok(converted),
         }
+    }
+
+    /// Starts a member without the flag on what `etcdutl snapshot restore` makes of `database`, on another machine.
+    async fn adopt_restored(&self, database: &Bytes) -> Outcome {
+        let initial_cluster = vec![(self.config.name.clone(), self.config.initial_advertise_peer_urls.clone())];
+        let config = Config { initial_cluster, mutants: Mutants::NONE, ..self.config.clone() };
+        let disk = SimDisk::new("etcdutl", &self.nemesis.draws, INSTANT_DISK).mount();
+        let restored = restore(&config, &disk, database, Options { skip_hash_check: true, ..Options::default() }).await;
+        let restored = restored.map_err(|error| error.to_string())?;
+        let export = Export::of(&Directory::read(disk).await?, 1).await?;
+        let (mut files, mut wal) = (files_of(&export).await?, wal::Encoder::new(export.ids));
+        wal.push(Record::ENTRY, &messages::Entry { term: 1, index: 1, ..Default::default() });
+        wal.push(Record::STATE, &export.hard_state);
+        wal.push(Record::SNAPSHOT, &messages::SnapshotRecord { index: 1, term: 1, conf_state: None });
+        files.insert(format!("wal/{}", wal::FIRST_FILE), wal.finish());
+        let mut machine = Machine::new(self.nemesis, &self.label, config)?;
+        machine.flags.import_etcd_data = false;
+        machine.install_etcd(&files)?;
+        let store = machine.import().await?.directory.checkpoint.state.store;
+        let is_equal = (store.revision().0, store.key_count()) == (restored.revision, restored.keys);
+        Ok(super::recover::require(is_equal, || "a directory from etcdutl is adopted with other keys".into())?)
     }
 
     /// Returns etcd's files for this log, with a database file at the entry `stored`.

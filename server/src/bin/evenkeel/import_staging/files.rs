@@ -5,11 +5,11 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use evenkeel::data_dir::layout::Layout;
 use evenkeel::etcd_data::{DATABASE, File, Files};
 use evenkeel_storage::wal::WAL_DIR;
 use rustix::fs::{FlockOperation, fcntl_lock};
 
-use super::layout::Layout;
 use crate::process::progress::{Progress, ProgressFile};
 
 /// etcd's directory.
@@ -22,14 +22,14 @@ pub struct EtcdFiles {
 
 impl EtcdFiles {
     /// Opens the directory of a member that may be running.
-    pub fn live(layout: &Layout) -> EtcdFiles {
+    pub fn live(layout: &Layout<'_>) -> EtcdFiles {
         let wal = layout.wal_dir.clone().unwrap_or_else(|| layout.member.join(WAL_DIR));
         EtcdFiles { member: layout.member.clone(), wal, locked: Vec::new() }
     }
 
     /// Opens the directory of a stopped member, and takes both of etcd's locks. The lock on the database file alone is
     /// not enough, because etcd releases it during a defragmentation.
-    pub fn lock(layout: &Layout) -> Result<EtcdFiles, String> {
+    pub fn lock(layout: &Layout<'_>) -> Result<EtcdFiles, String> {
         const IN_USE: &str = "it is in use by another process; stop etcd first";
         let mut files = EtcdFiles::live(layout);
         let open = |path: &str| {

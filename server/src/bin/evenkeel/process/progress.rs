@@ -96,7 +96,11 @@ impl ProgressFile {
         if !path.metadata()?.is_file() {
             return Err(io::Error::other("it is not a regular file"));
         }
-        let file = File::open(path)?;
+        ProgressFile::new(File::open(path)?)
+    }
+
+    /// Wraps an open file.
+    pub fn new(file: File) -> io::Result<ProgressFile> {
         Ok(ProgressFile { size: file.metadata()?.len(), file, progress: None })
     }
 

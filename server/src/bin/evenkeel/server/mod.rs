@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel::config::Config;
+use evenkeel::data_dir::import::Pending;
 use evenkeel::env::Env;
 use evenkeel::env::real::clock::RealClock;
 use evenkeel::env::real::emfile_retry_disk::EmfileRetryDisk;
@@ -30,7 +31,6 @@ use tokio::signal::unix::SignalKind;
 
 use crate::discovery;
 use crate::import_staging;
-use crate::import_staging::layout::RESTORING;
 use crate::logging;
 use crate::process::signals::{Signals, name_of};
 use crate::process::{allocator, cgroup, machine, read_file, runtime};
@@ -53,8 +53,8 @@ enum End {
     Signaled(SignalKind),
     /// The member was removed from the cluster.
     Removed,
-    /// The data directory is etcd's, and was not imported for this reason.
-    NotImported(String),
+    /// The data directory cannot be used for this reason, but it may hold intact data.
+    DirectoryRejected(String),
 }
 
 /// Parses the flags and runs the member until it stops.
@@ -71,14 +71,14 @@ pub fn main() -> ExitCode {
             match &end {
                 Err(reason) => logging::fatal(&settings.log, reason),
                 // Bitnami's scripts delete the data directory when they see a line of the level `fatal`.
-                Ok(End::NotImported(reason)) => logging::last(&settings.log, "error", reason),
+                Ok(End::DirectoryRejected(reason)) => logging::last(&settings.log, "error", reason),
                 Ok(_) => {}
             }
             logging::finish();
             match end {
                 Ok(End::Signaled(signal)) => die_by(signal),
                 Ok(End::Removed) => ExitCode::SUCCESS,
-                Ok(End::NotImported(_)) | Err(_) => ExitCode::FAILURE,
+                Ok(End::DirectoryRejected(_)) | Err(_) => ExitCode::FAILURE,
             }
         }
         Err(refusal) => {
@@ -148,9 +148,9 @@ async fn serve(settings: &Settings) -> Result<End, String> {
     let mut config = settings.config.clone();
     machine::advertise_default_host(&mut config, &settings.initial_members);
     let mut signals = Signals::new().map_err(|error| format!("cannot listen for signals: {error}"))?;
-    let etcd = match import_staging::Pending::find(settings) {
+    let etcd = match Pending::find(import_staging::start(settings)) {
         Ok(etcd) => etcd,
-        Err(reason) => return Ok(End::NotImported(reason)),
+        Err(reason) => return Ok(End::DirectoryRejected(reason)),
     };
     let secrets = Arc::new(RealSecrets::open(&config.auth)?);
     let network = Arc::new(RealNetwork::bind(&config).map_err(|error| error.to_string())?);
@@ -161,13 +161,16 @@ async fn serve(settings: &Settings) -> Result<End, String> {
         tokio::select! {
             biased;
             signal = signals.next() => return Ok(End::Signaled(signal)),
-            imported = etcd.run(settings) => if let Err(reason) = imported {
-                return Ok(End::NotImported(reason));
+            imported = import_staging::run(etcd, settings) => if let Err(reason) = imported {
+                return Ok(End::DirectoryRejected(reason));
             }
         }
         config.campaign_at_start = true;
     }
-    let directory = member_directory(&config.data_dir)?;
+    if let Err(reason) = import_staging::start(settings).check() {
+        return Ok(End::DirectoryRejected(reason));
+    }
+    let directory = member_directory(&config.data_dir);
     config.release = import_staging::release(settings);
     let disk = Arc::new(open_disk(&directory, settings)?);
     let env = Env {
@@ -230,7 +233,7 @@ async fn serve(settings: &Settings) -> Result<End, String> {
 
 fn open_disk(directory: &Path, settings: &Settings) -> Result<RealDisk, String> {
     let mut disk = RealDisk::open(directory, settings.unsafe_no_fsync).map_err(|error| error.to_string())?;
-    match disk.place_log(settings.wal_dir.as_deref().map(Path::new)) {
+    match disk.place_wal(&import_staging::start(settings).placement()) {
         // An earlier release ignored this key, and members created with that release must still start.
         Err(error @ LogDirError::AddedLater { .. }) if settings.is_from_file => {
             tracing::warn!("wal-dir in the configuration file has no effect: {error}");
@@ -303,19 +306,11 @@ fn timeouts() -> stuck_detector::WatchdogTimeouts {
     stuck_detector::WATCHDOG_TIMEOUTS
 }
 
-/// Returns the directory for the member's files. Fails, without changing anything, if a restore is unfinished.
-// These are only startup checks. The member itself accesses its files through the `Disk` trait.
+/// Returns the directory for the member's files, and warns if other users can access it.
+// This is only a startup check. The member itself accesses its files through the `Disk` trait.
 #[allow(clippy::disallowed_methods, clippy::disallowed_types)]
-fn member_directory(data_dir: &str) -> Result<PathBuf, String> {
+fn member_directory(data_dir: &str) -> PathBuf {
     let member = Path::new(data_dir).join("member");
-    // An installer may have created `snap` as an empty directory. Remove it to make way for the guard file of the same
-    // name, which keeps etcd from starting on this data.
-    let _ = std::fs::remove_dir(member.join("snap"));
-    if Path::new(data_dir).join(RESTORING).exists() {
-        return Err(format!(
-            "a restore into {data_dir} has not finished; wait for it, or empty the directory and restore again"
-        ));
-    }
     // All files are inside this directory. This is only a warning, because Kubernetes makes volumes group-accessible.
     if let Ok(found) = member.metadata()
         && (found.mode() & 0o077 != 0 || found.uid() != rustix::process::geteuid().as_raw())
@@ -324,7 +319,7 @@ fn member_directory(data_dir: &str) -> Result<PathBuf, String> {
         tracing::warn!(%path, mode, owner = found.uid(), "check file permission: other users may be able to access \
             the data; chown the directory to this user and chmod it to 700");
     }
-    Ok(member)
+    member
 }
 
 fn die_by(signal: SignalKind) -> ExitCode {

@@ -9,7 +9,7 @@ use std::{fs, io};
 use evenkeel::offline::check::CONTRADICTED;
 use evenkeel::offline::{Accepted, Directory, auth_warning};
 use evenkeel_raft::Position;
-use evenkeel_storage::real::{OpenError, RealDisk};
+use evenkeel_storage::real::{FILE_SYSTEM, OpenError, RealDisk};
 use evenkeel_storage::{Disk, without_advice};
 use serde_json::{Value, json};
 
@@ -54,7 +54,12 @@ pub fn open(dir: &Path, to_write: bool) -> Result<Arc<dyn Disk>, String> {
             disk.claim_log().map_err(|error| format!("{shown}: {error}"))?;
             Ok(Arc::new(disk))
         }
-        Ok(disk) => Ok(Arc::new(disk)),
+        Ok(disk) => {
+            if let Err(error) = evenkeel_storage::wal_dir::claim(FILE_SYSTEM, &member, |_| Ok(())) {
+                super::print_stderr(&format!("Warning: {shown}: {error}"));
+            }
+            Ok(Arc::new(disk))
+        }
         Err(OpenError::Locked { .. }) => Err(format!("{shown} is in use by another process; stop the member first")),
         Err(error) => Err(error.to_string()),
     }

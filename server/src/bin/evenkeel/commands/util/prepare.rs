@@ -4,16 +4,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use evenkeel::config::Config;
-use evenkeel::etcd_data::import::prepare;
-use evenkeel::etcd_data::source::{Database, EtcdDirectory};
-use evenkeel::etcd_data::verify;
+use evenkeel::data_dir::import::prepare;
+use evenkeel::data_dir::layout::{IMPORT, Layout};
+use evenkeel::etcd_data::source::Database;
+use evenkeel_storage::bbolt::Source;
 
 use super::print_stderr;
 use super::status::keys_at;
-use crate::import_staging::bulk;
-use crate::import_staging::files::EtcdFiles;
-use crate::import_staging::layout::Layout;
-use crate::import_staging::staging::Staging;
+use crate::import_staging::{RealHost, bulk};
 use crate::process::progress::{Progress, ProgressFile};
 
 #[derive(clap::Args)]
@@ -30,30 +28,15 @@ pub struct Prepare {
 
 impl Prepare {
     pub async fn run(&self) -> Result<(), String> {
-        let (layout, config) = (Layout::of(&self.data_dir, self.wal_dir.as_deref()), Config::default());
-        let in_directory = |why: String| format!("{}: {why}", self.data_dir.display());
+        let layout = Layout::of(&RealHost, &self.data_dir, self.wal_dir.as_deref());
         let in_file = |why: String| format!("{}: {why}", self.file.display());
-        layout.finish().map_err(|error| in_directory(error.to_string()))?;
-        if !layout.is_etcds() {
-            return Err(in_directory("it is not a data directory of etcd".into()));
-        }
-        let file = Arc::new(ProgressFile::backup(&self.file, Progress::on_terminal("preparing the import"), 2)?);
-        let backup = Database::read(file.clone()).map_err(in_file)?;
-        let files = EtcdFiles::live(&layout);
-        let live = EtcdDirectory::read_live(&config, &files, backup);
-        let live = live.and_then(|live| verify::compare_with_live(&live.database, &files).map(|()| live));
-        let live = live.map_err(|why| in_directory(format!("it cannot be imported with this snapshot file: {why}")))?;
-        let staging = Staging::open(&layout, false)?;
-        let prepared =
-            match bulk::verifying(&file, staging.fill(async |disk| prepare(&config, &live, disk).await)).await {
-                Ok(prepared) => prepared.map_err(|error| error.to_string()),
-                Err(fault) => Err(in_file(fault.to_string())),
-            };
-        let index = live.database.index;
-        drop((live, file));
-        let prepared = prepared.and_then(|it| staging.mark_prepared(index).map(|()| it).map_err(|it| it.to_string()));
-        let shown = staging.dir.display().to_string();
-        let prepared = prepared.inspect_err(|_| staging.discard())?;
+        let file = ProgressFile::backup(&self.file, Progress::on_terminal("preparing the import"), 2)?;
+        let (bytes, verifier) = (file.size(), bulk::verify(&file));
+        let backup = Database::read(Arc::new(file)).map_err(in_file)?;
+        let verifier = verifier.map_err(|fault| in_file(fault.to_string()))?;
+        let verify = || verifier().map_err(|fault| in_file(fault.to_string()));
+        let prepared = prepare(&Config::default(), &layout, (backup, bytes), verify).await?;
+        let shown = layout.sibling(IMPORT).display().to_string();
         prepared.warnings.iter().for_each(|warning| print_stderr(&format!("Warning: {warning}")));
         let contents = keys_at(prepared.state.store.key_count(), prepared.state.store.revision().0);
         super::print(&format!(

@@ -7,6 +7,8 @@ use std::{fs, io};
 
 use clap::ArgAction;
 use evenkeel::config::{Config, DEFAULT_PEER_URL};
+use evenkeel::data_dir::layout::RESTORING;
+use evenkeel::data_dir::staging::write_durably;
 use evenkeel::flags::{go, urls};
 use evenkeel::member::address;
 use evenkeel::restore::{Options, RestoreError, Restored, restore};
@@ -15,8 +17,7 @@ use evenkeel_storage::real::RealDisk;
 use evenkeel_storage::wal::WAL_DIR;
 
 use super::print_stderr;
-use crate::import_staging::bulk;
-use crate::import_staging::layout::RESTORING;
+use crate::import_staging::{RealHost, bulk};
 use crate::process::progress::{Progress, ProgressFile};
 
 #[derive(clap::Args)]
@@ -87,16 +88,16 @@ impl Restore {
         (mut disk, unfinished): (RealDisk, &Path),
         log: Option<&Path>,
     ) -> Result<Restored, RestoreError> {
+        let verifier = (!self.skip_hash_check).then(|| bulk::verify(file)).transpose()?;
         let existed = log.is_some_and(Path::exists);
         disk.place_log(log).map_err(|error| RestoreError::Config(error.to_string()))?;
         let disk: Arc<dyn Disk> = Arc::new(disk);
         let options = Options { skip_hash_check: true, bump_revision: self.bump_revision };
-        let restoring = bulk::write(unfinished, async move { restore(config, &disk, file, options).await });
-        let restoring = async { restoring.await.map_err(|error| RestoreError::Disk(error.to_string()))? };
-        let restored = match self.skip_hash_check {
-            true => restoring.await,
-            false => bulk::verifying(file, restoring).await.unwrap_or_else(|fault| Err(fault.into())),
-        };
+        let restoring =
+            write_durably(&RealHost, unfinished, async move { restore(config, &disk, file, options).await });
+        let restored = restoring.await.unwrap_or_else(|error| Err(RestoreError::Disk(error.to_string())));
+        // A wrong hash explains any other error.
+        let restored = verifier.map_or(Ok(()), |wait| wait()).map_err(RestoreError::from).and(restored);
         // The directory had no files before the restore, so all of them can be removed.
         if let (Err(_), Some(log)) = (&restored, log) {
             fs::read_dir(log).into_iter().flatten().flatten().for_each(|file| drop(fs::remove_file(file.path())));

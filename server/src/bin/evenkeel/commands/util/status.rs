@@ -6,6 +6,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use evenkeel::disk::backup::read::{self, Contents, Fault, Versions};
+pub use evenkeel::util::size;
 use evenkeel_mvcc::{Key, VersionKind, VersionRow};
 
 use super::table::{Align, table};
@@ -87,13 +88,6 @@ pub async fn print_hash(path: &Path, revision: i64, format: Format) -> Result<()
             format!("\"Hash\" : {hash}\n\"Hash revision\" : {revision}\n\"Compact revision\" : {compacted}")
         }
     })
-}
-
-/// Formats a size with the same rounding as `etcdutl`.
-pub fn size(bytes: u64) -> String {
-    let power = bytes.max(1).ilog(1_000);
-    let number = (bytes as f64 / 1_000_u64.pow(power) as f64 * 10.0).round() / 10.0;
-    format!("{number:.*} {}", usize::from(number < 10.0), ["B", "kB", "MB", "GB", "TB", "PB", "EB"][power as usize])
 }
 
 /// Describes the contents of a store, as in "2 keys at revision 5".

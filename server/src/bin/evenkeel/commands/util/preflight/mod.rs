@@ -1,33 +1,36 @@
 //! `util preflight`, which rehearses an import with a backup of the running cluster, and reports whether it can move.
+//!
+//! The backup and the imported data are not encrypted. Their files have no names, so they end with the process.
 
 mod compare;
 mod older;
 
 use std::collections::BTreeSet;
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io::Write;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use evenkeel::config::Config;
+use evenkeel::data_dir::import::require_import_space;
+use evenkeel::data_dir::layout::Layout;
+use evenkeel::data_dir::staging::{SPARE_BYTES, require_space};
 use evenkeel::etcd_data::source::{Database, EtcdDirectory};
 use evenkeel::offline::Directory;
 use evenkeel::release::Release;
 use evenkeel::restore::{Options, restore};
 use evenkeel_client::Client;
 use evenkeel_storage::Disk;
-use evenkeel_storage::real::RealDisk;
+use evenkeel_storage::real::{FILE_SYSTEM, ScratchDisk};
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::connection::{Connection, Login};
 use super::status::{Format, keys_at, size};
 use super::table::{Align, printable, table};
-use crate::import_staging::bulk;
+use crate::import_staging::RealHost;
 use crate::import_staging::files::EtcdFiles;
-use crate::import_staging::layout::Layout;
 use crate::process::progress::{Progress, ProgressFile};
 
 /// The timeout of each request. `HashKV` reads the entire store.
@@ -36,8 +39,6 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 const SWITCH_SECONDS: f64 = 1.0;
 /// A prepared import loads the key index, writes it, and loads it again.
 const INDEX_PASSES: f64 = 3.0;
-/// The free space that an import needs besides that for the data: the current WAL segment, a spare and checkpoints.
-const SPARE_BYTES: u64 = 256 << 20;
 
 /// As with etcdctl, each connection flag can also be given as a variable, such as ETCDCTL_CACERT.
 #[derive(clap::Args)]
@@ -114,38 +115,29 @@ impl Report {
     }
 }
 
-/// A temporary directory, which is removed when it is dropped.
-struct Scratch(PathBuf);
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
-    }
-}
-
 impl Preflight {
     pub async fn run(&self, format: Format) -> Result<(), String> {
-        let layout = self.data_dir.as_ref().map(|dir| Layout::of(dir, self.wal_dir.as_deref()));
+        let layout = self.data_dir.as_ref().map(|dir| Layout::of(&RealHost, dir, self.wal_dir.as_deref()));
         if let Some(layout) = layout.as_ref().filter(|layout| !layout.is_etcds()) {
             return Err(format!("{} does not hold etcd's files; check --data-dir", layout.member.display()));
         }
         let client = self.login.connect(&self.connection, TIMEOUT).await?;
         let parent = self.scratch_dir.clone().or_else(|| Some(layout.as_ref()?.member.parent()?.to_owned()));
-        let scratch = parent.unwrap_or_else(std::env::temp_dir).join(format!("preflight-{}", std::process::id()));
+        let scratch = parent.unwrap_or_else(std::env::temp_dir);
         let listen = |kind| signal(kind).map_err(|error| format!("cannot listen for signals: {error}"));
         let (mut interrupt, mut terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
-        // The backup is not encrypted.
-        let created = DirBuilder::new().mode(0o700).create(&scratch);
-        created.map_err(|error| format!("cannot create {}: {error}; set --scratch-dir", scratch.display()))?;
-        let (scratch, mut report) = (Scratch(scratch), Report::default());
+        evenkeel::env::real::files::raise_limit();
+        let disk = Arc::new(ScratchDisk::open(&scratch).map_err(|error| error.to_string())?);
+        let unusable = |error| format!("cannot create a file in {}: {error}; set --scratch-dir", scratch.display());
+        let (backup, mut report) = (disk.unnamed_file().map_err(unusable)?, Report::default());
         let rehearsed = tokio::select! {
             biased;
             _ = interrupt.recv() => return Err("interrupted".into()),
             _ = terminate.recv() => return Err("terminated".into()),
-            rehearsed = rehearse(&client, &scratch.0, &mut report) => rehearsed,
+            rehearsed = rehearse(&client, (&scratch, disk), &backup, &mut report) => rehearsed,
         };
         match (rehearsed, &layout) {
-            (Ok(bytes), Some(layout)) => report.check("data directory", check_directory(layout, scratch, bytes)),
+            (Ok(bytes), Some(layout)) => report.check("data directory", check_directory(layout, backup, bytes)),
             (Ok(_), None) => report
                 .differences
                 .push("No data directory was checked, so v2 keys or a wrong member list would go unnoticed. Run this on each member, with --data-dir.".into()),
@@ -160,16 +152,21 @@ impl Preflight {
 }
 
 /// Imports a backup into `scratch`, and compares the result with the cluster. Returns the size of the imported files.
-async fn rehearse(client: &Client, scratch: &Path, report: &mut Report) -> Result<u64, String> {
+async fn rehearse(
+    client: &Client,
+    (dir, scratch): (&Path, Arc<ScratchDisk>),
+    backup: &File,
+    report: &mut Report,
+) -> Result<u64, String> {
     let members = compare::members(client, report).await?;
-    let (leases_before, path) = (compare::lease_ids(client).await?, scratch.join("backup.db"));
-    download(client, &path).await.map_err(|why| format!("cannot save a snapshot: {why}"))?;
-    let file = ProgressFile::backup(&path, Progress::on_terminal("rehearsing the import"), 1)?;
-    let (member, began) = (scratch.join("member"), Instant::now());
-    let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(&member, true).map_err(|error| error.to_string())?);
+    let leases_before = compare::lease_ids(client).await?;
+    download(client, dir, backup).await.map_err(|why| format!("cannot save a snapshot: {why}"))?;
+    let file = backup.try_clone().and_then(ProgressFile::new).map_err(|error| error.to_string())?;
+    let (file, began) = (file.with(Progress::on_terminal("rehearsing the import"), 1), Instant::now());
+    let disk: Arc<dyn Disk> = scratch.clone();
     let (config, options) = (Config::default(), Options { skip_hash_check: true, ..Options::default() });
-    let restored = bulk::write(&member, restore(&config, &disk, &file, options)).await;
-    let restored = restored.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
+    let restored = restore(&config, &disk, &file, options).await.map_err(|error| error.to_string())?;
+    scratch.flush().map_err(|error| error.to_string())?;
     let (copied, loading) = (began.elapsed().as_secs_f64(), Instant::now());
     drop(file);
     let directory = Directory::read(disk).await?;
@@ -204,10 +201,15 @@ async fn rehearse(client: &Client, scratch: &Path, report: &mut Report) -> Resul
     Ok(bytes)
 }
 
-async fn download(client: &Client, path: &Path) -> Result<(), Box<dyn std::error::Error>> {
-    let (mut file, mut progress) = (File::create(path)?, Progress::on_terminal("saving a snapshot"));
+async fn download(client: &Client, dir: &Path, mut file: &File) -> Result<(), Box<dyn std::error::Error>> {
+    let mut progress = Progress::on_terminal("saving a snapshot");
     let (mut pieces, mut saved) = (client.snapshot().await?, 0);
     while let Some(piece) = pieces.message().await? {
+        if saved == 0 {
+            let needed = piece.remaining_bytes().saturating_add(piece.blob().len() as u64).saturating_mul(2);
+            let checked = require_space(FILE_SYSTEM, dir, "the rehearsal", needed.saturating_add(SPARE_BYTES));
+            checked.map_err(|why| format!("{why}, or set --scratch-dir"))?;
+        }
         file.write_all(piece.blob())?;
         saved += piece.blob().len() as u64;
         progress.advance(piece.blob().len() as u64, saved + piece.remaining_bytes());
@@ -216,25 +218,16 @@ async fn download(client: &Client, path: &Path) -> Result<(), Box<dyn std::error
 }
 
 /// Checks the local member's WAL, and that its file system supports an import of `bytes`.
-fn check_directory(layout: &Layout, scratch: Scratch, bytes: u64) -> Result<String, String> {
-    let file = ProgressFile::open(&scratch.0.join("backup.db")).map_err(|error| error.to_string())?;
+fn check_directory(layout: &Layout<'_>, backup: File, bytes: u64) -> Result<String, String> {
+    let file = ProgressFile::new(backup).map_err(|error| error.to_string())?;
     let live = EtcdDirectory::read_live(&Config::default(), &EtcdFiles::live(layout), Database::read(Arc::new(file))?)?;
     live.check_member_list()?;
     let id = live.log.ids.member;
-    drop((live, scratch));
-    let probe = Scratch(layout.sibling(&format!("preflight-{}", std::process::id())));
-    fs::create_dir(&probe.0).map_err(|error| format!("cannot create {}: {error}", probe.0.display()))?;
-    layout.check_exchange(&probe.0)?;
-    let values = layout.wal_dir.as_ref().unwrap_or(&layout.member);
-    let space = rustix::fs::statvfs(values).map_err(|error| format!("{}: {error}", values.display()))?;
-    let (free, needed) = (space.f_bavail * space.f_frsize, bytes + SPARE_BYTES);
-    if free < needed {
-        return Err(format!(
-            "the import needs {} on the disk of {}, but {} are free",
-            size(needed),
-            values.display(),
-            size(free)
-        ));
-    }
+    drop(live);
+    let probe = layout.sibling(&format!("preflight-{}", std::process::id()));
+    fs::create_dir_all(&probe).map_err(|error| format!("cannot create {}: {error}", probe.display()))?;
+    let (exchanged, _) = (layout.check_exchange(&probe), fs::remove_dir(&probe));
+    exchanged?;
+    let (free, needed) = (require_import_space(layout, bytes)?, bytes + SPARE_BYTES);
     Ok(format!("member {id:x}; needs {} of {} free", size(needed), size(free)))
 }
