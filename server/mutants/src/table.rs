@@ -177,10 +177,10 @@ mutant_table! {
         gate(30, "recovery");
     ImportsWithoutFlag = 163, "imports-without-flag", Own,
         "the directory of an etcd member is adopted as if etcdutl had restored it",
-        gate(30, "recovery");
+        gate(105, "recovery");
     ImportNotResumed = 164, "import-not-resumed", Own,
         "a start does not complete an import that has crashed after the exchange",
-        gate(30, "recovery");
+        gate(105, "recovery");
     StagingNotSynced = 165, "staging-not-synced", Own,
         "an import exchanges the directories before the new files are durable",
         gate(30, "recovery");

@@ -70,7 +70,7 @@ impl Machine<'_> {
             let (layout, is_full) = (self.layout(), self.one_in(8, "prepare-without-space"));
             let backup = (Database::read(Arc::new(backup.clone()))?, backup.len() as u64);
             self.tree.set_free_bytes(if is_full { backup.1 } else { u64::MAX });
-            self.may_crash(0, 100);
+            self.may_crash(0, 150);
             let prepared = import::prepare(&self.flags.config, &layout, backup, || Ok(())).await.map(drop);
             match prepared {
                 _ if self.has_crashed() => {}
@@ -84,18 +84,20 @@ impl Machine<'_> {
 
     fn corrupt_prepared(&self) -> Outcome {
         let dir = self.layout().sibling(IMPORT);
-        let mut files = vec![segment_path(1), segment_path(1), END_FILE.into()];
+        let mut files = vec![END_FILE.to_owned()];
         for part in ["wal", "checkpoint"] {
             files.extend(self.fs().names(&dir.join(part)).iter().map(|name| format!("{part}/{name}")));
         }
+        // Recovery does not read the segments with the values, so they are chosen most often.
+        files.resize(4 * files.len(), segment_path(1));
         let path = dir.join(&files[self.below("decayed-file", files.len() as u64) as usize]);
         let (mut image, mut byte): (Image, _) = (self.tree.image(&path).unwrap_or_default(), [0]);
         // Most of a segment is unused, so low offsets are more likely.
-        let offset = self.below("decayed-byte", image.len().clamp(1, 1024 << self.below("decayed-range", 6)));
+        let offset = self.below("decayed-byte", image.len().clamp(1, 1024 << self.below("decayed-range", 3).pow(3)));
         if !image.read(offset, &mut byte) {
             return Ok(());
         }
-        match self.below("decay", 5) {
+        match self.below("decay", 8) {
             0 => return Ok(self.tree.remove(&path)?),
             1 => image.set_len(offset),
             _ => image.write(offset, &[byte[0] ^ (1 << (offset % 8))]),
