@@ -186,7 +186,7 @@ mutant_table! {
         gate(30, "recovery");
     PreparedNotVerified = 166, "prepared-not-verified", Own,
         "an import uses prepared values without reading them again",
-        gate(30, "recovery");
+        gate(1005, "recovery");
     RelayAlsoSendsDirectly = 127, "relay-also-sends-directly", Own,
         "a relayed message is also sent on the direct link",
         gate(10, "linearizable");

@@ -102,7 +102,7 @@ impl<'a> Machine<'a> {
     pub fn one_in(&self, count: u64, what: &str) -> bool {
         let happens = self.below(what, count) == count - 1;
         if happens {
-            self.nemesis.run_log.log("directories", &[("event", Value::Text(what))]);
+            self.nemesis.run_log.log("directories", &[("what", Value::Text(what))]);
         }
         happens
     }
