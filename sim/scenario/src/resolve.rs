@@ -224,7 +224,7 @@ fn run_length(steps: &[Step], expects: &[Expect], cluster: &Cluster, clients: &[
         let after = if matches!(step.action, Action::Quiesce(_)) { heal } else { AFTER_LAST_STEP };
         end = end.max(start.unwrap_or(Nanos::ZERO) + again + step.action.busy() + after);
     }
-    let drills = steps.iter().filter(|step| matches!(step.action, Action::Drill(_)));
+    let drills = steps.iter().filter(|step| matches!(step.action, Action::Drill(_) | Action::Operate(_)));
     let drills: f64 = drills.map(|step| step.repeat.as_ref().map_or(1.0, |repeat| repeat.times as f64)).sum();
     if times.iter().all(Option::is_some) && drills == 0.0 {
         return RunLength::For(end);

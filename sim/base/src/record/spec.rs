@@ -90,9 +90,12 @@ impl Spec {
             Action::Users(_) | Action::Permit(_) | Action::PauseClients(_) | Action::Backup(_) | Action::Recover(_) => {
                 Some("it needs the scenario's own clients, which the program replaces".to_owned())
             }
-            Action::Restore(_) | Action::Corrupt(_) | Action::Move(_) | Action::Drill(_) | Action::Misbehave(_) => {
-                Some("it cannot be combined with a program".to_owned())
-            }
+            Action::Restore(_)
+            | Action::Corrupt(_)
+            | Action::Move(_)
+            | Action::Drill(_)
+            | Action::Operate(_)
+            | Action::Misbehave(_) => Some("it cannot be combined with a program".to_owned()),
             Action::DiskStep(step) if step.put_back.is_some() => {
                 Some("it cannot be combined with a program".to_owned())
             }

@@ -76,6 +76,7 @@ impl Nemesis {
                 self.drills.expect("a simulated run has the drills")(self, step, id).await;
                 self.ended(id, None);
             }
+            Action::Operate(step) => Box::pin(self.operate(step, id)).await,
             Action::Move(step) => Box::pin(self.move_members(step, id)).await,
             Action::Misbehave(step) => Box::pin(self.misbehave(step, id)).await,
             Action::Corrupt(step) => Box::pin(self.corrupt(step, id)).await,

@@ -9,6 +9,7 @@
 //! - `restore` rolls the cluster itself back, and `corrupt` tests the members' corruption checks.
 //! - `recover` rehearses disaster recovery on a copied disk, and `drill` in a cluster of its own. They and `backup`
 //!   start their members in `side_cluster`.
+//! - `operator` makes random mistakes on machines of its own.
 //! - `misbehave` connects a faulty client, and `migrate` moves members to etcd and back.
 //! - `membership_errors` checks why membership changes are rejected.
 
@@ -30,6 +31,8 @@ pub mod migrate;
 #[cfg(madsim)]
 pub mod misbehave;
 mod network;
+#[cfg(madsim)]
+mod operator;
 mod overlaps;
 pub mod probes;
 mod program;

@@ -48,7 +48,7 @@ pub fn client_url(machine: u8) -> String {
     format!("http://{}:2379", node_ip(machine))
 }
 
-fn peer_url(machine: u8) -> String {
+pub(super) fn peer_url(machine: u8) -> String {
     format!("http://{}:2380", node_ip(machine))
 }
 

@@ -77,6 +77,8 @@ pub struct Nemesis {
     /// Whether the members run different programs, which counts as a fault.
     #[cfg(madsim)]
     pub(super) is_split: std::sync::atomic::AtomicBool,
+    #[cfg(madsim)]
+    pub(super) operations: super::operator::Operations,
     troubles: Mutex<ActiveFaults>,
     pub(super) overlaps: Overlaps,
     /// The member that triggered each step, by step ID.
@@ -141,6 +143,8 @@ impl Nemesis {
             first_copy: Mutex::default(),
             #[cfg(madsim)]
             is_split: false.into(),
+            #[cfg(madsim)]
+            operations: Default::default(),
             troubles: Mutex::default(),
             subjects: Mutex::default(),
             acting: Mutex::default(),

@@ -179,7 +179,7 @@ impl Run {
         let has_trace = recorder.lock().expect("no run has used it").has_trace();
         let run_log = RunLog::new(recorder, oracles, resolved.clients.len().max(1), time);
         run_log.request_events(|event| resolved.mentions(event) || metrics.iter().any(|(_, it)| it.mentions(event)));
-        let has_drill = resolved.steps.iter().any(|step| matches!(step.action, Action::Drill(_)));
+        let has_drill = resolved.steps.iter().any(|step| matches!(step.action, Action::Drill(_) | Action::Operate(_)));
         if (has_trace || has_drill || run_log.wants(WARNING)) && !ActiveCluster::IS_REAL {
             crate::observe::server_log::capture(&run_log);
         }

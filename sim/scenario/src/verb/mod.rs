@@ -4,6 +4,7 @@
 
 mod args;
 mod clients;
+mod operator;
 mod programs;
 mod recovery;
 
@@ -17,6 +18,7 @@ use crate::time::Nanos;
 use crate::tree::Node;
 pub use args::*;
 pub use clients::*;
+pub use operator::*;
 pub use programs::*;
 pub use recovery::*;
 
@@ -161,6 +163,8 @@ verbs! {
     Misbehave, MisbehaveSpec, "misbehave";
     /// Causes an incident in a separate cluster, and checks the members' reaction and the manual's recovery procedure.
     Drill, DrillSpec, "drill";
+    /// Performs an operator's action on separate machines, even if it is a mistake, and checks every cluster that results.
+    Operate, OperateSpec, "operate";
     /// Moves members from Evenkeel to a stand-in for etcd or back, through etcd's file formats.
     Move, MoveSpec, "move";
     /// Waits for a call of the program under test, lets the member execute it, and breaks the connection instead of
@@ -432,6 +436,7 @@ impl Action {
             Action::Member(member) => return member.node.iter().collect(),
             Action::Quiesce(_)
             | Action::Drill(_)
+            | Action::Operate(_)
             | Action::Mark(_)
             | Action::Compact(_)
             | Action::Users(_)

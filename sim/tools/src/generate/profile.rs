@@ -125,6 +125,7 @@ pub(super) const SPECIAL: [&str; 4] = ["power", "membership", "watch", "lease"];
 pub(super) const SINGLE_FAULT: &str = "single-fault";
 pub(super) const RACES: &str = "races";
 pub(super) const IMPORTS: &str = "imports";
+pub(super) const MISTAKES: &str = "mistakes";
 pub(super) const RARE: &str = "rare";
 pub(super) const TOPOLOGIES: &str = "topologies";
 pub(super) const OPERATIONS: &str = "operations";
@@ -263,6 +264,7 @@ pub const PROFILES: &[Profile] = &[
     },
     Profile { name: RARE, about: "situations that need much data, much time or an operator", ..SPECIALIZED },
     Profile { name: OPERATIONS, about: "drills, corruption checks and the failover of clients", ..SPECIALIZED },
+    Profile { name: MISTAKES, about: "an operator's actions in a random order, among faults", ..SPECIALIZED },
     Profile { name: RACES, about: "orders of events that random faults rarely produce", ..SPECIALIZED },
     Profile { name: IMPORTS, about: "migrations from etcd while entries are not committed yet", ..SPECIALIZED },
 ];

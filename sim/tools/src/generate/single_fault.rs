@@ -11,6 +11,7 @@
 
 mod elections;
 mod healthy;
+mod mistakes;
 mod operations;
 mod partial;
 mod races;
@@ -22,7 +23,7 @@ use super::choice::Choices;
 use super::draft::{Draft, Table, table};
 use super::exclusions::reconcile;
 use super::load;
-use super::profile::{IMPORTS, OPERATIONS, Profile, RACES, RARE, SINGLE_FAULT, TOPOLOGIES};
+use super::profile::{IMPORTS, MISTAKES, OPERATIONS, Profile, RACES, RARE, SINGLE_FAULT, TOPOLOGIES};
 use super::value::{Value, bound, list, micros, ms, ms_range, numbered, one_way, request, secs, sized_put, two_way};
 use super::verb::Verb;
 
@@ -102,10 +103,11 @@ const fn series(profile: &'static str, seeds: (u64, u64), situations: &'static [
     Series { profile, seeds, situations, stage: |situation, run, choices| situation(run, choices) }
 }
 
-const SERIES: [Series; 6] = [
+const SERIES: [Series; 7] = [
     series(SINGLE_FAULT, (5, 2), &FAULTS),
     series(RARE, (15, 8), &rare::SITUATIONS),
     series(OPERATIONS, (15, 4), &operations::SITUATIONS),
+    series(MISTAKES, (30, 14), &mistakes::SITUATIONS),
     series(TOPOLOGIES, (30, 10), &partial::SITUATIONS),
     Series { stage: races::stage, ..series(RACES, (15, 5), &races::SITUATIONS) },
     Series { stage: races::stage, ..series(IMPORTS, (75, 30), &races::imports::SITUATIONS) },

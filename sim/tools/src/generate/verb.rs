@@ -32,6 +32,7 @@ pub(super) enum Verb {
     Member,
     Misbehave,
     Move,
+    Operate,
     Pause,
     PauseClients,
     PauseInstance,

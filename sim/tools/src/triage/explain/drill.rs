@@ -6,7 +6,7 @@ use evenkeel_sim_base::record::{DRILL_ACTION, DRILL_BEGINS, IN_DRILL, SIDE_WARNI
 use super::{Explanation, Setup, seconds};
 
 /// The maximum number of actions, and of different warnings, that are shown.
-const ACTIONS_MAX: usize = 8;
+const ACTIONS_MAX: usize = 12;
 const WARNINGS_MAX: usize = 4;
 
 /// Returns whether a drill has reported the failure of `check`.

@@ -1,0 +1,148 @@
+//! The true history of each directory, and the checks of one history.
+//!
+//! Every new directory begins a history of its own. It joins its leader's history with the first entry that it gets, which
+//! is correct only if both have the same origin and the directory holds nothing that its own history has committed.
+//!
+//! Clients never write a key twice, so a history is a sequence of keys. It is linearizable if each response agrees with
+//! that sequence, and includes all that was returned before the request.
+
+use std::collections::BTreeMap;
+
+use crate::nemesis::recover::require;
+
+/// The key that each revision has written.
+pub type Keys = BTreeMap<i64, Vec<u8>>;
+
+/// How a history began.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub enum Origin {
+    #[default]
+    Empty,
+    Restored(Keys),
+    Forced,
+    RolledBack,
+}
+
+#[derive(Default)]
+pub struct History {
+    pub origin: Origin,
+    /// The history whose data this one began with.
+    parent: Option<usize>,
+    /// It runs only on the spare machine.
+    pub is_rehearsal: bool,
+    pub has_committed: bool,
+    /// The highest revision that a client has seen, or with which the history must have begun.
+    pub revision: i64,
+    keys: Keys,
+    /// The state hash after each entry.
+    hashes: BTreeMap<u64, u128>,
+    leaders: BTreeMap<u64, u64>,
+}
+
+/// What is known about a data directory.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Lineage {
+    pub history: usize,
+    /// It has durably stored an entry of that history.
+    pub has_stored: bool,
+    /// The highest revision that it has applied.
+    pub revision: i64,
+    /// The operator has told it to keep serving beside all recoveries with a lower number than this.
+    pub overrules_below: usize,
+}
+
+#[derive(Default)]
+pub struct Histories(pub Vec<History>);
+
+impl Histories {
+    /// Begins a history with the data of `source`, and returns the lineage of its first directory.
+    pub fn begin(&mut self, origin: Origin, source: Option<Lineage>, is_rehearsal: bool) -> Lineage {
+        let keys = source.map(|source| self.0[source.history].keys_up_to(source.revision)).unwrap_or_default();
+        let (parent, revision) = (source.map(|it| it.history), source.map_or(0, |it| it.revision));
+        self.0.push(History { origin, parent, is_rehearsal, revision, keys, ..History::default() });
+        Lineage { history: self.0.len() - 1, revision, ..Lineage::default() }
+    }
+
+    /// Whether a directory may take part in `history`.
+    pub fn may_join(&self, directory: Lineage, history: usize) -> bool {
+        let own = &self.0[directory.history];
+        let is_same_origin = match &own.origin {
+            Origin::Empty => true,
+            Origin::Restored(_) => own.origin == self.0[history].origin,
+            Origin::Forced | Origin::RolledBack => false,
+        };
+        directory.history == history || is_same_origin && !(directory.has_stored && own.has_committed)
+    }
+
+    /// The history in which a rolled-back one began. Both are the same incarnation.
+    pub fn incarnation(&self, history: usize) -> usize {
+        match &self.0[history] {
+            History { origin: Origin::RolledBack, parent: Some(parent), .. } => self.incarnation(*parent),
+            _ => history,
+        }
+    }
+
+    fn ancestors(&self, history: usize) -> impl Iterator<Item = usize> {
+        std::iter::successors(self.0[self.incarnation(history)].parent, |history| self.0[*history].parent)
+    }
+
+    /// Whether `new` has taken the place of `old`.
+    pub fn is_recovery(&self, new: usize, old: usize) -> bool {
+        self.is_in_use(new) && self.ancestors(new).any(|ancestor| ancestor == self.incarnation(old))
+    }
+
+    fn is_in_use(&self, history: usize) -> bool {
+        let history = &self.0[history];
+        !history.is_rehearsal && (history.has_committed || history.origin == Origin::Forced)
+    }
+
+    /// Whether a recovery may stop the members of `old`. A directory that has met its peers, but has no committed entry yet,
+    /// is one of those members.
+    pub fn has_recovery(&self, old: usize) -> bool {
+        let (old, all) = (self.incarnation(old), &self.0);
+        let is_joining =
+            |one: usize, other| self.may_join(Lineage { history: one, has_stored: true, ..Lineage::default() }, other);
+        let mut sources = (0..all.len()).filter(|new| self.is_in_use(*new)).flat_map(|new| self.ancestors(new));
+        sources.any(|source| is_joining(old, source) || is_joining(source, old))
+    }
+}
+
+impl History {
+    pub fn keys_up_to(&self, revision: i64) -> Keys {
+        self.keys.range(..=revision).map(|(revision, key)| (*revision, key.clone())).collect()
+    }
+
+    pub fn elected(&mut self, term: u64, member: u64) -> Result<(), String> {
+        require(*self.leaders.entry(term).or_insert(member) == member, || format!("is a second leader of term {term}"))
+    }
+
+    pub fn reached(&mut self, index: u64, hash: u128) -> Result<(), String> {
+        self.has_committed = true;
+        require(*self.hashes.entry(index).or_insert(hash) == hash, || {
+            format!("has another state after entry {index} than its history")
+        })
+    }
+
+    pub fn written(&mut self, revision: i64, key: &[u8]) -> Result<(), String> {
+        let known = self.keys.entry(revision).or_insert_with(|| key.to_vec());
+        require(known == key, || {
+            format!(
+                "writes {} at revision {revision}, where its history has {}",
+                key.escape_ascii(),
+                known.escape_ascii()
+            )
+        })
+    }
+
+    /// Checks the revision of a response, which must be at least `minimum`.
+    pub fn returned(&mut self, revision: i64, minimum: i64) -> Result<(), String> {
+        self.revision = self.revision.max(revision);
+        require(minimum <= revision, || format!("returns revision {revision} instead of at least {minimum}"))
+    }
+
+    pub fn read(&self, revision: i64, keys: &Keys) -> Result<(), String> {
+        require(self.keys.range(..=revision).eq(keys), || {
+            format!("has other keys at revision {revision} than its history")
+        })
+    }
+}
