@@ -57,6 +57,17 @@ pub mod envelope {
         Relayed(super::Relayed),
     }
 }
+/// Appended to an Envelope. Older releases skip the fields, and do not send them.
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Trailer {
+    /// The sender's cluster incarnation. A member of another one drops the message.
+    #[prost(message, optional, tag = "12")]
+    pub incarnation: ::core::option::Option<super::store::IncarnationId>,
+    /// A leader sends these until the receiver has acknowledged an entry. The last sample is of the leader's own term.
+    #[prost(message, optional, tag = "13")]
+    pub samples: ::core::option::Option<super::store::LogSamples>,
+}
 /// Appended to the Envelope of a heartbeat or of a response to one. Older releases skip the field.
 #[allow(clippy::all)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -565,7 +576,7 @@ pub struct MembershipChanged {
 }
 /// A request that names no receiver and is sent outside the streams, because the caller may not know any member ID.
 #[allow(clippy::all)]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Query {
     /// 0 if the caller does not know the cluster ID.
     #[prost(uint64, tag = "1")]
@@ -573,6 +584,9 @@ pub struct Query {
     /// The caller's member ID, or 0 if it has none yet.
     #[prost(uint64, tag = "2")]
     pub from: u64,
+    /// The incarnation of a caller that has data. If it does not match, the query fails and has no effect.
+    #[prost(message, optional, tag = "5")]
+    pub incarnation: ::core::option::Option<super::store::Incarnation>,
     #[prost(oneof = "query::Question", tags = "3, 4, 15")]
     pub question: ::core::option::Option<query::Question>,
 }
@@ -614,7 +628,8 @@ pub struct Replace {
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct QueryAnswer {
-    /// Set instead of the other fields if the request failed.
+    /// Set if the request failed. After a mismatch of the cluster or its incarnation, the other fields still describe the
+    /// responder.
     #[prost(string, tag = "1")]
     pub error: ::prost::alloc::string::String,
     #[prost(uint64, tag = "2")]
@@ -661,6 +676,15 @@ pub struct QueryAnswer {
     pub counted_term: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "16")]
     pub counted_index: ::core::option::Option<u64>,
+    /// Older builds set none of the remaining fields.
+    #[prost(message, optional, tag = "17")]
+    pub incarnation: ::core::option::Option<super::store::Incarnation>,
+    /// The incarnation was forced, or the responder has had a leader in it.
+    #[prost(bool, tag = "18")]
+    pub is_in_use: bool,
+    /// The caller has taken part in this incarnation while it ran an older build or etcd.
+    #[prost(bool, tag = "19")]
+    pub may_adopt: bool,
 }
 /// Generated client implementations.
 pub mod peer_client {

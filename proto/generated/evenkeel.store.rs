@@ -145,3 +145,107 @@ pub struct Alarm {
     #[prost(int32, tag = "2")]
     pub kind: i32,
 }
+/// What members compare to tell whether they have the same history.
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct IncarnationId {
+    /// Identifies the data with which the history began.
+    #[prost(fixed64, tag = "1")]
+    pub origin: u64,
+    /// One nonce for each known founder, in ascending order: the low half of its member ID, followed by 32 random bits.
+    #[prost(fixed64, repeated, tag = "2")]
+    pub nonces: ::prost::alloc::vec::Vec<u64>,
+}
+/// A cluster incarnation. Each bootstrap, restore and forced recovery begins one. It is not part of the replicated state.
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Incarnation {
+    #[prost(uint64, tag = "1")]
+    pub cluster_id: u64,
+    #[prost(message, optional, tag = "2")]
+    pub id: ::core::option::Option<IncarnationId>,
+    #[prost(enumeration = "incarnation::Kind", tag = "3")]
+    pub kind: i32,
+    /// The incarnations from which this one was recovered, newest first.
+    #[prost(message, repeated, tag = "4")]
+    pub ancestors: ::prost::alloc::vec::Vec<IncarnationId>,
+    /// The recovery for which the member has stopped.
+    #[prost(message, optional, tag = "5")]
+    pub superseded_by: ::core::option::Option<IncarnationId>,
+    /// The recoveries that the operator has told the member to disregard, newest first.
+    #[prost(message, repeated, tag = "6")]
+    pub overruled: ::prost::alloc::vec::Vec<IncarnationId>,
+    /// The term in which the member forced this incarnation, and the peers that it left.
+    #[prost(uint64, tag = "7")]
+    pub forced_term: u64,
+    #[prost(string, repeated, tag = "8")]
+    pub former_peer_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// Nested message and enum types in `Incarnation`.
+pub mod incarnation {
+    #[allow(clippy::all)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Kind {
+        /// etcd or an earlier release began the history.
+        Inherited = 0,
+        Bootstrapped = 1,
+        Restored = 2,
+        Forced = 3,
+    }
+    impl Kind {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Inherited => "INHERITED",
+                Self::Bootstrapped => "BOOTSTRAPPED",
+                Self::Restored => "RESTORED",
+                Self::Forced => "FORCED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "INHERITED" => Some(Self::Inherited),
+                "BOOTSTRAPPED" => Some(Self::Bootstrapped),
+                "RESTORED" => Some(Self::Restored),
+                "FORCED" => Some(Self::Forced),
+                _ => None,
+            }
+        }
+    }
+}
+/// Some entries of a Raft log, in order. They show whether two logs of one incarnation have diverged.
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LogSamples {
+    #[prost(message, repeated, tag = "1")]
+    pub samples: ::prost::alloc::vec::Vec<log_samples::Sample>,
+}
+/// Nested message and enum types in `LogSamples`.
+pub mod log_samples {
+    #[allow(clippy::all)]
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Sample {
+        #[prost(uint64, tag = "1")]
+        pub term: u64,
+        #[prost(uint64, tag = "2")]
+        pub index: u64,
+        /// The ID of the entry's request, or 0 if it is not compared.
+        #[prost(fixed64, tag = "3")]
+        pub request: u64,
+    }
+}

@@ -41,6 +41,15 @@ groups:
           summary: A member cannot reach one of its peers.
           description: "{{ $labels.instance }} cannot send to {{ $labels.To }}. If that peer is running, check the network and the certificates."
 
+      - alert: EvenkeelIncarnationMismatch
+        expr: increase(evenkeel_incarnation_mismatches_total[15m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: Two members have data from different bootstraps, restores or forced recoveries.
+          description: >-
+            {{ $labels.instance }} refuses a peer, which its log names. Decide which side has the data to keep.
+            Stop the members of the other side, move their directories aside, and add or replace them.
+
       - alert: EvenkeelLinkRelayed
         expr: evenkeel_peer_relayed == 1
         for: 2m

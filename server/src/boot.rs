@@ -14,20 +14,22 @@ use std::time::Duration;
 
 use evenkeel_mvcc::Store;
 use evenkeel_raft::types::SnapshotMeta;
-use evenkeel_raft::{HardState, Index, MissingEntries, Raft, Restored, Term, mutant};
+use evenkeel_raft::{Entry, HardState, Index, MissingEntries, Raft, Restored, Term, mutant};
 use evenkeel_storage::checkpoint::{CHECKPOINT_DIR, remove_leftovers, stored_identity};
-use evenkeel_storage::wal::{END_FILE, Identity, LossKind, Options, Repair};
+use evenkeel_storage::wal::{END_FILE, Identity, LossKind, Options, Repair, Survey};
 use evenkeel_storage::{LogStart, Recovered, ValueLocation, Wal, WalError, guard, is_out_of_space, without_advice};
 
 use crate::cluster::join::{self, Others};
-use crate::cluster::{self, bootstrap, force_new};
+use crate::cluster::{self, bootstrap, force_check, force_new};
 use crate::config::{ClusterState, Config};
 use crate::disk::checkpoint;
 use crate::env::{Env, Event};
 use crate::error::ServeError;
 use crate::integrity::contradiction;
+use crate::integrity::log_samples::{self, LogSamples};
 use crate::integrity::rejoin::{ASIDE, Plan};
 use crate::integrity::wal;
+use crate::member::incarnation::{Record, SUPERSEDED};
 use crate::member::{Ids, failpoint, space};
 use crate::release::{self, Release};
 use crate::state::{Cluster, State};
@@ -40,6 +42,10 @@ const FULL_DISK_PAUSE: Duration = Duration::from_secs(1);
 pub struct Booted {
     /// Its cluster ID and member ID.
     pub ids: Ids,
+    /// Its cluster incarnation.
+    pub incarnation: Record,
+    /// The samples of its committed entries.
+    pub samples: LogSamples,
     /// Its Raft state machine.
     pub raft: Raft,
     /// Its WAL.
@@ -79,13 +85,13 @@ pub async fn boot(config: &Config, env: &Env) -> Result<Booted, ServeError> {
             stored => return rejoin(config, env, plan, stored.is_some()).await,
         }
     }
-    let (ids, cluster) = identify(config, env).await?;
+    let (ids, cluster, incarnation) = identify(config, env).await?;
     let identity = Identity { cluster_id: ids.cluster, member_id: ids.member };
     let (booted, known) = match checkpoint::newest(&*env.disk, identity, config.mutants).await {
-        Ok(None) => return initialise(config, env, ids, cluster).await,
+        Ok(None) => return initialise(config, env, ids, cluster, incarnation).await,
         Ok(Some(found)) => {
             let known = (found.start, found.state.cluster().clone());
-            (recover(config, env, ids, found).await, Some(known))
+            (recover(config, env, ids, incarnation, found).await, Some(known))
         }
         Err(error) if config.checks.rejoin && checkpoint::all_damaged(&*env.disk, identity).await => {
             (Err(damaged(config, error)), None)
@@ -106,13 +112,13 @@ pub async fn boot(config: &Config, env: &Env) -> Result<Booted, ServeError> {
 
 /// Joins the cluster as a replacement for the corrupt member that owned this directory.
 async fn rejoin(config: &Config, env: &Env, plan: Plan, has_its_files: bool) -> Result<Booted, ServeError> {
-    let (ids, cluster) = plan.join(config, env).await?;
+    let (ids, cluster, incarnation) = plan.join(config, env).await?;
     if has_its_files {
         let set_aside =
             || async { plan.set_aside(&*env.disk).await.map_err(|e| (bad_data(config, &e), is_out_of_space(&e))) };
         while_disk_is_full(env, set_aside).await?;
     }
-    let booted = initialise(config, env, ids, cluster).await?;
+    let booted = initialise(config, env, ids, cluster, incarnation).await?;
     mutant!(config.mutants, RejoinKeepsMarker => return Ok(Booted { has_rejoined: true, ..booted }));
     plan.finish(&*env.disk).await.map_err(|e| bad_data(config, e))?;
     tracing::warn!(
@@ -121,12 +127,15 @@ async fn rejoin(config: &Config, env: &Env, plan: Plan, has_its_files: bool) -> 
     Ok(Booted { has_rejoined: true, ..booted })
 }
 
-/// Determines this member's IDs and, if it has no data yet, the initial cluster.
-async fn identify(config: &Config, env: &Env) -> Result<(Ids, Cluster), ServeError> {
+/// Determines this member's IDs, its incarnation and, if it has no data yet, the initial cluster.
+async fn identify(config: &Config, env: &Env) -> Result<(Ids, Cluster, Record), ServeError> {
     let stored = stored_identity(&*env.disk).await.map_err(|e| bad_data(config, e))?;
     Ok(match stored {
         // As in etcd, a member that has data ignores the `--initial-*` flags.
-        Some(stored) => (Ids { cluster: stored.cluster_id, member: stored.member_id }, Cluster::default()),
+        Some(stored) => {
+            let ids = Ids { cluster: stored.cluster_id, member: stored.member_id };
+            (ids, Cluster::default(), stored_incarnation(config, env, ids).await?)
+        }
         None if config.force_new_cluster => {
             return Err(ServeError::Config(
                 "--force-new-cluster needs a member with data, and this data directory is empty; use the data \
@@ -147,20 +156,59 @@ async fn identify(config: &Config, env: &Env) -> Result<(Ids, Cluster), ServeErr
             // members may have bootstrapped the cluster with those IDs.
             let spelled = bootstrap::initial_members_as_spelled(config)?;
             let others = join::may_bootstrap(config, env, initial_members.0).await?;
-            if others == Others::Silent
+            let (ids, cluster) = if others == Others::Silent
                 && spelled.0 != initial_members.0
                 && join::may_bootstrap(config, env, spelled.0).await? == Others::There
             {
                 spelled
             } else {
                 initial_members
-            }
+            };
+            (ids, cluster, Record::bootstrapped(ids.cluster).with_founder(env, ids.member))
         }
     })
 }
 
+/// Reads the incarnation of a member that has data. A restored member becomes a founder at its first start.
+async fn stored_incarnation(config: &Config, env: &Env, ids: Ids) -> Result<Record, ServeError> {
+    let unreadable = |error| {
+        bad_data(
+            config,
+            format!(
+                "{error}; check the disk, and copy member/incarnation from a peer. In a cluster of one member, delete both copies"
+            ),
+        )
+    };
+    let (mut record, is_intact) = Record::read(&*env.disk, ids.cluster).await.map_err(unreadable)?;
+    if record.is_superseded() && !config.force_new_cluster {
+        return Err(ServeError::Refused(SUPERSEDED.into()));
+    }
+    if !is_intact
+        && let Err(error) = record.write(&*env.disk).await
+        && !is_out_of_space(&error)
+    {
+        return Err(bad_data(config, error));
+    }
+    if record.id().nonces.is_empty() && !record.is_unknown() {
+        record = record.with_founder(env, ids.member);
+        store_incarnation(config, env, &record).await?;
+    }
+    Ok(record)
+}
+
+async fn store_incarnation(config: &Config, env: &Env, record: &Record) -> Result<(), ServeError> {
+    let write = || async { record.write(&*env.disk).await.map_err(|e| (bad_data(config, &e), is_out_of_space(&e))) };
+    while_disk_is_full(env, write).await
+}
+
 /// Recovers from a checkpoint and the WAL that follows it.
-async fn recover(config: &Config, env: &Env, ids: Ids, found: checkpoint::Loaded) -> Result<Booted, ServeError> {
+async fn recover(
+    config: &Config,
+    env: &Env,
+    ids: Ids,
+    mut incarnation: Record,
+    found: checkpoint::Loaded,
+) -> Result<Booted, ServeError> {
     let disk = &env.disk;
     // The checkpoint is visible, but the directory sync that should have made it durable may have failed and ended the
     // previous process. Sync it now, because WAL segments will be deleted in reliance on it.
@@ -168,7 +216,15 @@ async fn recover(config: &Config, env: &Env, ids: Ids, found: checkpoint::Loaded
     let storage = release::admit(config.release, found.storage, found.state.cluster().version)
         .map_err(|e| bad_data(config, e))?;
     failpoint!(env, "boot.before_wal");
-    let (mut wal, mut recovered, missing) = open_wal(config, env, ids, &found).await?;
+    let survey =
+        Wal::survey(Arc::clone(disk), options(config, ids), found.start).await.map_err(|e| bad_wal(config, e))?;
+    let before = cluster_after(&found.state, survey.entries());
+    let (left, has_data) = match config.force_new_cluster {
+        true => (force_check::check(config, env, ids, &incarnation, &before).await?, Index(0) < survey.last().index),
+        false => (Vec::new(), Index(1) < survey.last().index),
+    };
+    let has_peers = !config.force_new_cluster && wal::has_other_voters(&before.configuration, ids.member);
+    let (mut wal, mut recovered, missing) = open_wal(config, env, survey, &found, has_peers).await?;
     failpoint!(env, "boot.wal_read");
     if found.was_corrected {
         let identity = options(config, ids).identity;
@@ -177,6 +233,13 @@ async fn recover(config: &Config, env: &Env, ids: Ids, found: checkpoint::Loaded
     recovered.hard_state = proven_hard_state(recovered.hard_state, found.start.term, ids);
     if config.force_new_cluster {
         force_new::begin(ids, config, &found.state, &mut wal, &mut recovered).await?;
+    }
+    if config.force_new_cluster
+        || force_new::just_forced(ids.member, &recovered).is_some_and(|it| incarnation.forced_term() < it)
+    {
+        incarnation =
+            incarnation.forced(env, recovered.hard_state.term.0, has_data, left).with_founder(env, ids.member);
+        store_incarnation(config, env, &incarnation).await?;
         contradiction::resolve(&*env.disk).await.map_err(|e| bad_data(config, e))?;
     }
     // After this member was removed, it may have become a cluster of its own through --force-new-cluster.
@@ -186,10 +249,8 @@ async fn recover(config: &Config, env: &Env, ids: Ids, found: checkpoint::Loaded
     {
         return Err(ServeError::Refused(cluster::REMOVED.into()));
     }
-    let logged = recovered.entries.iter().map(|(entry, _)| entry);
-    let known = cluster::apply::logged(found.state.members(), logged)
-        .last()
-        .expect("there is at least the applied configuration");
+    let known = cluster_after(&found.state, &recovered.entries);
+    bootstrap::check_not_running(config, env, ids, &incarnation, &known).await?;
     bootstrap::compare(config, env, ids, &known).await?;
     let places = recovered.entries.iter().map(|(entry, place)| (entry.index, *place)).collect();
     let restored = Restored {
@@ -202,27 +263,24 @@ async fn recover(config: &Config, env: &Env, ids: Ids, found: checkpoint::Loaded
     let mut raft = Raft::new(core_config(config, ids, env.seed), restored);
     missing.into_iter().for_each(|missing| raft.set_missing_entries(missing));
     note_if_only_member(&raft, ids, &mut wal);
-    Ok(Booted { ids, raft, wal, state: found.state, storage, places, has_rejoined: false })
+    let samples = LogSamples::load(&**disk, &raft).await;
+    Ok(Booted { ids, incarnation, samples, raft, wal, state: found.state, storage, places, has_rejoined: false })
+}
+
+/// The membership at the end of the Raft log.
+fn cluster_after(state: &State, entries: &[(Entry, ValueLocation)]) -> Cluster {
+    let logged = cluster::apply::logged(state.members(), entries.iter().map(|(entry, _)| entry));
+    logged.last().expect("there is at least the applied configuration")
 }
 
 /// Opens the WAL, unless it has lost too much. Also returns the entries that the member must get back from the other voters.
 async fn open_wal(
     config: &Config,
     env: &Env,
-    ids: Ids,
+    survey: Survey,
     found: &checkpoint::Loaded,
+    has_peers: bool,
 ) -> Result<(Wal, Recovered, Option<MissingEntries>), ServeError> {
-    let failed = |error| match error {
-        WalError::Damaged { .. } => damaged(config, error),
-        // A missing file is not corruption: it may be on a disk that is not mounted.
-        error => bad_data(config, error),
-    };
-    let survey = Wal::survey(Arc::clone(&env.disk), options(config, ids), found.start).await.map_err(failed)?;
-    let entries = survey.entries().iter().map(|(entry, _)| entry);
-    let known = cluster::apply::logged(found.state.members(), entries)
-        .last()
-        .expect("there is at least the applied configuration");
-    let has_peers = !config.force_new_cluster && wal::has_other_voters(&known.configuration, ids.member);
     if let Some(refusal) = wal::refusal(&survey, &found.state, has_peers) {
         return Err(damaged(config, refusal));
     }
@@ -247,7 +305,7 @@ async fn open_wal(
             _ => tracing::error!(problem, "the last write of the WAL is corrupt; nothing is lost. Check the disk"),
         }
     }
-    let (wal, mut recovered) = survey.open().await.map_err(failed)?;
+    let (wal, mut recovered) = survey.open().await.map_err(|e| bad_wal(config, e))?;
     if let Some(Repair { file, offset, bytes }) = recovered.repaired.take().filter(|_| !has_loss) {
         tracing::warn!(file, offset, bytes, "removed a torn, unacknowledged write at the end of the log");
     }
@@ -262,7 +320,16 @@ fn note_if_only_member(raft: &Raft, ids: Ids, wal: &mut Wal) {
 }
 
 /// Creates the WAL and writes the first checkpoint.
-async fn initialise(config: &Config, env: &Env, ids: Ids, cluster: Cluster) -> Result<Booted, ServeError> {
+async fn initialise(
+    config: &Config,
+    env: &Env,
+    ids: Ids,
+    cluster: Cluster,
+    incarnation: Record,
+) -> Result<Booted, ServeError> {
+    // The samples of a previous member may be left.
+    _ = env.disk.remove(log_samples::FILE).await;
+    store_incarnation(config, env, &incarnation).await?;
     let state = State::new(Store::new(), cluster);
     let storage = state.cluster().level();
     let mut wal = while_disk_is_full(env, || create_files(config, env, ids, &state)).await?;
@@ -275,7 +342,17 @@ async fn initialise(config: &Config, env: &Env, ids: Ids, cluster: Cluster) -> R
     };
     let raft = Raft::new(core_config(config, ids, env.seed), restored);
     note_if_only_member(&raft, ids, &mut wal);
-    Ok(Booted { ids, raft, wal, state, storage, places: Vec::new(), has_rejoined: false })
+    Ok(Booted {
+        ids,
+        incarnation,
+        samples: LogSamples::default(),
+        raft,
+        wal,
+        state,
+        storage,
+        places: Vec::new(),
+        has_rejoined: false,
+    })
 }
 
 /// Repeats `attempt` for a while if it fails because the disk is full, which the second part of its error says.
@@ -318,6 +395,14 @@ pub(crate) fn bad_data(config: &Config, error: impl fmt::Display) -> ServeError 
 
 fn damaged(config: &Config, error: impl fmt::Display) -> ServeError {
     ServeError::Damaged(bad_data(config, error).to_string())
+}
+
+fn bad_wal(config: &Config, error: WalError) -> ServeError {
+    match error {
+        WalError::Damaged { .. } => damaged(config, error),
+        // A missing file is not corruption: it may be on a disk that is not mounted.
+        error => bad_data(config, error),
+    }
 }
 
 pub(crate) fn options(config: &Config, ids: Ids) -> Options {
@@ -363,6 +448,7 @@ pub(crate) fn proven_hard_state(stored: HardState, term: Term, ids: Ids) -> Hard
 impl Booted {
     /// Reports the recovered state to the observer.
     pub fn announce(&self, config: &Config, env: &Env) {
+        tracing::info!(incarnation = %self.incarnation, "opened the data directory");
         let base = self.raft.first_index().prev().0;
         let log: Vec<_> = (base..=self.raft.last_index().0)
             .filter_map(|index| Some((Index(index), self.raft.term_at(Index(index))?)))

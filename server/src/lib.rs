@@ -114,7 +114,7 @@ pub async fn serve_on(listeners: Listeners, config: Config, env: Env) -> Result<
     config.limits.check();
     let booted = boxed_boot(&config, &env).await?;
     booted.announce(&config, &env);
-    let context = Context::new(booted.ids, config, env);
+    let context = Context::new(booted.ids, booted.incarnation.clone(), config, env);
     start(&context, booted, listeners).map_err(|error| boot::bad_data(&context.config, error))
 }
 
@@ -125,7 +125,8 @@ fn boxed_boot<'a>(config: &'a Config, env: &'a Env) -> BoxFuture<'a, Result<Boot
 
 /// Creates the components from the lowest layer up, and starts the tasks.
 fn start(context: &Arc<Context>, booted: Booted, mut listeners: Listeners) -> Result<Server, ValueError> {
-    let Booted { raft, wal, state, storage, places, has_rejoined, .. } = booted;
+    let Booted { raft, wal, state, storage, places, samples, has_rejoined, .. } = booted;
+    let write_samples = samples.writer(context.clone());
     context.metrics.repairs.inc_by(has_rejoined.into());
     context.metrics.cluster_id.with_label_values(&[format!("{:x}", context.ids.cluster)]).set(1);
     let (shared, writer) = Shared::open(context, state, wal.values())?;
@@ -177,7 +178,7 @@ fn start(context: &Arc<Context>, booted: Booted, mut listeners: Listeners) -> Re
             leases,
             leader_tasks,
         },
-        Owned { raft, wal, places, writer, inputs, answer },
+        Owned { raft, wal, places, samples, writer, inputs, answer },
     );
     listeners.serve_metrics(services.inspector.clone());
     let serving = serve_clients(
@@ -194,6 +195,7 @@ fn start(context: &Arc<Context>, booted: Booted, mut listeners: Listeners) -> Re
     tasks.push(("storage", Box::pin(disk::migrate::run(stored.clone()))));
     tasks.push(("time-outs", Box::pin(consensus.clone().time_out())));
     tasks.push(("memory", Box::pin(shared.clone().give_back_when_idle())));
+    tasks.push(("samples", Box::pin(write_samples)));
     tasks.push(("users", Box::pin(users)));
     tasks.push(("ports", Box::pin(serving)));
     if let Some(keep) = context.config.auto_compaction {
@@ -244,12 +246,12 @@ async fn serve_clients(
         let mut becomes_ready = std::pin::pin!(becomes_ready);
         tokio::select! {
             biased;
-            is_ready = &mut becomes_ready => if is_ready { serve.await },
-            // Beside members that run etcd, the wait can be long. The ports then respond to probes, and hold all calls.
-            () = inspector.etcd_peers.met() => {
-                futures_util::future::join(becomes_ready, serve).await;
-            }
+            is_ready = &mut becomes_ready => return if is_ready { serve.await },
+            () = inspector.etcd_peers.met() => {}
+            () = context.incarnation.mismatch_reported() => {}
         }
+        // Beside such peers, the wait can be long. The ports then respond to probes, and hold all calls.
+        futures_util::future::join(becomes_ready, serve).await;
     };
     let cut = async {
         context.lifecycle.stopped().await;

@@ -535,6 +535,36 @@ mutant_table! {
     ReplaceNeedsConfirmedList = 149, "replace-needs-confirmed-list", Own,
         "a replacement corrects an outdated member list only if the cluster has a leader",
         gate(4, "recovery");
+    IncarnationIgnored = 167, "incarnation-ignored", Own,
+        "a member accepts a peer of another cluster incarnation",
+        gate(14, "recovery");
+    OnlyOriginCompared = 168, "only-origin-compared", Own,
+        "two bootstraps, or two restores of one file, count as the same incarnation",
+        gate(14, "recovery");
+    NoncesNotStored = 169, "nonces-not-stored", Own,
+        "a member forgets the nonces of the other founders when it restarts",
+        gate(14, "recovery");
+    RestoreOriginOmitsData = 170, "restore-origin-omits-data", Own,
+        "directories that etcdutl has restored from different files count as the same incarnation",
+        gate(14, "recovery");
+    OnlyLeaderlessAsks = 171, "only-leaderless-asks", Own,
+        "members that have a leader never ask a silent peer whether it was recovered",
+        gate(14, "recovery");
+    AnyMismatchStops = 172, "any-mismatch-stops", Own,
+        "a peer of another incarnation stops a member even if it is no recovery",
+        gate(14, "recovery");
+    ForceIgnoresLeader = 173, "force-ignores-leader", Own,
+        "--force-new-cluster is accepted while the other members have a leader",
+        gate(14, "recovery");
+    BootstrapIgnoresOtherCluster = 174, "bootstrap-ignores-other-cluster", Own,
+        "an empty member bootstraps although a peer with other IDs has seen it serve",
+        gate(14, "recovery");
+    CopyRunsAsMember = 175, "copy-runs-as-member", Own,
+        "a copy of a running member's directory starts at other URLs",
+        gate(14, "recovery");
+    LogSamplesIgnored = 176, "log-samples-ignored", Own,
+        "a restarted member lets a rolled-back leader overwrite its committed entries",
+        gate(14, "recovery");
     BenignSmallBatches = 54, "benign-small-batches", Benign,
         "a group commit omits the one pending write that is queued behind it";
     BenignExtraHeartbeat = 55, "benign-extra-heartbeat", Benign,

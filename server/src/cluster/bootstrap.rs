@@ -2,20 +2,27 @@
 //!
 //! As in etcd, a member with data takes its identity from the data directory and ignores the bootstrap flags, so a
 //! machine can change its address together with all its flags. A mismatch is logged in one line. Only one case is
-//! rejected: a data directory that was copied from another member of the same cluster. Two processes would then act as
-//! one member and could vote twice.
+//! rejected: a data directory that was copied from another member of the same cluster, or from one that is running. Two
+//! processes would then act as one member and could vote twice.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use super::{cluster_id, member_id};
+use evenkeel_proto::peer::Query;
+use evenkeel_raft::mutant;
+
+use super::{cluster_id, member_id, query};
 use crate::config::{ClusterState, Config};
 use crate::env::Env;
 use crate::error::ServeError;
+use crate::member::incarnation::Record;
 use crate::member::{Ids, address};
 use crate::state::{Cluster, MemberInfo};
 
 /// The number of attempts, one per second, to resolve a host name. The DNS records of new pods appear one by one.
 const RESOLVED_MAX: usize = 30;
+/// How long a member that has moved waits for a response from its previous address.
+const ORIGINAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns this member's IDs and the initial members, according to the configuration.
 pub fn initial_members(config: &Config) -> Result<(Ids, Cluster), ServeError> {
@@ -75,7 +82,7 @@ pub async fn check_own_urls(config: &Config, env: &Env) -> Result<(), ServeError
         if address::are_known(env, own).await && address::are_known(env, advertised).await {
             break;
         }
-        env.clock.sleep(std::time::Duration::from_secs(1)).await;
+        env.clock.sleep(Duration::from_secs(1)).await;
     }
     Err(ServeError::Config(format!(
         "--initial-cluster has {} for member {:?}, but --initial-advertise-peer-urls is {}; make them equal",
@@ -94,6 +101,43 @@ pub async fn compare(config: &Config, env: &Env, stored: Ids, known: &Cluster) -
         return Ok(());
     }
     is_elsewhere(config, stored, own, known)
+}
+
+/// Whether the flags put this process at the peer URLs `urls`.
+pub async fn runs_at(config: &Config, env: &Env, urls: &[String]) -> bool {
+    match address::advertised_peer_urls(config) {
+        [] => address::listen_on(env, &config.listen_peer_urls, urls).await,
+        advertised => address::resolve_to_overlap(env, advertised, urls).await,
+    }
+}
+
+/// Fails if this process has peers and runs at other URLs, while the same member responds at the listed ones.
+pub async fn check_not_running(
+    config: &Config,
+    env: &Env,
+    ids: Ids,
+    record: &Record,
+    known: &Cluster,
+) -> Result<(), ServeError> {
+    let Some(own) = known.members.get(&ids.member).filter(|_| 1 < known.members.len()) else { return Ok(()) };
+    if runs_at(config, env, &own.peer_urls).await {
+        return Ok(());
+    }
+    mutant!(config.mutants, CopyRunsAsMember => return Ok(()));
+    let question = Query { cluster_id: ids.cluster, ..Query::default() };
+    for url in &own.peer_urls {
+        if let Ok(answer) = query::ask_within(env, url, &question, ORIGINAL_TIMEOUT).await
+            && answer.from == ids.member
+            && answer.incarnation.is_none_or(|theirs| record.agrees_with(&theirs.into()))
+        {
+            return Err(ServeError::Refused(format!(
+                "data directory {} is a copy of member {:x}, which is running at {url}; two processes must not run as one \
+                 member. To look at the copy's data, start it with --force-new-cluster on these other URLs",
+                config.data_dir, ids.member
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Handles flags whose peer URLs differ from this member's URLs in the membership.

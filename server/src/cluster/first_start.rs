@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use evenkeel_proto::peer::{Query, QueryAnswer};
+use evenkeel_proto::peer::QueryAnswer;
 use evenkeel_raft::{Index, NodeId, Raft, mutant, quorum};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -38,6 +38,7 @@ const LEADERLESS_ELECTIONS: u32 = 3;
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Tells the driver whether this member may take part in Raft.
+#[derive(Clone)]
 pub struct FirstStart(Arc<AtomicBool>);
 
 impl FirstStart {
@@ -216,7 +217,7 @@ async fn report(
     url: String,
     is_long: bool,
 ) -> (String, bool, Result<QueryAnswer, String>) {
-    let question = Query { cluster_id: context.ids.cluster, from: context.ids.member, question: None };
+    let question = query::from_member(context);
     let timeout = if is_long { QUERY_TIMEOUT } else { context.config.election_timeout };
     let mut response = query::ask_within(&context.env, &url, &question, timeout).await;
     if response.is_err()

@@ -5,6 +5,9 @@
 //! has only this member, and it tells the state machine that all other members are removed and that this one is not,
 //! whatever earlier entries say. The entry is written in one batch with a new term and a vote for this member, so it is
 //! atomic across a crash. It is not written again if this member is already the only one.
+//!
+//! The new incarnation is recorded after the entry, so that it never exists with the old members. If a crash comes in
+//! between, the next start records it, with or without the flag.
 
 use evenkeel_proto::store::Member;
 use evenkeel_proto::store::membership_change::Change;
@@ -54,6 +57,13 @@ pub async fn begin(
     recovered.hard_state = hard_state;
     recovered.entries.push((entry, written.places[0]));
     Ok(())
+}
+
+/// The term of the last entry, if this member has written it to force a new cluster.
+pub fn just_forced(own: u64, recovered: &Recovered) -> Option<u64> {
+    let (Entry { term, payload: Payload::Config(config), .. }, _) = recovered.entries.last()? else { return None };
+    let change = MembershipChange::decode(&config.data[..]).ok()?.change?;
+    matches!(change, Change::ForceNew(member) if member.id == own).then_some(term.0)
 }
 
 /// The latest configuration in the Raft log, committed or not.

@@ -21,7 +21,8 @@
 //! A used ID can still be taken again in three cases:
 //!
 //! - With `--initial-cluster-state new`, no member that has the record responds, and those that respond have empty
-//!   logs. This is indistinguishable from the bootstrap of a cluster whose other members start later.
+//!   logs. This is indistinguishable from the bootstrap of a cluster whose other members start later. The
+//!   member begins another incarnation then, so those that knew its previous directory refuse it.
 //! - The voters changed before the name was committed, and the members that have the record could neither pass it on
 //!   nor respond.
 //! - The lost member, or the voters that it reported to, ran a build that does not record starts, and the name was not
@@ -42,6 +43,7 @@ use super::{bootstrap, forward, query};
 use crate::config::Config;
 use crate::env::Env;
 use crate::error::ServeError;
+use crate::member::incarnation::Record;
 use crate::member::{Ids, address, failpoint};
 use crate::release::Version;
 use crate::state::{Cluster, MemberInfo, format};
@@ -59,14 +61,14 @@ const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
 const ROUND_PAUSE: Duration = Duration::from_secs(1);
 
 /// The URLs of the other members in `--initial-cluster`.
-fn others(config: &Config) -> impl Iterator<Item = &String> {
+pub(super) fn others(config: &Config) -> impl Iterator<Item = &String> {
     config.initial_cluster.iter().filter(|(name, _)| *name != config.name).flat_map(|(_, urls)| urls)
 }
 
 fn already_bootstrapped(id: u64) -> ServeError {
     ServeError::Refused(format!(
-        "member {id:x} has already been bootstrapped, but its data directory is empty. It has lost its votes and \
-         acknowledged entries, so it cannot rejoin under this ID: start it with --initial-cluster-state existing \
+        "member {id:x} has already been bootstrapped, but its data directory is empty. Check --data-dir and its \
+         mount. If the data is lost, it cannot rejoin under this ID: start it with --initial-cluster-state existing \
          --replace to replace it with a new member, or run `etcdctl member remove {id:x}` and `etcdctl member add` \
          first"
     ))
@@ -124,7 +126,7 @@ fn is_majority<'a>(judge: &QueryAnswer, answers: impl IntoIterator<Item = &'a Qu
 /// A voter that recorded the start may have been removed before it passed the record on. Only a majority is certain to include
 /// another holder then. A new voter cannot insist on one, because it may be needed for the quorum, so it only waits for one.
 fn never_started(judge: &QueryAnswer, answers: &[QueryAnswer], own: u64) -> bool {
-    let is_witness = |it: &&QueryAnswer| it.cluster_id == judge.cluster_id && !knows_start(it, own) && it.from != own;
+    let is_witness = |it: &&QueryAnswer| is_same_cluster(judge, it) && !knows_start(it, own) && it.from != own;
     let witnesses = answers.iter().filter(is_witness);
     match judge.members.iter().any(|member| member.id == own && member.is_learner) {
         true => is_majority(judge, witnesses),
@@ -138,12 +140,22 @@ pub fn has_never_started(answers: &[QueryAnswer], id: u64) -> bool {
         && newest(answers).is_some_and(|judge| lists(judge, id) && never_started(judge, answers, id))
 }
 
-fn knows_start(answer: &QueryAnswer, id: u64) -> bool {
+pub(super) fn knows_start(answer: &QueryAnswer, id: u64) -> bool {
     answer.started.contains(&id) || answer.members.iter().any(|member| member.id == id && !member.name.is_empty())
 }
 
 pub(super) fn lists(answer: &QueryAnswer, id: u64) -> bool {
     answer.members.iter().any(|member| member.id == id)
+}
+
+fn incarnation_of(answer: &QueryAnswer) -> Option<Record> {
+    answer.incarnation.clone().map(Record::from).filter(|record| !record.is_unknown())
+}
+
+/// Whether two responses come from one cluster and, as far as they show, from one incarnation.
+fn is_same_cluster(one: &QueryAnswer, other: &QueryAnswer) -> bool {
+    one.cluster_id == other.cluster_id
+        && incarnation_of(one).zip(incarnation_of(other)).is_none_or(|(a, b)| a.agrees_with(&b))
 }
 
 /// The listed members without those that are being replaced: one for each machine.
@@ -164,8 +176,9 @@ pub enum Others {
 /// voters of the running cluster confirm that it has never started.
 pub async fn may_bootstrap(config: &Config, env: &Env, ids: Ids) -> Result<Others, ServeError> {
     mutant!(config.mutants, WipedDiskAccepted => return Ok(Others::Silent));
-    let question = Query { cluster_id: ids.cluster, from: ids.member, question: Some(membership_query()) };
-    let ask = async |url: &String| query::ask_within(env, url, &question, BOOTSTRAP_TIMEOUT).await.ok();
+    let question =
+        Query { cluster_id: ids.cluster, from: ids.member, question: Some(membership_query()), incarnation: None };
+    let ask = async |url: &String| query::ask_either_program(env, url, &question, BOOTSTRAP_TIMEOUT).await;
     for round in 0..ROUNDS {
         if 0 < round {
             env.clock.sleep(ROUND_PAUSE).await;
@@ -175,7 +188,10 @@ pub async fn may_bootstrap(config: &Config, env: &Env, ids: Ids) -> Result<Other
         while !is_confirmed_as_new(&answers, ids.member)
             && let Some(answer) = pending.next().await
         {
-            answers.extend(answer);
+            match answer {
+                Ok(answer) if answer.error.is_empty() => answers.push(answer),
+                Ok(QueryAnswer { members, .. }) | Err(members) => check_never_served(config, ids, &members)?,
+            }
         }
         let judge = answers.iter().find(|answer| answer.confirmed).or_else(|| newest(&answers));
         if answers.iter().any(|answer| answer.removed) {
@@ -184,6 +200,7 @@ pub async fn may_bootstrap(config: &Config, env: &Env, ids: Ids) -> Result<Other
         if answers.iter().any(|answer| knows_start(answer, ids.member)) {
             return Err(already_bootstrapped(ids.member));
         }
+        answers.iter().try_for_each(|answer| check_never_served(config, ids, &answer.members))?;
         let runs_already = answers.iter().any(|answer| answer.confirmed || !answer.log_is_empty);
         // A member that the newest log has removed may have started before its removal.
         let judge = judge.filter(|judge| lists(judge, ids.member));
@@ -193,6 +210,20 @@ pub async fn may_bootstrap(config: &Config, env: &Env, ids: Ids) -> Result<Other
         tracing::warn!("the cluster is running already; waiting until enough voters confirm that this member is new");
     }
     Err(in_doubt(ids.member))
+}
+
+/// Fails if a member list shows that this machine has served before, even in etcd or under other IDs.
+fn check_never_served(config: &Config, ids: Ids, members: &[pb::Member]) -> Result<(), ServeError> {
+    let own_urls = bootstrap::own_urls(config)?;
+    let is_own = |member: &&pb::Member| member.id == ids.member || address::overlap(&member.peer_urls, own_urls);
+    let Some(own) = members.iter().filter(is_own).find(|member| !member.client_urls.is_empty()) else { return Ok(()) };
+    mutant!(config.mutants, BootstrapIgnoresOtherCluster => return Ok(()));
+    Err(ServeError::Refused(format!(
+        "member {:x} has already been bootstrapped at these peer URLs, according to a running peer, but the data directory {} \
+         is empty. Check --data-dir and its mount. If the data is lost, replace the member. To create a new cluster on \
+         purpose, stop all members of the old one first",
+        own.id, config.data_dir
+    )))
 }
 
 fn is_confirmed_as_new(answers: &[QueryAnswer], own: u64) -> bool {
@@ -222,7 +253,7 @@ fn membership_query() -> Question {
 /// need that vote.
 ///
 /// Only members of the cluster `cluster_id` respond, or those of any cluster if it is 0.
-pub async fn existing(config: &Config, env: &Env, cluster_id: u64) -> Result<(Ids, Cluster), ServeError> {
+pub async fn existing(config: &Config, env: &Env, cluster_id: u64) -> Result<(Ids, Cluster, Record), ServeError> {
     let (mut wants_replacement, mut round, mut adopted) = (config.replace, 0, None);
     loop {
         let config = adopted.as_ref().unwrap_or(config);
@@ -258,7 +289,9 @@ pub async fn existing(config: &Config, env: &Env, cluster_id: u64) -> Result<(Id
                 }
                 not_replaced(found.ids.member, "the cluster has no leader")
             }
-            Ok(Found { ids, cluster, start: Start::Never }) => return Ok((ids, cluster)),
+            Ok(Found { ids, cluster, start: Start::Never }) => {
+                return Ok((ids, cluster, survey.incarnation.unwrap_or_else(|| Record::unknown(ids.cluster))));
+            }
             Ok(Found { ids, start: Start::InDoubt, .. }) if config.replace => ServeError::Refused(format!(
                 "the replacement cannot start as member {:x} yet, because too few voters respond. Check that the other \
                  members run and can be reached, and then start this member again",
@@ -339,6 +372,8 @@ impl Found {
 /// The result of querying the other members once.
 struct Survey {
     found: Result<Found, ServeError>,
+    /// The incarnation of that cluster, if a member has reported one.
+    incarnation: Option<Record>,
     /// The URLs of the members whose responses a leader has confirmed.
     confirmed_by: Vec<String>,
     /// The members according to a judge, if they include this machine and do not match `--initial-cluster`.
@@ -348,7 +383,7 @@ struct Survey {
 /// Queries all other members at once. It does not wait for slow ones once a leader has confirmed the members, a majority
 /// has responded, and the start of this one is no longer in doubt.
 async fn survey(config: &Config, env: &Env, cluster_id: u64, timeout: Duration) -> Survey {
-    let question = &Query { cluster_id, from: 0, question: Some(membership_query()) };
+    let question = &Query { cluster_id, from: 0, question: Some(membership_query()), incarnation: None };
     failpoint!(env, "membership.before_join_request");
     let mut queries = FuturesUnordered::new();
     for url in others(config).cloned() {
@@ -364,7 +399,7 @@ async fn survey(config: &Config, env: &Env, cluster_id: u64, timeout: Duration) 
         match answer {
             Ok(answer) => {
                 reached.push(url.clone());
-                confirmed_by.extend(answer.confirmed.then_some(url));
+                confirmed_by.extend(answer.confirmed.then(|| (url, answer.clone())));
                 answers.push(normalize_urls(config, env, answer).await);
             }
             Err(error) => {
@@ -396,7 +431,7 @@ async fn survey(config: &Config, env: &Env, cluster_id: u64, timeout: Duration) 
     let is_flagged = |urls: &[String]| config.initial_cluster.iter().any(|(_, flagged)| address::same(flagged, urls));
     // The others may be unable to elect a leader until a replacement has found its ID. If no leader has confirmed a
     // member list, the list of the most up-to-date log is therefore used.
-    let is_only_cluster = |judge: &&QueryAnswer| answers.iter().all(|answer| answer.cluster_id == judge.cluster_id);
+    let is_only_cluster = |judge: &&QueryAnswer| answers.iter().all(|answer| is_same_cluster(judge, answer));
     let unconfirmed = newest(&answers).filter(|_| confirmed_by.is_empty()).filter(is_only_cluster);
     mutant!(config.mutants, ReplaceNeedsConfirmedList, when config.replace && unconfirmed.is_some() => let unconfirmed = None);
     let judges = answers.iter().filter(|answer| answer.confirmed).chain(unconfirmed);
@@ -408,7 +443,13 @@ async fn survey(config: &Config, env: &Env, cluster_id: u64, timeout: Duration) 
         let is_advertised = address::same(own_urls, &config.initial_advertise_peer_urls);
         found.is_err() && differs && is_advertised && members.iter().any(|(name, _)| *name == config.name)
     });
-    Survey { found, confirmed_by, newer_members }
+    // A request to replace the member must not go to another cluster.
+    let judge = judge(config, &answers);
+    let is_judged = |answer: &QueryAnswer| judge.is_some_and(|judge| is_same_cluster(judge, answer));
+    let confirmed_by = confirmed_by.into_iter().filter(|(_, answer)| is_judged(answer)).map(|(url, _)| url).collect();
+    let reported = answers.iter().filter(|answer| answer.confirmed && is_judged(answer));
+    let incarnation = judge.into_iter().chain(reported).find_map(incarnation_of);
+    Survey { found, incarnation, confirmed_by, newer_members }
 }
 
 /// The first outcome within `timeout`. The query is repeated meanwhile, so that a lost one costs only [`ROUND_PAUSE`].
@@ -434,7 +475,7 @@ pub(crate) async fn ask_repeatedly(
 async fn replace(config: &Config, env: &Env, old: Ids, urls: &[String], timeout: Duration) -> Result<(), String> {
     let peer_urls = bootstrap::own_urls(config).map_err(|error| error.to_string())?.to_vec();
     let question = Some(Question::Replace(Replace { peer_urls }));
-    let question = Query { cluster_id: old.cluster, from: old.member, question };
+    let question = Query { cluster_id: old.cluster, from: old.member, question, incarnation: None };
     let mut reason = String::new();
     // If the leader fails meanwhile, the others may be unable to elect a new one until the next round has told them.
     let deadline = env.clock.monotonic() + timeout;
@@ -469,19 +510,23 @@ async fn normalize_urls(config: &Config, env: &Env, mut answer: QueryAnswer) -> 
     answer
 }
 
+fn judge<'a>(config: &Config, answers: &'a [QueryAnswer]) -> Option<&'a QueryAnswer> {
+    let confirmed = answers.iter().filter(|answer| answer.confirmed);
+    confirmed.max_by_key(|answer| matched(config, answer).is_ok()).or_else(|| newest(answers))
+}
+
 /// Determines this member's ID and whether it has started before. Returns `None` if there are no responses.
 fn identify(config: &Config, answers: &[QueryAnswer]) -> Option<Result<Found, ServeError>> {
-    let confirmed = answers.iter().filter(|answer| answer.confirmed);
-    let judge = confirmed.max_by_key(|answer| matched(config, answer).is_ok()).or_else(|| newest(answers))?;
-    if let Some(other) = answers.iter().find(|answer| !judge.confirmed && answer.cluster_id != judge.cluster_id) {
+    let judge = judge(config, answers)?;
+    if let Some(other) = answers.iter().find(|answer| !judge.confirmed && !is_same_cluster(judge, answer)) {
         return Some(Err(ServeError::Config(format!(
-            "the members in --initial-cluster belong to different clusters, {:x} and {:x}",
+            "the members in --initial-cluster belong to different clusters, {:x} and {:x}, or to different incarnations of one; \
+             stop those whose data you do not want to keep",
             judge.cluster_id, other.cluster_id
         ))));
     }
     Some(matched(config, judge).map(|(ids, cluster)| {
-        let start = if answers.iter().any(|answer| answer.cluster_id == ids.cluster && knows_start(answer, ids.member))
-        {
+        let start = if answers.iter().any(|answer| is_same_cluster(judge, answer) && knows_start(answer, ids.member)) {
             Start::Known
         } else if never_started(judge, answers, ids.member) {
             Start::Never

@@ -10,7 +10,8 @@
 //! - [`query`]: RPCs from a process that may not be a member yet, over [`crate::env::Network::query`].
 //! - [`bootstrap`]: bootstrapping a cluster, and the meaning of the bootstrap flags once a member has data.
 //! - [`join`]: joining a cluster with an empty data directory.
-//! - [`force_new`]: the recovery with `--force-new-cluster`.
+//! - [`force_new`]: the recovery with `--force-new-cluster`, which [`force_check`] may refuse.
+//! - [`peer_check`]: how a member learns of a recovery, or of a peer with another history.
 //! - [`first_start`]: a new member reports its start and checks its ID.
 //! - [`started`]: the other members record that start.
 //! - [`removal`]: how a member learns that it was removed.
@@ -33,9 +34,11 @@ pub mod bootstrap;
 pub mod change;
 pub mod downgrade;
 pub mod first_start;
+pub mod force_check;
 pub mod force_new;
 mod forward;
 pub mod join;
+pub mod peer_check;
 mod propose;
 pub mod query;
 pub mod removal;
@@ -56,12 +59,12 @@ pub use evenkeel_proto::store::membership_change::Change;
 
 /// The error with which a removed member stops.
 pub const REMOVED: &str = "the member has been permanently removed from the cluster; to bring this machine back, \
-                           remove its data directory, add it with `etcdctl member add`, and start it with \
+                           move its data directory aside, add it with `etcdctl member add`, and start it with \
                            --initial-cluster-state existing";
 
 /// The error with which a member stops if the entry that added it was never committed.
 pub const NOT_A_MEMBER: &str = "this process is not a member of the cluster: the request that added its ID was lost \
-                                before it was committed. Remove its data directory, run `etcdctl member add` again \
+                                before it was committed. Move its data directory aside, run `etcdctl member add` again \
                                 unless `etcdctl member list` shows its peer URLs, and start it with \
                                 --initial-cluster-state existing";
 

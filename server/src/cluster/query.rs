@@ -9,39 +9,83 @@ use std::time::Duration;
 use bytes::Bytes;
 use evenkeel_proto::peer::query::Question;
 use evenkeel_proto::peer::{Query, QueryAnswer, Replace};
+use evenkeel_proto::store::incarnation::Kind;
 use evenkeel_proto::{membershippb, store as pb};
 use evenkeel_raft::ready::Role;
-use evenkeel_raft::{Index, Payload, Position, Raft, mutant};
+use evenkeel_raft::{Index, Payload, Position, Raft, Term, mutant};
 use prost::Message;
 use tokio::sync::oneshot;
 
 use super::change::Membership;
 use super::{Change, apply, forward, member_id, rules, sorted, started, urls_are_valid};
-use crate::env::{Env, Network};
-use crate::member::{Ids, address};
+use crate::env::Env;
+use crate::member::incarnation::{self, Record};
+use crate::member::{Context, Ids, address};
 use crate::state::shared::Shared;
 use crate::state::{Cluster, format};
 
 /// How long a response waits for a read barrier. After that, it is built from the local, unconfirmed state.
 const FRESHNESS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Sends a query to the member at `url`.
-pub async fn ask(network: &dyn Network, url: &str, query: &Query) -> Result<QueryAnswer, String> {
-    let answer = network.query(url.to_owned(), query.encode_to_vec().into()).await?;
+/// The query with which a running member introduces itself.
+pub fn from_member(context: &Context) -> Query {
+    let incarnation = Some(context.incarnation.record().shared());
+    Query { cluster_id: context.ids.cluster, from: context.ids.member, question: None, incarnation }
+}
+
+/// Sends a query to the member at `url`. The response may report an error.
+pub async fn exchange(env: &Env, url: &str, query: &Query, timeout: Duration) -> Result<QueryAnswer, String> {
+    let answer = tokio::select! {
+        biased;
+        answer = env.network.query(url.to_owned(), query.encode_to_vec().into()) => answer?,
+        () = env.clock.sleep(timeout) => return Err(format!("no response within {timeout:?}")),
+    };
     let mut answer = QueryAnswer::decode(answer).map_err(|error| error.to_string())?;
     if (format::USERS..=format::NEWEST).contains(&answer.data_format) {
         answer.cluster_version = std::mem::take(&mut answer.true_cluster_version);
     }
+    Ok(answer)
+}
+
+/// Like [`exchange`], but fails if the response reports an error.
+pub async fn ask_within(env: &Env, url: &str, query: &Query, timeout: Duration) -> Result<QueryAnswer, String> {
+    let answer = exchange(env, url, query, timeout).await?;
     if answer.error.is_empty() { Ok(answer) } else { Err(answer.error) }
 }
 
-/// Like [`ask`], but gives up after `timeout`.
-pub async fn ask_within(env: &Env, url: &str, query: &Query, timeout: Duration) -> Result<QueryAnswer, String> {
-    tokio::select! {
-        biased;
-        response = ask(&*env.network, url, query) => response,
-        () = env.clock.sleep(timeout) => Err(format!("no response within {timeout:?}")),
+/// Like [`exchange`], for a peer that may run etcd. If no response describes the peer, the error has its member list, if any.
+pub async fn ask_either_program(
+    env: &Env,
+    url: &str,
+    query: &Query,
+    timeout: Duration,
+) -> Result<QueryAnswer, Vec<pb::Member>> {
+    let page = async {
+        tokio::select! {
+            biased;
+            page = env.network.members_page(url.to_owned()) => page,
+            () = env.clock.sleep(timeout) => None,
+        }
+    };
+    match futures_util::future::join(exchange(env, url, query, timeout), page).await {
+        (Ok(answer), _) if answer.cluster_id != 0 => Ok(answer),
+        (_, page) => Err(page.and_then(|page| members_in(&page)).unwrap_or_default()),
     }
+}
+
+fn members_in(page: &str) -> Option<Vec<pb::Member>> {
+    let member = |member: &serde_json::Value| {
+        let urls = |key| {
+            member[key].as_array().into_iter().flatten().filter_map(|url| Some(url.as_str()?.to_owned())).collect()
+        };
+        Some(pb::Member {
+            id: member["id"].as_u64()?,
+            peer_urls: urls("peerURLs"),
+            client_urls: urls("clientURLs"),
+            ..Default::default()
+        })
+    };
+    page.parse::<serde_json::Value>().ok()?.as_array()?.iter().map(member).collect()
 }
 
 /// The membership according to the Raft log, including unapplied entries. Those may be committed, but they are not
@@ -116,15 +160,23 @@ pub fn answer(membership: &Arc<Membership>, raft: &Raft, bytes: Bytes, reply: on
     });
 }
 
-async fn respond(membership: &Arc<Membership>, query: Query, log: Log) -> Result<QueryAnswer, String> {
-    let Ids { cluster, member: own } = membership.context.ids;
+/// The error for a caller of another cluster, or of another incarnation.
+fn mismatch(context: &Arc<Context>, query: &Query, theirs: Option<&Record>) -> Option<String> {
+    let cluster = context.ids.cluster;
     if query.cluster_id != 0 && query.cluster_id != cluster {
-        return Err(format!(
+        return Some(format!(
             "cluster ID mismatch: the peer is a member of cluster {cluster:x}, not of {:x}",
             query.cluster_id
         ));
     }
-    let is_running = query.question.is_none() && query.from != 0 && query.from != own;
+    let theirs = theirs.filter(|theirs| !incarnation::admits(context, query.from, theirs.id()))?;
+    Some(format!("cluster incarnation mismatch: the peer's is {}, not {theirs}", context.incarnation.record()))
+}
+
+async fn respond(membership: &Arc<Membership>, mut query: Query, log: Log) -> Result<QueryAnswer, String> {
+    let (context, theirs) = (&membership.context, query.incarnation.take().map(Record::from));
+    let (Ids { cluster, member: own }, mismatch) = (context.ids, mismatch(context, &query, theirs.as_ref()));
+    let is_running = mismatch.is_none() && query.question.is_none() && query.from != 0 && query.from != own;
     let is_listed = log.cluster.members.contains_key(&query.from);
     // A member that has proposed its name has had its start recorded by a quorum already.
     if is_running && !log.names.contains_key(&query.from) {
@@ -133,14 +185,15 @@ async fn respond(membership: &Arc<Membership>, query: Query, log: Log) -> Result
     }
     // Confirm the member list if there is a leader, and use the local one otherwise. A running member that is listed
     // needs no confirmation, and the leader may be unable to get one until that member takes part.
-    let mut confirmed = !(is_running && is_listed)
+    let mut confirmed = mismatch.is_none()
+        && !(is_running && is_listed)
         && membership.consensus.standing().leader.is_some()
         && tokio::select! {
             biased;
             read = membership.consensus.read_barrier() => read.is_ok(),
             () = membership.context.timer(FRESHNESS_TIMEOUT) => false,
         };
-    if let Some(Question::Replace(Replace { peer_urls })) = query.question {
+    if let Some(Question::Replace(Replace { peer_urls })) = query.question.filter(|_| mismatch.is_none()) {
         // The response includes the replacement that was just applied, and no process can have started under the new ID
         // yet.
         confirmed |= replace(membership, &peer_urls, query.from).await?;
@@ -150,6 +203,17 @@ async fn respond(membership: &Arc<Membership>, query: Query, log: Log) -> Result
     let started = started.map_err(|error| format!("cannot list the data directory: {error}"))?;
     let state = membership.shared.state();
     let known = state.cluster();
+    let record = context.incarnation.record();
+    // etcdutl gives the members their names, but not their client URLs.
+    let has_published = known.members.get(&query.from).is_some_and(|info| !info.client_urls.is_empty());
+    let has_started = has_published || log.names.contains_key(&query.from) || started.contains(&query.from);
+    let may_adopt = query.cluster_id == cluster && has_started && !record.has_founder(query.from);
+    // In the other cases one side may be about to change its incarnation. If it cannot, it reports that itself.
+    if let Some(theirs) = theirs.filter(|_| mismatch.is_some() && !record.is_unknown())
+        && !(theirs.is_unknown() && (may_adopt || log.end.index == Index(0)))
+    {
+        incarnation::report_mismatch(context, query.from, &theirs);
+    }
     let mut names = log.names;
     names
         .extend(known.members.iter().filter(|(_, info)| info.has_started()).map(|(id, info)| (*id, info.name.clone())));
@@ -164,7 +228,11 @@ async fn respond(membership: &Arc<Membership>, query: Query, log: Log) -> Result
         newer => (newer, format::fence(newer), version),
     };
     Ok(QueryAnswer {
-        error: String::new(),
+        error: mismatch.unwrap_or_default(),
+        incarnation: Some(record.shared()),
+        // The entries that a restore writes have term 1.
+        is_in_use: record.kind() == Kind::Forced || Term(1) < log.end.term,
+        may_adopt,
         cluster_id: cluster,
         cluster_version,
         data_format,

@@ -1,13 +1,10 @@
 //! Detects that this member was removed from the cluster, and stops it.
 //!
-//! Either the member applies the entry that removes it, or it asks a peer after a long time without a leader. The query
-//! is necessary because the other members send nothing to a removed member.
+//! Either the member applies the entry that removes it, or [`super::peer_check`] learns of the removal from a peer.
 
 use std::sync::Arc;
 
-use evenkeel_proto::peer::Query;
-
-use super::{REMOVED, query};
+use super::REMOVED;
 use crate::member::Context;
 use crate::state::shared::Shared;
 
@@ -26,24 +23,6 @@ pub fn stop_if_removed(context: &Arc<Context>, shared: &Arc<Shared>) {
             }
         });
     }
-}
-
-/// Asks the member at `url` whether this member was removed, and stops it if so. A removed member may never receive the
-/// entry that removes it.
-pub fn ask_if_removed(context: &Arc<Context>, url: String) {
-    let context = context.clone();
-    tokio::spawn(async move {
-        let query = Query { cluster_id: context.ids.cluster, from: context.ids.member, question: None };
-        let asked = query::ask(&*context.env.network, &url, &query);
-        let answer = tokio::select! {
-            biased;
-            () = context.lifecycle.stopped() => return,
-            answer = asked => answer,
-        };
-        if answer.is_ok_and(|answer| answer.cluster_id == context.ids.cluster && answer.removed) {
-            removed(&context);
-        }
-    });
 }
 
 /// Stops this member, which was removed.

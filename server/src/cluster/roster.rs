@@ -304,10 +304,15 @@ impl Roster {
         urls(one).zip(urls(other)).is_some_and(|(one, other)| address::same(one, other))
     }
 
-    /// Returns one peer URL, cycling through all of them as `turn` increases.
-    pub fn nth_peer_url(&self, turn: usize) -> Option<String> {
-        let urls: Vec<&String> = self.peers.iter().flat_map(|peer| &peer.urls).collect();
-        (!urls.is_empty()).then(|| urls[turn % urls.len()].clone())
+    /// Each URL of each peer, and whether the membership lists the peer at that URL.
+    pub fn peer_urls(&self) -> impl Iterator<Item = (NodeId, &String, bool)> {
+        let is_listed = |id, url| self.known.get(id).is_some_and(|urls| urls.contains(url));
+        self.peers.iter().flat_map(move |Peer { id, urls }| urls.iter().map(move |url| (*id, url, is_listed(id, url))))
+    }
+
+    /// Whether the applied state has removed this member.
+    pub fn is_removed(&self, id: NodeId) -> bool {
+        self.removed.contains(&id.0)
     }
 }
 

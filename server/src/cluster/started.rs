@@ -110,7 +110,7 @@ fn urls_without_record(cluster: &Cluster, id: u64, holders: &BTreeSet<u64>) -> V
 
 /// Reports the start of `id` to the member at `url`, and returns the ID of the member that has recorded it.
 async fn pass_on(context: &Context, url: &str, id: u64) -> Option<u64> {
-    let report = Query { cluster_id: context.ids.cluster, from: id, question: None };
+    let report = Query { from: id, ..query::from_member(context) };
     let response = query::ask_within(&context.env, url, &report, context.config.election_timeout).await;
     response.ok().filter(|response| response.started.contains(&id)).map(|response| response.from)
 }

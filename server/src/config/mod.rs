@@ -140,6 +140,8 @@ pub struct Config {
     pub max_learners: usize,
     /// Start a new single-member cluster from this member's data.
     pub force_new_cluster: bool,
+    /// Apply `force_new_cluster` even if the other members have a leader, or have been recovered already.
+    pub force_new_cluster_unchecked: bool,
     /// Start an election as soon as a quorum is connected. This is set after an import from etcd, because the member
     /// may complete a quorum that has no leader.
     pub campaign_at_start: bool,
@@ -270,6 +272,7 @@ impl Default for Config {
             strict_reconfig_check: true,
             max_learners: 1,
             force_new_cluster: false,
+            force_new_cluster_unchecked: false,
             campaign_at_start: false,
             replace: false,
             auto_promote_learners: false,

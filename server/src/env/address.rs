@@ -63,12 +63,31 @@ pub async fn resolve_to_same(env: &Env, one: &[String], other: &[String]) -> boo
         return false;
     }
     let (one, other) = (resolve(env, &one).await, resolve(env, &other).await);
-    let meet = |a: &Resolved, b: &Resolved| a.0 == b.0 && !a.1.is_disjoint(&b.1);
     one.iter().all(|a| other.iter().any(|b| meet(a, b))) && other.iter().all(|b| one.iter().any(|a| meet(a, b)))
 }
 
 #[doc(hidden)]
 pub use self::resolve_to_same as lead_to_the_same;
+
+/// As [`overlap`], with names resolved.
+pub(crate) async fn resolve_to_overlap(env: &Env, one: &[String], other: &[String]) -> bool {
+    if overlap(one, other) {
+        return true;
+    }
+    let (one, other) = (resolve(env, one).await, resolve(env, other).await);
+    one.iter().any(|a| other.iter().any(|b| meet(a, b)))
+}
+
+/// Whether one of the listeners accepts connections to one of `urls`, if those belong to this machine.
+pub(crate) async fn listen_on(env: &Env, listeners: &[String], urls: &[String]) -> bool {
+    let ports = Vec::from_iter(urls.iter().filter_map(|url| Some(Address::of(url)?.port)));
+    let covers = |it: Address| matches!(it.host, Host::Ip(ip) if ip.is_unspecified()) && ports.contains(&it.port);
+    listeners.iter().filter_map(|url| Address::of(url)).any(covers) || resolve_to_overlap(env, listeners, urls).await
+}
+
+fn meet(one: &Resolved, other: &Resolved) -> bool {
+    one.0 == other.0 && !one.1.is_disjoint(&other.1)
+}
 
 /// A scheme and port, and the IP addresses of the host.
 type Resolved = ((String, String), BTreeSet<IpAddr>);

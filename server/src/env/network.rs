@@ -86,6 +86,10 @@ pub trait Network: Send + Sync {
     /// completes within [`QUERY_TIMEOUT`] with the response or the reason for the failure. A failed request may still
     /// have been delivered, but no request is delivered twice.
     fn query(&self, url: String, bytes: Bytes) -> Pin<Box<dyn Future<Output = Result<Bytes, String>> + Send>>;
+    /// Fetches the page `/members` from the peer port at `url`, which etcd serves too. Returns `None` if that fails.
+    fn members_page(&self, _url: String) -> Pin<Box<dyn Future<Output = Option<String>> + Send>> {
+        Box::pin(std::future::ready(None))
+    }
     /// Resolves a host name to IP addresses. The result is empty if resolution fails.
     fn resolve(&self, _host: String) -> Pin<Box<dyn Future<Output = Vec<IpAddr>> + Send>> {
         Box::pin(std::future::ready(Vec::new()))

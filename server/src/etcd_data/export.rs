@@ -127,6 +127,7 @@ pub struct Export {
     start: ((u64, u64), Cluster),
     /// The members whose start this one has recorded.
     started: Vec<u64>,
+    incarnation: schema::Rows,
     values: ValueReader,
 }
 
@@ -192,6 +193,7 @@ impl Export {
             release,
             start,
             started,
+            incarnation: schema::incarnation(&directory.incarnation),
             values,
         })
     }
@@ -221,7 +223,8 @@ impl Export {
     }
 
     async fn write_database(&self, output: &mut impl Output) -> Result<u64, String> {
-        let exported = (schema::EXPORTED, origin::bucket(&self.state, self.ids.cluster, self.started.clone()));
+        let mut exported = (schema::EXPORTED, origin::bucket(&self.state, self.ids.cluster, self.started.clone()));
+        exported.1.extend(self.incarnation.clone());
         let (mut pages, mut offset) = (Pages::new(&self.state, &self.values, Layout::default(), Some(exported)), 0);
         while let Some(bytes) = pages.next_pages().await.map_err(|error| error.to_string())? {
             offset += write(output, DATABASE, offset, &bytes)?;

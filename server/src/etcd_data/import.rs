@@ -28,6 +28,7 @@ use crate::cluster::started;
 use crate::config::Config;
 use crate::disk::backup::load::{self, LoadError};
 use crate::disk::checkpoint;
+use crate::member::incarnation::Record;
 use crate::release::Release;
 use crate::state::values::ValueReader;
 use crate::state::{Cluster, State, imported, replay};
@@ -115,6 +116,7 @@ pub async fn import(
     let recorded = origin::exported(&source.log, contents).unwrap_or_default().started;
     mutant!(config.mutants, ImportDropsStartRecords, differs !recorded.is_empty() => let recorded = Vec::new());
     started::restore(&**disk, state.cluster(), &recorded).await.map_err(unwritten)?;
+    incarnation(config, source, &state).write(&**disk).await.map_err(unwritten)?;
     let (index, term) = state.store.applied();
     let start = LogStart { segment, index: Index(index), term: Term(term) };
     base.wal.sync_end_file().await.map_err(unwritten)?;
@@ -124,6 +126,16 @@ pub async fn import(
         format!("etcd listed member {id:x} as a voter, but it is a learner; promote it when all members have moved")
     }));
     Ok(Imported { state, warnings: base.warnings })
+}
+
+/// A directory from etcdutl begins an incarnation, and an exported one continues the incarnation that it had.
+fn incarnation(config: &Config, source: &EtcdDirectory, state: &State) -> Record {
+    let (cluster, contents, hash) = (source.log.ids.cluster, &source.database.contents, state.data_hash());
+    mutant!(config.mutants, RestoreOriginOmitsData, when source.is_restored => let hash = 0);
+    if source.is_restored {
+        return Record::restored(cluster, Some(hash), contents.incarnation().as_ref());
+    }
+    origin::exported(&source.log, contents).and(contents.incarnation()).unwrap_or_else(|| Record::unknown(cluster))
 }
 
 /// A state whose values are in a WAL.

@@ -199,6 +199,7 @@ fn config(values: &Values, warnings: &mut Vec<String>) -> Result<Config, ConfigE
         strict_reconfig_check: values.is_true("strict-reconfig-check"),
         max_learners: max_learners(values)?,
         force_new_cluster: values.is_true("force-new-cluster"),
+        force_new_cluster_unchecked: values.is_true("force-new-cluster-unchecked"),
         replace: replace(values)?,
         auto_promote_learners: values.is_true("auto-promote-learners"),
         checks: limits::checks(values, &gates)?,

@@ -290,7 +290,8 @@ const LIMITS: &[Flag] = &[
 
 #[rustfmt::skip]
 const UNSAFE: &[Flag] = &[
-    flag("force-new-cluster", Bool, "false", Used, "Force a new single-member cluster from this member's data. Use it only after permanent quorum loss. Every start with this flag removes all other members, so remove the flag afterwards."),
+    flag("force-new-cluster", Bool, "false", Used, "Force a new single-member cluster from this member's data. Use it only after permanent quorum loss. Every start with this flag removes all other members, so remove the flag afterwards. It is refused while the other members have a leader."),
+    flag("force-new-cluster-unchecked", Bool, "false", Own, "Apply --force-new-cluster even if the other members have a leader or have been recovered already. The members of the old cluster stop when they reach this one."),
     flag("unsafe-no-fsync", Bool, "false", Used, "Disable fsync. Acknowledged writes can then be lost in a power failure."),
 ];
 

@@ -16,7 +16,7 @@ use crate::member::Context;
 const MARKER: &str = "leader-lacks-entries";
 
 /// The error with which the member stops, and with which it refuses to start.
-pub(crate) const LEADER_LACKS_ENTRIES: &str = "the leader lacks entries that this member has committed; the machine or data \
+pub const LEADER_LACKS_ENTRIES: &str = "the leader lacks entries that this member has committed; the machine or data \
     directory of another member was probably rolled back. This data directory may hold the only copy of acknowledged writes, \
     so keep it. To go on without them, move it aside and start this member with --initial-cluster-state existing --replace. \
     To keep them instead of the cluster's newer writes, stop all members and start this one with --force-new-cluster";

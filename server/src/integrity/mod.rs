@@ -17,8 +17,9 @@
 //! Imports `cluster` and everything below it.
 
 mod compare;
-pub(crate) mod contradiction;
+pub mod contradiction;
 mod diverged;
+pub mod log_samples;
 pub mod rejoin;
 mod scrub;
 mod state;

@@ -31,6 +31,7 @@ use crate::cluster::{apply, join};
 use crate::config::Config;
 use crate::env::Env;
 use crate::error::ServeError;
+use crate::member::incarnation::Record;
 use crate::member::{Ids, address};
 use crate::state::Cluster;
 
@@ -111,7 +112,7 @@ impl Plan {
     }
 
     /// Asks the cluster to add the replacement member. Returns the new IDs and the membership.
-    pub async fn join(&self, config: &Config, env: &Env) -> Result<(Ids, Cluster), ServeError> {
+    pub async fn join(&self, config: &Config, env: &Env) -> Result<(Ids, Cluster, Record), ServeError> {
         let own = &config.initial_advertise_peer_urls;
         let mut initial_cluster = join::initial_cluster(config, own, &self.0);
         // This member's URLs may have been updated since the marker file was written.
@@ -162,8 +163,14 @@ async fn stored_peer_urls(env: &Env, checkpoint: Option<(LogStart, Cluster)>) ->
 
 /// The first response from one of `urls` that a leader has confirmed.
 async fn confirmed_members(config: &Config, env: &Env, ids: Ids, urls: &[String]) -> Option<QueryAnswer> {
-    let question =
-        Query { cluster_id: ids.cluster, from: ids.member, question: Some(Question::WhoIsThere(WhoIsThere {})) };
+    // The corrupt files may be all that is left of another history.
+    let incarnation = Some(Record::read(&*env.disk, ids.cluster).await.ok()?.0.shared());
+    let question = Query {
+        cluster_id: ids.cluster,
+        from: ids.member,
+        incarnation,
+        question: Some(Question::WhoIsThere(WhoIsThere {})),
+    };
     let mut pause = Duration::ZERO;
     for _ in (0..ROUNDS).filter(|_| !urls.is_empty()) {
         env.clock.sleep(std::mem::replace(&mut pause, config.election_timeout)).await;

@@ -10,6 +10,7 @@ use crate::config::Config;
 use crate::env::{Env, Event, Ids};
 use crate::member::budget::Budget;
 use crate::member::corruption::Corruption;
+use crate::member::incarnation::{Incarnation, Record};
 use crate::member::lifecycle::{Lifecycle, Stopped};
 use crate::member::links::Links;
 use crate::member::resources::Resources;
@@ -24,6 +25,8 @@ const REQUEST_TIMEOUT_BASE: Duration = Duration::from_secs(5);
 pub struct Context {
     /// The cluster ID and member ID.
     pub ids: Ids,
+    /// The cluster incarnation.
+    pub incarnation: Incarnation,
     /// The startup configuration.
     pub config: Config,
     /// The disk, network, clocks and other I/O interfaces.
@@ -47,7 +50,7 @@ pub struct Context {
 
 impl Context {
     /// Creates the context of a starting member.
-    pub fn new(ids: Ids, config: Config, env: Env) -> Arc<Context> {
+    pub fn new(ids: Ids, incarnation: Record, config: Config, env: Env) -> Arc<Context> {
         let metrics = Metrics::of(&config);
         let budget = Budget::for_clients(&config.capacity, metrics.limits.bytes_in_flight.clone());
         let resources = Resources::default();
@@ -58,6 +61,7 @@ impl Context {
             background: BackgroundShare::default(),
             links: config.peer_indirect_paths.then(|| Mutex::new(Links::new(NodeId(ids.member), &config))),
             ids,
+            incarnation: Incarnation::new(incarnation),
             config,
             env,
             metrics,

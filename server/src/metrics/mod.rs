@@ -223,6 +223,8 @@ families! {
         relaying_enabled: IntGauge = gauge("evenkeel_relaying_enabled");
     "The total number of messages that this member has passed on for other members."
         relayed_messages: IntCounter = counter("evenkeel_relayed_messages_total");
+    "The total number of queries that have shown a peer to be of another cluster incarnation."
+        incarnation_mismatches: IntCounter = counter("evenkeel_incarnation_mismatches_total");
     "The revision of users and roles." auth_revision: IntGauge = gauge("etcd_debugging_auth_revision");
     "The total number of logins that failed because of a wrong user name or password."
         logins_failed: IntCounter = counter("evenkeel_auth_logins_failed_total");

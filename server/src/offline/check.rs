@@ -12,7 +12,8 @@ use crate::state::values::values_of;
 /// A report lists at most this many WAL problems, and at most this many corrupt values.
 pub const NAMED_MAX: usize = 100;
 /// The problem of a directory with a [contradiction](Directory::contradiction).
-pub const CONTRADICTED: &str = "the member has stopped because the leader lacks entries that it has committed";
+pub const CONTRADICTED: &str =
+    "the member has stopped because the leader lacks entries that it has committed, or a peer was recovered without it";
 /// Values are read in groups of at most this many, or this many bytes.
 const GROUP_VALUES: usize = 4_096;
 const GROUP_BYTES: u64 = 8 << 20;

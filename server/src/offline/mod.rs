@@ -21,6 +21,7 @@ use crate::disk::checkpoint::{self, Loaded};
 use crate::integrity::contradiction;
 use crate::integrity::wal::{has_other_voters, refusal};
 use crate::member::Ids;
+use crate::member::incarnation::{Record, SUPERSEDED};
 use crate::metrics::RequestKind;
 use crate::state::hash_kv::hash_kv;
 use crate::state::lookup::NoValues;
@@ -37,11 +38,13 @@ pub struct Directory {
     disk: Arc<dyn Disk>,
     /// The cluster ID and member ID of its owner.
     pub ids: Ids,
+    /// Its cluster incarnation.
+    pub incarnation: Record,
     /// The newest intact checkpoint.
     pub checkpoint: Loaded,
     /// The WAL from the checkpoint onward, or the error if not even its first segment can be read.
     pub wal: Result<Survey, WalError>,
-    /// If the member has stopped because the leader lacked its committed entries: the error, with advice.
+    /// If the member has stopped because the cluster has continued with another history: the error, with advice.
     pub contradiction: Option<&'static str>,
 }
 
@@ -66,7 +69,15 @@ impl Directory {
         let is_marked = contradiction::is_marked(&*disk).await.map_err(|error| error.to_string())?;
         let ids = Ids { cluster: identity.cluster_id, member: identity.member_id };
         let contradiction = is_marked.then_some(contradiction::LEADER_LACKS_ENTRIES);
-        Ok(Directory { disk, ids, checkpoint, wal, contradiction })
+        let (incarnation, _) = Record::read(&*disk, ids.cluster).await.map_err(|error| error.to_string())?;
+        let contradiction = contradiction.or(incarnation.is_superseded().then_some(SUPERSEDED));
+        Ok(Directory { disk, ids, incarnation, checkpoint, wal, contradiction })
+    }
+
+    /// Lets a member start again that has stopped because of a recovery. Returns false if it has not.
+    pub async fn resume(self) -> Result<bool, String> {
+        let Some(record) = self.incarnation.resumed() else { return Ok(false) };
+        record.write(&*self.disk).await.map(|()| true).map_err(|error| error.to_string())
     }
 
     /// The members whose [first start](started) this one has recorded.

@@ -20,7 +20,9 @@ use crate::state::published::Published;
 const ENTRIES_MAX: usize = 65_536;
 
 /// An envelope up to this size has a negligible payload, so copying it is cheap.
-const SHORT_BYTES: usize = 96;
+const SHORT_BYTES: usize = 96 + TRAILER_BYTES;
+/// The room for the trailer of a cluster with five founders, so that appending it does not copy the envelope.
+const TRAILER_BYTES: usize = 56;
 
 /// The decoded content of an envelope.
 #[derive(Debug)]
@@ -49,10 +51,16 @@ impl std::fmt::Display for Refused {
     }
 }
 
+fn encode(envelope: &pb::Envelope) -> Bytes {
+    let mut bytes = Vec::with_capacity(envelope.encoded_len() + TRAILER_BYTES);
+    envelope.encode_raw(&mut bytes);
+    bytes.into()
+}
+
 fn envelope(ids: Ids, to: NodeId, body: pb::envelope::Body) -> Bytes {
     let envelope =
         pb::Envelope { cluster_id: ids.cluster, from: ids.member, to: to.0, from_urls: Vec::new(), body: Some(body) };
-    envelope.encode_to_vec().into()
+    encode(&envelope)
 }
 
 /// Encodes a Raft message. Vote requests and heartbeats include the sender's peer `urls`, because the recipient may not
@@ -68,7 +76,7 @@ pub fn encode_raft(ids: Ids, urls: &[String], to: NodeId, message: Message) -> (
         from_urls: if introduces { urls.to_vec() } else { Vec::new() },
         body: Some(pb::envelope::Body::Raft(raft)),
     };
-    (kind, envelope.encode_to_vec().into())
+    (kind, encode(&envelope))
 }
 
 /// Encodes a snapshot chunk.

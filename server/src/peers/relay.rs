@@ -49,7 +49,7 @@ const KINDS: [MessageKind; 7] = [
 
 /// Sends an encoded envelope to a peer.
 pub fn send(context: &Context, to: NodeId, kind: MessageKind, mut envelope: Bytes) {
-    let Some(mut links) = context.links() else { return context.env.network.send(to, kind, envelope) };
+    let Some(mut links) = context.links() else { return send_directly(context, to, kind, envelope) };
     let Some(relays) = links.routes().get(&to) else {
         if kind == MessageKind::Heartbeat {
             links.sent_heartbeat(to);
@@ -58,15 +58,20 @@ pub fn send(context: &Context, to: NodeId, kind: MessageKind, mut envelope: Byte
             envelope = marked.into();
         }
         drop(links);
-        return context.env.network.send(to, kind, envelope);
+        return send_directly(context, to, kind, envelope);
     };
     let next = relays[0];
     let route = [context.ids.member].into_iter().chain(relays.iter().map(|id| id.0)).chain([to.0]).collect();
     drop(links);
+    let envelope = context.incarnation.append_trailer(to, envelope);
     mutant!(context.config.mutants, RelayAlsoSendsDirectly => context.env.network.send(to, kind, envelope.clone()));
     let number = KINDS.iter().position(|known| *known == kind).expect("every kind is listed") as u32;
     let relayed = pb::Relayed { route, kind: number, envelope };
     context.env.network.send(next, kind, message::encode_relayed(context.ids, next, relayed));
+}
+
+fn send_directly(context: &Context, to: NodeId, kind: MessageKind, envelope: Bytes) {
+    context.env.network.send(to, kind, context.incarnation.append_trailer(to, envelope));
 }
 
 /// Records a heartbeat or a response to one that has arrived directly in `envelope`.
@@ -143,7 +148,7 @@ impl Prober {
         for (to, probe) in probes {
             // As a heartbeat, it tests the connection that heartbeats use.
             let probe = pb::Ask { id: 0, question: Some(pb::ask::Question::LinkProbe(probe)) };
-            context.env.network.send(to, MessageKind::Heartbeat, message::encode_ask(context.ids, to, probe));
+            send_directly(context, to, MessageKind::Heartbeat, message::encode_ask(context.ids, to, probe));
         }
         self.log(context);
         inputs
@@ -201,7 +206,7 @@ mod tests {
                 secrets: Arc::new(RealSecrets::open(&Default::default()).unwrap()),
                 observer: Arc::new(NoopObserver),
             };
-            Context::new(Ids { cluster: 7, member: 2 }, config, env)
+            Context::new(Ids { cluster: 7, member: 2 }, crate::member::incarnation::Record::unknown(7), config, env)
         };
         let (on, off) = (context(true), context(false));
         on.links().unwrap().set_members([1, 2, 3].map(NodeId).into_iter());

@@ -22,7 +22,7 @@ use super::retention::{self, Retention};
 use super::{AnswerPeer, Parts};
 use crate::cluster::change::Membership;
 use crate::cluster::first_start::FirstStart;
-use crate::cluster::removal;
+use crate::cluster::peer_check::PeerCheck;
 use crate::cluster::roster::Roster;
 use crate::consensus::Consensus;
 use crate::consensus::input::{Input, Proposal};
@@ -30,6 +30,7 @@ use crate::disk::log::Log;
 use crate::env::queue::{Limits, Receiver};
 use crate::env::{Event, Inbound};
 use crate::error::RequestError;
+use crate::integrity::log_samples::LogSamples;
 use crate::leader::LeaderTasks;
 use crate::member::Context;
 use crate::peers::relay::Prober;
@@ -116,6 +117,8 @@ pub struct Driver {
     position_report: PositionReport,
     prober: Prober,
     spool: Spool,
+    peer_check: PeerCheck,
+    samples: LogSamples,
 }
 
 impl Driver {
@@ -123,6 +126,7 @@ impl Driver {
     pub fn new(
         parts: &Parts<'_>,
         raft: Raft,
+        samples: LogSamples,
         locations: &Arc<PayloadLocations>,
         queues: Queues,
         answer: AnswerPeer,
@@ -148,6 +152,8 @@ impl Driver {
             spool: Spool::new(parts),
             first_start: FirstStart::begin(context, shared, consensus, &raft),
             raft,
+            samples,
+            peer_check: PeerCheck::default(),
             context: parts.context.clone(),
             shared: parts.shared.clone(),
             consensus: parts.consensus.clone(),
@@ -185,10 +191,11 @@ impl Driver {
         let mut stopped = PollOnWake::new(async move { context.lifecycle.stopped().await });
         self.consensus.publish_soft_state(self.raft.soft_state());
         self.roster.refresh(&self.raft, &self.context, self.shared.published(), true);
+        self.check_peers();
         loop {
             tokio::select! {
                 biased;
-                () = &mut stopped => return,
+                () = &mut stopped => return self.samples.store(),
                 () = &mut next_tick => {
                     next_tick = PollOnWake::boxed(clock.sleep(tick));
                     self.tick();
@@ -320,7 +327,8 @@ impl Driver {
         }
         self.receiver.tick(now);
         self.spool.tick(&mut self.raft);
-        self.ask_if_removed();
+        self.check_peers();
+        self.samples.store();
         self.transfer_if_disk_hangs(now);
         if let Some(to) = self.disk_full.check_own_disk(&mut self.raft, self.roster.contacts(), now) {
             self.transfer(Some(to), oneshot::channel().0);
@@ -384,18 +392,8 @@ impl Driver {
         let _ = proposal.reply.send(outcome);
     }
 
-    /// After a long time without a leader, asks a peer whether this member was removed. A removed member is sent
-    /// nothing, not even the entry that removes it.
-    fn ask_if_removed(&mut self) {
-        let (silent, timeout) = (self.raft.elapsed_since_leader_ticks(), self.context.config.election_ticks());
-        let members = self.raft.configuration().members();
-        let alone = !members.is_empty() && members.iter().all(|id| id.0 == self.context.ids.member);
-        if !alone && 2 * timeout <= silent && silent.is_multiple_of(timeout) {
-            let turn = (silent / timeout) as usize;
-            if let Some(url) = self.roster.nth_peer_url(turn) {
-                removal::ask_if_removed(&self.context, url);
-            }
-        }
+    fn check_peers(&mut self) {
+        self.peer_check.tick(&self.context, &self.shared, &self.raft, &self.roster, &self.first_start);
     }
 
     fn propose(&mut self, data: Data, only_in_term: Option<u64>, id: u64) {

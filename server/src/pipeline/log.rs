@@ -20,7 +20,7 @@ use crate::disk::checkpoint;
 use crate::disk::log::{LogWork, size_bytes};
 use crate::disk::stored::Checkpoints;
 use crate::env::Event;
-use crate::member::{Context, failpoint, space};
+use crate::member::{Context, failpoint, incarnation, space};
 use crate::peers::message;
 use crate::state::received::ReceivedSnapshot;
 use crate::state::shared::Shared;
@@ -130,6 +130,9 @@ impl LogTask {
 
     async fn execute(&mut self, work: LogWork) -> Result<(), Halt> {
         let Limits { group_commit, group_commit_bytes, .. } = self.context.config.limits;
+        if !self.context.incarnation.is_stored() && !incarnation::store(&self.context).await {
+            return Err(Halt::Failed("the cluster incarnation cannot be stored".into()));
+        }
         match work {
             LogWork::Write { write, received: None } => {
                 let mut writes = vec![write];

@@ -35,6 +35,7 @@ use crate::disk::log::{Log, WeakLog};
 use crate::disk::stored::Checkpoints;
 use crate::env::queue::{Limits, Receiver, queue};
 use crate::env::task_probe::TaskProbe;
+use crate::integrity::log_samples::LogSamples;
 use crate::leader::LeaderTasks;
 use crate::leader::lease::Leases;
 use crate::member::Context;
@@ -79,6 +80,8 @@ pub struct Owned {
     pub wal: Wal,
     /// The WAL locations of the recovered entries' payloads.
     pub places: Vec<(Index, ValueLocation)>,
+    /// The samples of the committed entries.
+    pub samples: LogSamples,
     /// Write access to the state.
     pub writer: Writer,
     /// The driver's input queue.
@@ -102,7 +105,10 @@ pub struct Pipeline {
 
 impl Pipeline {
     /// Connects the tasks, and starts the delivery of peer messages to the driver.
-    pub fn new(parts: &Parts<'_>, Owned { raft, wal, places: found, writer, inputs, answer }: Owned) -> Pipeline {
+    pub fn new(
+        parts: &Parts<'_>,
+        Owned { raft, wal, places: found, samples, writer, inputs, answer }: Owned,
+    ) -> Pipeline {
         let Context { ids, config, env, .. } = &**parts.context;
         let limits = config.limits;
         let (to_driver, inbox) = queue(Limits { items: limits.inbox, bytes: limits.inbox_bytes });
@@ -121,7 +127,8 @@ impl Pipeline {
 
         let log_task = LogTask::new(parts, wal, &places, log_works, has_persisted, apply.clone());
         let applier = Applier::new(parts, writer, &places, apply_works, &log);
-        let driver = Driver::new(parts, raft, &places, Queues { inputs, inbox, log, apply, persisted }, answer);
+        let driver =
+            Driver::new(parts, raft, samples, &places, Queues { inputs, inbox, log, apply, persisted }, answer);
         let [driver_pulse, log_pulse, apply_pulse] = task_probes.clone();
         Pipeline {
             tasks: [

@@ -19,6 +19,8 @@ pub(crate) mod handshake;
 #[cfg(not(madsim))]
 mod http1;
 #[cfg(not(madsim))]
+pub mod http_client;
+#[cfg(not(madsim))]
 pub mod listen;
 mod response_allowance;
 #[cfg(not(madsim))]

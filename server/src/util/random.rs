@@ -23,6 +23,8 @@ pub enum RandomPurpose {
     FirstTick,
     /// The jitter of a watch stream's progress notifications.
     Progress,
+    /// The nonce of a founder, and the origin of a forced cluster incarnation.
+    Incarnation,
 }
 
 /// A named algorithm, so that a seed produces the same run with future releases of `rand`.
@@ -35,6 +37,7 @@ impl RandomPurpose {
             RandomPurpose::Requests | RandomPurpose::Progress => seed,
             RandomPurpose::Reads => seed ^ 0x7265_6164,
             RandomPurpose::Asks => seed ^ 0x6173_6b73,
+            RandomPurpose::Incarnation => seed ^ 0x696e_6361,
             RandomPurpose::FirstTick => seed ^ 0x7068_6173,
             RandomPurpose::Leases => {
                 RandomPurpose::Requests.generator(seed).random_iter().nth(1).expect("the iterator is infinite")

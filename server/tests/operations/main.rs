@@ -7,6 +7,7 @@ mod compaction;
 mod flags;
 mod integrity;
 mod membership;
+mod mistakes;
 mod released;
 #[path = "../support/mod.rs"]
 mod support;

@@ -194,7 +194,7 @@ pub async fn corrupt_wal(side: &SideCluster<'_>) -> Result<(), String> {
             )?;
         }
         cluster.corrupt(0, &unique)?;
-        cluster.require_refusal(0, |_| {}, "accept-loss").await?;
+        cluster.require_refusal(0, |_| {}, "evenkeel util check").await?;
         require_equal(
             "whether a dump of the WAL shows corruption",
             dump_shows_corruption(cluster.disk(0)).await?,
@@ -306,7 +306,7 @@ pub async fn corrupt_header(side: &SideCluster<'_>) -> Result<(), String> {
         1 << side.below("bit", 8),
     );
 
-    cluster.require_refusal(0, |_| {}, "accept-loss").await?;
+    cluster.require_refusal(0, |_| {}, "evenkeel util check").await?;
     let (directory, report) = check(cluster.disk(0)).await?;
     require_equal("the range of lost entries", report.lost_entries, None)?;
     directory.accept_loss(false).await.must_succeed("`accept-loss`")?;

@@ -31,7 +31,9 @@ pub async fn lagging_follower(side: &SideCluster<'_>) -> Result<(), String> {
     for number in 0..KEYS {
         client.put(key(number), vec![b'.'; size as usize], None).await.must_succeed("a put")?;
     }
-    require_within("the size of the appends", sent() - before, KEYS * size..KEYS * size * 9 / 8)?;
+    // A put takes up to four messages, each of which names the cluster incarnation.
+    let trailers = KEYS * 4 * 37;
+    require_within("the size of the appends", sent() - before, KEYS * size..KEYS * size * 9 / 8 + trailers)?;
 
     cluster.start(lagging, |_| {}).await?;
     cluster.await_metrics(lagging, &[(KEYS_TOTAL, KEYS)]).await?;

@@ -215,7 +215,7 @@ async fn an_id_is_taken_only_when_nobody_can_have_seen_it_start() {
     for (row, (says, expected)) in rows.iter().enumerate() {
         let (_dir, config, env) = world(says);
         let outcome = existing(&config, &env, 0).await;
-        assert!(outcome.as_ref().map_or(true, |(ids, _)| *ids == OURS));
+        assert!(outcome.as_ref().map_or(true, |(ids, ..)| *ids == OURS));
         assert_eq!(refusal(outcome), *expected, "row {row}");
     }
 }
@@ -232,7 +232,7 @@ async fn who_has_not_heard_of_the_addition_is_a_witness_once_another_tells_of_it
     ];
     for says in known {
         let (_dir, config, env) = world(says);
-        assert_eq!(existing(&config, &env, 0).await.map_err(|error| error.to_string()).map(|(ids, _)| ids), Ok(OURS));
+        assert_eq!(existing(&config, &env, 0).await.map_err(|error| error.to_string()).map(|(ids, ..)| ids), Ok(OURS));
     }
     let unknown: [&[Says]; 4] =
         [&[Unlisted, Unlisted, Nothing], &[Unlisted, Nothing, Nothing], &[Unlisted; 3], &[UnlistedLearner, Nothing]];
@@ -456,7 +456,7 @@ async fn a_replacement_does_not_start_as_a_successor_that_may_never_be_committed
         let response = |n| (url(n).remove(0), QueryAnswer { confirmed, ..says(100 + n, (1, 2), &members) });
         let env = Env { network: Arc::new(Others([1, 2].map(response).into())), ..env };
         match existing(&Config { replace: true, ..config }, &env, 0).await {
-            Ok((ids, _)) => assert!(confirmed && ids.member == 203),
+            Ok((ids, ..)) => assert!(confirmed && ids.member == 203),
             Err(error) => assert!(!confirmed && error.to_string().contains("the cluster has no leader"), "{error}"),
         }
     }

@@ -12,6 +12,7 @@ use prost::Message;
 use sha2::{Digest, Sha256};
 
 use super::{ignored_grants, schema};
+use crate::member::incarnation::Record;
 use crate::state::auth::stored;
 use crate::state::{Bump, from_wire};
 
@@ -214,6 +215,12 @@ fn version(key: &[u8], encoded: Bytes) -> Option<(VersionRow, Bytes)> {
 }
 
 impl Contents {
+    /// The incarnation of the cluster that has written the file, unless that ran etcd or an earlier release.
+    pub fn incarnation(&self) -> Option<Record> {
+        let row = self.other.get(schema::EXPORTED)?.get(schema::INCARNATION)?;
+        evenkeel_proto::store::Incarnation::decode(&row[..]).ok().map(Record::from)
+    }
+
     /// The store's revision. A compaction may have removed the newest row.
     pub fn newest(&self) -> Revision {
         Revision(self.revision).max(self.compacted.unwrap_or(Revision(0))).max(Revision::EMPTY_STORE)

@@ -81,7 +81,11 @@ impl Backup {
             shared: shared.clone(),
             revision: state.store.revision(),
             version: schema::storage_version(&state),
-            small: schema::small_buckets(&state),
+            small: [
+                schema::small_buckets(&state),
+                vec![(schema::EXPORTED, schema::incarnation(&context.incarnation.record()))],
+            ]
+            .concat(),
             leases,
             pinned: shared.drop_off_thread((state.store, hold)),
             keyless,

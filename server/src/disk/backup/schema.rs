@@ -17,6 +17,7 @@ use evenkeel_storage::bbolt::Writer;
 use prost::Message;
 use serde_json::json;
 
+use crate::member::incarnation::Record;
 use crate::state::auth::stored;
 use crate::state::{Bump, State, feature_gates, to_wire};
 
@@ -32,6 +33,8 @@ pub const MEMBERS: &str = "members";
 pub const REMOVED: &str = "members_removed";
 /// The bucket in which an export stores the state that etcd has no place for. etcd keeps it and never reads it.
 pub const EXPORTED: &str = "evenkeel";
+/// The key of the cluster incarnation in that bucket, which backups have too.
+pub const INCARNATION: &[u8] = b"incarnation";
 
 pub const COMPACTION_BEGUN: &[u8] = b"scheduledCompactRev";
 pub const COMPACTION_DONE: &[u8] = b"finishedCompactRev";
@@ -118,6 +121,11 @@ pub fn small_buckets(state: &State) -> Vec<(&'static str, Rows)> {
         (MEMBERS, members.collect()),
         (REMOVED, cluster.removed.iter().map(|id| (hex(id), "removed".into())).collect()),
     ]
+}
+
+/// The row that names the incarnation of the data.
+pub fn incarnation(record: &Record) -> Rows {
+    [(INCARNATION.into(), record.shared().encode_to_vec())].into()
 }
 
 fn meta(state: &State) -> Rows {

@@ -40,7 +40,7 @@ async fn joined(dir: &TempDir) -> (Arc<Checkpoints>, Writer) {
         secrets: Arc::new(RealSecrets::open(&Default::default()).unwrap()),
         observer: Arc::new(NoopObserver),
     };
-    let context = Context::new(IDS, config, env);
+    let context = Context::new(IDS, crate::member::incarnation::Record::unknown(IDS.cluster), config, env);
     let (shared, writer) = Shared::open(&context, state, wal.values()).unwrap();
     (Checkpoints::new(&context, &shared, level), writer)
 }

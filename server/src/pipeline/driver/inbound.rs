@@ -14,6 +14,7 @@ use super::Driver;
 use crate::cluster::{query, version};
 use crate::env::Inbound;
 use crate::integrity::contradiction;
+use crate::member::incarnation;
 use crate::member::space::FreeSpace;
 use crate::peers::{message, relay};
 use crate::pipeline::parking::Parked;
@@ -46,6 +47,10 @@ impl Driver {
             Ok(decoded) => decoded,
             Err(reason) => return self.reject(from, reason),
         };
+        // The trailer of a relayed message is checked by its final receiver.
+        if !matches!(content, message::Content::Relayed(_)) && !self.has_same_history(from, bytes) {
+            return;
+        }
         // Probes and relayed messages say nothing about their carrier's part in Raft, so they do not count as contact.
         let content = match content {
             message::Content::Ask(Ask { question: Some(Question::LinkProbe(probe)), .. }) => {
@@ -99,8 +104,8 @@ impl Driver {
             message::Content::Raft(message) => {
                 self.raft.step(RaftInput::Message { from, message });
                 self.loss.report_revealed_loss(&self.raft);
-                if self.raft.contradicting_leader().is_some() && self.context.damage.set_contradicted() {
-                    tokio::spawn(contradiction::stop(self.context.clone()));
+                if self.raft.contradicting_leader().is_some() {
+                    self.stop_as_contradicted();
                 }
             }
             message::Content::SnapshotChunk(chunk) => self.receiver.chunk(from, chunk),
@@ -108,6 +113,35 @@ impl Driver {
             message::Content::Ask(question) => (self.answer)(from, question),
             message::Content::Answer(answer) => self.peer_rpcs.answered(from, answer),
             message::Content::Relayed(_) => self.reject(from, "a relayed message inside another one"),
+        }
+    }
+
+    /// Checks the trailer of an envelope.
+    fn has_same_history(&mut self, from: NodeId, envelope: &[u8]) -> bool {
+        let Ok(trailer) = self.context.incarnation.unusual_trailer(envelope) else { return false };
+        if let Some(id) = &trailer.incarnation {
+            if self.context.incarnation.is_unknown() && !id.nonces.is_empty() {
+                self.peer_check.hurry();
+            }
+            if !incarnation::admits(&self.context, from.0, id) {
+                self.reject(from, "the sender is of another cluster incarnation");
+                return false;
+            }
+        }
+        if self.roster.members().any(|member| member == from) {
+            self.peer_check.heard(from, self.context.now());
+        }
+        let samples = trailer.samples.filter(|_| !self.roster.is_removed(from));
+        if samples.is_some_and(|leader| self.samples.are_contradicted_by(&self.context, &self.raft, &leader)) {
+            self.stop_as_contradicted();
+            return false;
+        }
+        true
+    }
+
+    fn stop_as_contradicted(&self) {
+        if self.context.damage.set_contradicted() {
+            tokio::spawn(contradiction::stop(self.context.clone()));
         }
     }
 

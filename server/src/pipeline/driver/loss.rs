@@ -213,7 +213,7 @@ async fn ask_twice(context: &Arc<Context>, voters: &BTreeMap<NodeId, Vec<String>
 
 /// The response of a voter, or of the member that has replaced it at its URLs.
 async fn ask_voter(context: &Context, voter: NodeId, voters: &BTreeMap<NodeId, Vec<String>>) -> Option<QueryAnswer> {
-    let query = Query { cluster_id: context.ids.cluster, from: context.ids.member, question: None };
+    let query = query::from_member(context);
     for url in &voters[&voter] {
         let timeout = QUERY_ELECTIONS * context.config.election_timeout;
         let Ok(response) = query::ask_within(&context.env, url, &query, timeout).await else { continue };

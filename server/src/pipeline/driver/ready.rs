@@ -34,6 +34,7 @@ impl Driver {
         if let Some(configuration) = configuration {
             self.reconfigured(&configuration);
         }
+        self.samples.prepare_messages(&self.context, &self.raft);
         self.spool.send(messages);
         failpoint!(self.context, "node.sent");
         if let Some(write) = write {
@@ -41,6 +42,7 @@ impl Driver {
         }
         if !committed.is_empty() {
             failpoint!(self.context, "node.committed");
+            self.samples.committed(&committed);
             self.apply_queue.release(committed);
         }
         reads.into_iter().for_each(|state| self.reads.resolve(state));

@@ -22,9 +22,9 @@ use crate::env::real::files::{self, ConnectionClass};
 use crate::env::{Inbound, MessageKind, Network, Peer, QUERY_TIMEOUT};
 use crate::metrics::PeerMetrics;
 use crate::service::inspect::Inspect;
-use crate::transport::listen;
 use crate::transport::socket::{BindError, Port};
 use crate::transport::tls::Tls;
+use crate::transport::{http_client, listen};
 
 use inbound::{Own, Receiver};
 use link::Link;
@@ -162,6 +162,11 @@ impl Network for RealNetwork {
             let asked = tokio::time::timeout(QUERY_TIMEOUT, ask);
             asked.await.unwrap_or_else(|_| Err(format!("no response within {QUERY_TIMEOUT:?}")))
         })
+    }
+
+    fn members_page(&self, url: String) -> Pin<Box<dyn Future<Output = Option<String>> + Send>> {
+        let tls = self.tls.clone().map(Tls::for_http1);
+        Box::pin(async move { http_client::get(&url, "/members", tls.as_ref()).await.ok() })
     }
 
     fn resolve(&self, host: String) -> Pin<Box<dyn Future<Output = Vec<IpAddr>> + Send>> {

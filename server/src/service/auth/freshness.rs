@@ -14,7 +14,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use evenkeel_proto::peer::{Query, UsersVersion};
+use evenkeel_proto::peer::UsersVersion;
 use evenkeel_raft::{Index, NodeId, Payload, Raft, mutant};
 use futures_util::future::join_all;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
@@ -201,10 +201,10 @@ impl Freshness {
 
     /// Older builds do report their data format, which shows whether the cluster has ever had a user.
     async fn old_leader_has_no_users(&self, leader: NodeId) -> Result<bool, RequestError> {
-        let (ids, (_, cluster)) = (self.context.ids, self.shared.published().known_cluster());
-        let question = Query { cluster_id: ids.cluster, from: ids.member, ..Query::default() };
+        let (question, (_, cluster)) = (query::from_member(&self.context), self.shared.published().known_cluster());
         for url in cluster.members.get(&leader.0).into_iter().flat_map(|info| &info.peer_urls) {
-            if let Ok(response) = query::ask(&*self.context.env.network, url, &question).await {
+            if let Ok(response) = query::ask_within(&self.context.env, url, &question, crate::env::QUERY_TIMEOUT).await
+            {
                 return Ok(response.data_format < format::USERS);
             }
         }

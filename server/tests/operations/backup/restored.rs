@@ -85,7 +85,7 @@ async fn a_member_that_has_lost_the_revision_bump_gets_it_back() {
     }
     {
         // Release 0.3.0 writes the checkpoint like this.
-        let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(&new.nodes[1].data().join("member"), true).unwrap());
+        let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(new.nodes[1].data().join("member"), true).unwrap());
         let Directory { ids, mut checkpoint, .. } = Directory::read(disk.clone()).await.unwrap();
         assert_eq!(std::mem::take(&mut checkpoint.state.bump), Bump(1_001));
         write_initial(&disk, ids, &checkpoint.state, checkpoint.start).await.unwrap();

@@ -77,7 +77,7 @@ impl ScriptedPeer {
 
     /// Asks the member at `url` what it knows about this peer.
     pub async fn query(&self, url: &str) -> Result<QueryAnswer, String> {
-        let query = Query { cluster_id: self.ids.cluster, from: self.ids.member, question: None };
+        let query = Query { cluster_id: self.ids.cluster, from: self.ids.member, ..Query::default() };
         let response = self.network.query(url.to_owned(), query.encode_to_vec().into()).await?;
         let response = QueryAnswer::decode(response).must_succeed("decoding the response to a query")?;
         if response.error.is_empty() { Ok(response) } else { Err(response.error) }

@@ -172,7 +172,13 @@ impl Nemesis {
             if step.wiped == Some(true) || step.put_back == Some(true) {
                 self.cluster.kill(*number, Crash::Kill);
                 match step.put_back {
-                    Some(true) => copies += u64::from(machine.disk.put_back()),
+                    Some(true) => {
+                        copies += u64::from(machine.disk.put_back());
+                        // As the manual describes, this gives up the writes that only the newest copy has.
+                        if step.node == evenkeel_scenario::Selector::All {
+                            drop(machine.disk.mount().remove(evenkeel::integrity::log_samples::FILE));
+                        }
+                    }
                     _ => machine.disk.wipe(),
                 }
                 self.cluster.start(*number);

@@ -23,6 +23,7 @@ use evenkeel::env::real::secrets::RealSecrets;
 use evenkeel::env::task_probe::TaskProbe;
 use evenkeel::etcd_data::export;
 use evenkeel::flags::{self, Command, LogSettings, Settings};
+use evenkeel::member::incarnation::SUPERSEDED;
 use evenkeel::ports::peers::RealNetwork;
 use evenkeel::release::EVENKEEL;
 use evenkeel::{Server, cluster};
@@ -69,9 +70,10 @@ pub fn main() -> ExitCode {
             cgroup::memory_limit().into_iter().for_each(|limit| settings.fit_into_memory(limit));
             let end = run(&settings);
             match &end {
-                Err(reason) => logging::fatal(&settings.log, reason),
                 // Bitnami's scripts delete the data directory when they see a line of the level `fatal`.
                 Ok(End::DirectoryRejected(reason)) => logging::last(&settings.log, "error", reason),
+                Err(reason) if reason == SUPERSEDED => logging::last(&settings.log, "error", reason),
+                Err(reason) => logging::fatal(&settings.log, reason),
                 Ok(_) => {}
             }
             logging::finish();
@@ -139,7 +141,9 @@ fn unless_removed(reason: String) -> Result<End, String> {
         return Err(reason);
     }
     tracing::warn!(error = reason, "server error");
-    tracing::warn!("data-dir used by this member must be removed");
+    tracing::warn!(
+        "data-dir used by this member must be removed from use; keep it if the cluster was recovered by force"
+    );
     Ok(End::Removed)
 }
 

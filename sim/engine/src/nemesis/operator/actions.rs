@@ -47,18 +47,24 @@ impl Site<'_> {
             _ => join_all(chosen.iter().map(|machine| self.stop(*machine))).await,
         };
         let backups = self.state().backups.clone();
+        let has_other_token = self.below("token", 3) == 0;
         for &machine in &chosen {
             let (force_new_cluster, flags) =
                 (matches!(step.action, Force | ForceUnchecked), self.config(machine, &all));
             if !matches!(step.action, Stop | Reboot) {
                 self.with(machine, |it| it.config.force_new_cluster = force_new_cluster);
-                /*SETUNCHECKED*/
+                self.with(machine, |it| it.config.force_new_cluster_unchecked = step.action == ForceUnchecked);
             }
             match step.action {
                 Stop => return,
                 Restore => self.restore(machine, backups.last(), &all, step.etcdutl).await,
                 RestoreAnyFile => self.restore(machine, self.pick("file", &backups).as_ref(), &all, step.etcdutl).await,
                 RestoreSubset => self.restore(machine, backups.last(), &chosen, step.etcdutl).await,
+                EmptyDirectory if has_other_token => self.install(
+                    machine,
+                    self.empty_directory(),
+                    Config { initial_cluster_token: "other".into(), ..flags },
+                ),
                 EmptyDirectory => self.install(machine, self.empty_directory(), flags),
                 OldDirectory => self.put_back(machine, flags),
                 CopiedDirectory => self.start_copy(machine).await,
@@ -67,7 +73,7 @@ impl Site<'_> {
                     self.install(machine, self.empty_directory(), flags);
                 }
                 Add => self.add(machine).await,
-                /*RESUME*/
+                Resume => self.resume(machine).await,
                 _ => {}
             }
         }
@@ -168,6 +174,9 @@ impl Site<'_> {
         if backup.is_some() && self.below("rehearsal", 2) == 0 {
             self.restore(spare, backup.as_ref(), &[spare], with_etcdutl).await;
         } else {
+            // The operator forgets the flag at first.
+            self.with(spare, |it| it.config = self.config(spare, &[spare]));
+            self.start_copy(spare).await;
             self.install(spare, self.copy(source), Config { force_new_cluster: true, ..self.config(spare, &[spare]) });
         }
         self.start_all(&[spare]).await;
@@ -175,7 +184,11 @@ impl Site<'_> {
 
     /// Starts a second process of a reachable member, which must refuse. The machine then gets its own directory back.
     async fn start_copy(&self, machine: usize) {
-        let Some(source) = self.pick("source", &self.find(|it| it.reachable_since().is_some())) else { return };
+        let Some(source) =
+            self.pick("source", &self.find(|it| it.reachable_since().is_some() && 1 < it.listed(false).len()))
+        else {
+            return;
+        };
         if self.with(machine, |it| it.healthy_since.is_none()) || !self.write(source).await {
             return;
         }
@@ -186,6 +199,15 @@ impl Site<'_> {
         self.with(machine, |it| it.directory = own);
         if has_started && self.write(source).await {
             self.report(machine, Err(format!("runs as the same member as {}", name(source))));
+        }
+    }
+
+    async fn resume(&self, machine: usize) {
+        if let Ok(directory) = Offline::read(self.disk(machine).mount()).await
+            && directory.resume().await == Ok(true)
+        {
+            let histories = self.state().histories.0.len();
+            self.with(machine, |it| it.directory.lineage.overrules_below = histories);
         }
     }
 
@@ -248,7 +270,10 @@ impl Site<'_> {
         self.start_all(&others).await;
         self.all_write(&others).await;
         self.sleep(ELECTION * self.below("absence", 10) as u32).await;
-        self.start_all(&[survivor]).await;
+        // A power loss at this moment could cost the survivor its record of what was committed.
+        if self.serve(survivor).await.is_err() {
+            self.kill(survivor);
+        }
         self.sleep(2 * ELECTION).await;
     }
 }

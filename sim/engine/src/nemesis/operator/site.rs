@@ -8,12 +8,15 @@ use bytes::Bytes;
 use evenkeel::cluster::{NOT_A_MEMBER, REMOVED};
 use evenkeel::config::{ClusterState, Config};
 use evenkeel::env::Env;
+use evenkeel::integrity::contradiction::LEADER_LACKS_ENTRIES;
+use evenkeel::member::incarnation::SUPERSEDED;
 use evenkeel::offline::Directory as Offline;
 use evenkeel::{Inspect, Inspector, ServeError, Server};
 use evenkeel_disk_model::{Crash, Keep};
 use evenkeel_raft::{NodeId, Role, Term};
 use evenkeel_sim_base::record::trace::Value;
 use evenkeel_sim_base::record::{DRILL_ACTION, DRILL_BEGINS};
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use madsim::runtime::{Handle, NodeHandle};
 
@@ -294,7 +297,6 @@ impl<'a> Site<'a> {
 
     /// Checks the reason of a member that has stopped by itself.
     pub fn check_exit(&self, machine: usize) {
-        use futures_util::FutureExt;
         let ended = self.with(machine, |it| it.process.as_ref()?.server.as_ref()?.wait().now_or_never());
         let Some(Err(reason)) = ended else { return };
         self.kill(machine);
@@ -307,8 +309,8 @@ impl<'a> Site<'a> {
         let histories = &state.histories;
         match reason {
             REMOVED | NOT_A_MEMBER => true,
-            "superseded" => histories.has_recovery(own),
-            _ if reason.contains("leader lacks") => {
+            SUPERSEDED => histories.has_recovery(own),
+            LEADER_LACKS_ENTRIES => {
                 (own + 1..histories.0.len()).any(|later| histories.incarnation(later) == histories.incarnation(own))
             }
             _ => false,
@@ -393,7 +395,7 @@ impl<'a> Site<'a> {
         };
         let is_known = |peer| directory.cluster().members.values().any(|it| machine_at(&it.peer_urls) == Some(peer));
         let peer = peers.into_iter().find(|peer| is_known(*peer) && self.lineage(*peer).history == history)?;
-        let is_checked = config.force_new_cluster /*UNCHECKED*/;
+        let is_checked = config.force_new_cluster && !config.force_new_cluster_unchecked;
         (is_checked && self.find(|it| it.healthy_since.is_none()).is_empty() && self.write(peer).await)
             .then(|| format!("it forces a new cluster while {} has a leader", name(peer)))
     }

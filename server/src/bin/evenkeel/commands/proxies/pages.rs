@@ -4,13 +4,12 @@ use std::sync::Arc;
 
 use evenkeel::proxy::Proxy;
 use evenkeel::transport::connection::HttpHandler;
+use evenkeel::transport::http_client;
 use evenkeel::transport::tls::Tls;
 use futures_core::future::BoxFuture;
 use hyper::header::CONTENT_TYPE;
 use hyper::{Method, Request, Response};
 use serde_json::json;
-
-use crate::commands::http_client;
 
 const TEXT: &str = "text/plain; charset=utf-8";
 const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -46,7 +45,7 @@ impl Pages {
             "/metrics" => {
                 let mut failures = String::new();
                 for url in self.proxy.endpoints() {
-                    match http_client::get(&url, "/metrics", &self.tls).await {
+                    match http_client::get(&url, "/metrics", Some(&self.tls)).await {
                         Ok(metrics) => return (200, METRICS, metrics),
                         Err(error) => failures += &format!("{url}: {error}\n"),
                     }

@@ -1,6 +1,5 @@
-//! `util status` and `util accept-loss`, and the code with which all commands open a data directory.
+//! `util status`, `util resume` and `util accept-loss`, and the code with which all commands open a data directory.
 
-use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -67,9 +66,10 @@ pub fn open(dir: &Path, to_write: bool) -> Result<Arc<dyn Disk>, String> {
 
 /// Prints the status of one or more directories side by side.
 pub async fn status(dirs: &[PathBuf], format: Format) -> Result<(), String> {
-    let mut all = Vec::new();
+    let (mut all, mut incarnations) = (Vec::new(), Vec::new());
     for dir in dirs {
         let read = Directory::read(open(dir, false)?).await;
+        incarnations.extend(read.iter().map(|directory| directory.incarnation.clone()));
         all.push(match read.map_err(|why| without_advice(&why)) {
             Ok(directory) => describe(dir, &directory).await,
             Err(why) if dirs.len() == 1 => return Err(format!("{}: {why}. {RUN_CHECK}", dir.display())),
@@ -78,8 +78,8 @@ pub async fn status(dirs: &[PathBuf], format: Format) -> Result<(), String> {
     }
     let position = |status: &Value| (status["lastTerm"].as_u64(), status["lastIndex"].as_u64());
     let newest = all.iter().map(position).max();
-    let clusters: BTreeSet<String> = all.iter().filter_map(|it| Some(it["clusterId"].as_str()?.to_owned())).collect();
-    let is_comparable = clusters.len() == 1 && !all.iter().any(has_diverged);
+    let is_one_history = incarnations.iter().all(|one| incarnations.iter().all(|other| one.agrees_with(other)));
+    let is_comparable = is_one_history && !all.iter().any(has_diverged);
     if 1 < all.len() {
         for status in all.iter_mut().filter(|status| is_readable(status)) {
             status["isNewest"] = json!(is_comparable.then(|| Some(position(status)) == newest));
@@ -124,6 +124,7 @@ async fn describe(dir: &Path, directory: &Directory) -> Value {
         "dataDir": dir.to_string_lossy(),
         "walDir": fs::read_link(dir.join("member/wal")).ok().map(|link| link.to_string_lossy().into_owned()),
         "clusterId": format!("{:x}", directory.ids.cluster),
+        "incarnation": directory.incarnation.to_string(),
         "memberId": format!("{:x}", directory.ids.member),
         "term": hard_state.map(|state| state.term.0),
         "vote": hard_state.and_then(|state| state.vote).map(|vote| vote.to_string()),
@@ -145,8 +146,9 @@ pub fn fields(object: &Value) -> String {
 }
 
 fn side_by_side(all: &[Value]) -> String {
-    const ROWS: [(&str, &str); 10] = [
+    const ROWS: [(&str, &str); 11] = [
         ("cluster ID", "clusterId"),
+        ("incarnation", "incarnation"),
         ("member ID", "memberId"),
         ("term", "term"),
         ("vote", "vote"),
@@ -197,9 +199,26 @@ fn side_by_side(all: &[Value]) -> String {
             diverged.join(", ")
         ));
     } else if 1 < all.iter().filter(|status| is_readable(status)).count() {
-        lines.push("These directories belong to different clusters, so their logs cannot be compared.".to_owned());
+        lines.push(
+            "These directories belong to different clusters or incarnations, so their logs cannot be compared."
+                .to_owned(),
+        );
     }
     lines.join("\n")
+}
+
+/// Reverses the stop of a member whose cluster was recovered elsewhere.
+pub async fn resume(dir: &Path) -> Result<(), String> {
+    let named = |why: String| format!("{}: {}", dir.display(), without_advice(&why));
+    let is_resumed = Directory::read(open(dir, true)?).await.map_err(named)?.resume().await.map_err(named)?;
+    give_to_owner(&dir.join("member")).map_err(|error| named(format!("cannot set the owner of new files: {error}")))?;
+    print(match is_resumed {
+        true => {
+            "The member can start again, and no longer stops for that recovery. Stop the recovered members first, or both \
+             clusters serve. Then move their directories aside, and start them with --initial-cluster-state existing --replace."
+        }
+        false => "This member has not stopped because of a recovery. Nothing was changed.",
+    })
 }
 
 /// Discards the unreadable entries and reports which ones were lost.

@@ -86,6 +86,9 @@ enum Command {
     /// Write a snapshot file of all that can be recovered from a damaged data directory, and list what is lost or
     /// uncertain. Only reads the directory.
     Salvage(salvage::Salvage),
+    /// Let a member start again that has stopped because a peer was recovered from its cluster. Stop the recovered members
+    /// first, or both clusters serve.
+    Resume(directory::DataDir),
     /// Check whether a running etcd cluster can move to Evenkeel, how long that takes and what would differ. Changes
     /// nothing. Exits with status 1 if the cluster cannot move.
     Preflight(Box<preflight::Preflight>),
@@ -96,6 +99,7 @@ enum Command {
     ExportEtcd(directory::DataDir),
     /// Print which members of a running cluster reach each other directly, through other members or not at all. Exits
     /// with status 1 unless all links are direct.
+    #[command(aliases = ["r", "re"])]
     Reachability(connection::Connection),
     /// Show which key prefixes fill the store of a running cluster, which prefixes, clients and keys cause its load, and
     /// how far its watchers lag. With authentication, this needs the root role.
@@ -198,6 +202,7 @@ async fn run(command: Command, called: &'static str, format: status::Format) -> 
         Command::Wal(Wal::Dump(dump)) => dump.run(format).await,
         Command::AcceptLoss { dir, force } => directory::accept_loss(dir.path(), force, format).await,
         Command::Salvage(salvage) => salvage.run(format).await,
+        Command::Resume(dir) => directory::resume(dir.path()).await,
         Command::Preflight(preflight) => preflight.run(format).await,
         Command::PrepareImport(prepare) => prepare.run().await,
         Command::ExportEtcd(dir) => export::run(dir.path()).await,

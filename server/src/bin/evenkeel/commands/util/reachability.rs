@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use evenkeel::member::links::{Heard, routes_from};
 use evenkeel::service::reachability::{Member, Reachability};
+use evenkeel::transport::http_client::{self, StatusError};
 use evenkeel::transport::tls::Tls;
 use evenkeel_raft::NodeId;
 use futures_util::future::join_all;
@@ -13,7 +14,6 @@ use serde_json::json;
 use super::connection::Connection;
 use super::status::Format;
 use super::table::{Align, printable, table};
-use crate::commands::http_client::{self, StatusError};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -76,7 +76,7 @@ pub async fn run(connection: &Connection, format: Format) -> Result<(), String> 
 /// Returns the pages of the members that respond, and the errors of the others.
 async fn fetch(urls: &[String], tls: &Tls) -> (Vec<Reachability>, Vec<String>) {
     let (mut pages, mut failures) = (Vec::new(), Vec::new());
-    let responses = join_all(urls.iter().map(|url| http_client::get(url, "/reachability", tls))).await;
+    let responses = join_all(urls.iter().map(|url| http_client::get(url, "/reachability", Some(tls)))).await;
     for (url, response) in urls.iter().zip(responses) {
         let url = printable(url.as_bytes());
         match response.map(|body| serde_json::from_str(&body)) {

@@ -137,7 +137,7 @@ pub(super) fn is_exempt_gauge(name: &str, labels: &[String]) -> bool {
 pub(super) fn tasks_due(file: &str, is_leader: bool, start_records: usize) -> usize {
     match file {
         // The tasks that run as long as the member.
-        "server/src/lib.rs" => 11,
+        "server/src/lib.rs" => 12,
         // The simulator's task that owns the server.
         "sim/engine/src/cluster/simulated/members.rs" => 1,
         // The tasks of the current term.
@@ -160,6 +160,10 @@ const FILES: &[(&str, usize)] = &[
     ("wal-end", 1),
     // The keys that each repair of a diverged state has replaced.
     ("*.db", 3),
+    // These tell the member's history from others.
+    ("incarnation", 1),
+    ("incarnation.copy", 1),
+    ("log-samples", 1),
     // These make etcd and older releases refuse the directory.
     ("snap", 1),
     ("wal/.evenkeel.wal", 1),

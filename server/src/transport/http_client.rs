@@ -5,13 +5,14 @@ use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
-use evenkeel::transport::dial;
-use evenkeel::transport::tls::Tls;
 use evenkeel_proto::url::Url;
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper::header::HOST;
 use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
+
+use super::dial;
+use super::tls::Tls;
 
 /// The timeout and the size limit for one page.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -30,13 +31,13 @@ impl fmt::Display for StatusError {
 impl Error for StatusError {}
 
 /// Returns the page at `path`. `tls` must be configured for HTTP/1.1.
-pub async fn get(url: &str, path: &str, tls: &Tls) -> Result<String, Box<dyn Error + Send + Sync>> {
+pub async fn get(url: &str, path: &str, tls: Option<&Tls>) -> Result<String, Box<dyn Error + Send + Sync>> {
     let fetched = tokio::time::timeout(TIMEOUT, fetch(url, path, tls)).await;
     fetched.map_err(|_| format!("no response within {TIMEOUT:?}"))?
 }
 
-async fn fetch(url: &str, path: &str, tls: &Tls) -> Result<String, Box<dyn Error + Send + Sync>> {
-    let stream = dial::connect(url, Some(tls)).await?;
+async fn fetch(url: &str, path: &str, tls: Option<&Tls>) -> Result<String, Box<dyn Error + Send + Sync>> {
+    let stream = dial::connect(url, tls).await?;
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     let request = Request::get(path).header(HOST, Url::of(url).host()).body(Empty::<Bytes>::new())?;
     let fetching = async move {

@@ -1,0 +1,97 @@
+//! Refuses `--force-new-cluster` if the other members show that it would split a working cluster.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use evenkeel_proto::peer::query::Question;
+use evenkeel_proto::peer::{Query, WhoIsThere};
+use evenkeel_raft::{NodeId, mutant, quorum};
+use futures_util::future::join_all;
+
+use super::{bootstrap, query};
+use crate::config::Config;
+use crate::env::Env;
+use crate::error::ServeError;
+use crate::member::incarnation::Record;
+use crate::member::{Ids, address};
+use crate::state::Cluster;
+
+/// How long a round waits for each peer.
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// While a quorum responds without this member, it gets this many rounds to elect a leader. A round takes at least half an
+/// election timeout.
+const ELECTION_ROUNDS: usize = 12;
+/// Members that are forced at the same moment do not respond to each other yet. Each therefore asks for this many more rounds
+/// than the one with the next lower ID.
+const STAGGER_ROUNDS: usize = 2;
+
+fn refusal(cause: &str, instead: &str) -> ServeError {
+    ServeError::Refused(format!(
+        "--force-new-cluster is refused, and nothing was changed, because {cause}. {instead}. To go on with this member's \
+         data instead, stop the other members first, or add --force-new-cluster-unchecked"
+    ))
+}
+
+/// Asks the members of `known` and of `--initial-cluster`. Returns the peer URLs of the members that this one leaves. A copy
+/// that runs at other URLs leaves nobody, and asks nobody.
+pub async fn check(
+    config: &Config,
+    env: &Env,
+    ids: Ids,
+    own: &Record,
+    known: &Cluster,
+) -> Result<Vec<String>, ServeError> {
+    let own_urls = known.members.get(&ids.member).map_or(&config.initial_advertise_peer_urls, |info| &info.peer_urls);
+    if !bootstrap::runs_at(config, env, own_urls).await {
+        return Ok(Vec::new());
+    }
+    let is_other = |url: &&String| !address::overlap(own_urls, std::slice::from_ref(url));
+    let left = Vec::from_iter(known.members.values().flat_map(|info| &info.peer_urls).filter(is_other).cloned());
+    let urls = BTreeSet::from_iter(super::join::others(config).filter(is_other).chain(&left));
+    let is_checked = !config.force_new_cluster_unchecked && !urls.is_empty();
+    mutant!(config.mutants, ForceIgnoresLeader => let is_checked = false);
+    let question =
+        Query { cluster_id: ids.cluster, question: Some(Question::WhoIsThere(WhoIsThere {})), ..Query::default() };
+    let last_round = STAGGER_ROUNDS * known.members.range(..ids.member).count();
+    for round in (0..).take_while(|_| is_checked) {
+        let (mut running, mut with_etcd) = (BTreeSet::new(), BTreeSet::new());
+        let responses = join_all(urls.iter().map(|url| query::ask_either_program(env, url, &question, TIMEOUT))).await;
+        for (url, response) in urls.iter().zip(responses) {
+            let answer = match response {
+                Ok(answer) => answer,
+                Err(listed) => {
+                    let there = listed.iter().filter(|member| member.peer_urls.contains(url));
+                    with_etcd.extend(there.map(|member| NodeId(member.id)));
+                    continue;
+                }
+            };
+            let theirs = answer.incarnation.clone().map(Record::from).filter(|theirs| !theirs.is_unknown());
+            if answer.is_in_use && theirs.as_ref().is_some_and(|theirs| theirs.supersedes(own)) {
+                let instead = "Move this member's directory aside, and add the member to that cluster";
+                return Err(refusal(&format!("the cluster was recovered already, at {url}"), instead));
+            }
+            if answer.error.is_empty() && theirs.map_or(!left.is_empty(), |it| it.agrees_with(own) || own.is_unknown())
+            {
+                if answer.confirmed {
+                    return Err(refusal(
+                        &format!("the cluster has a leader, according to {url}"),
+                        "Start without the flag",
+                    ));
+                }
+                running.insert(NodeId(answer.from));
+            }
+        }
+        let is_quorum = |members: &BTreeSet<NodeId>| {
+            !members.is_empty() && quorum::is_quorum(&known.configuration, |id| members.contains(&id))
+        };
+        if is_quorum(&with_etcd) {
+            return Err(refusal("a quorum of the members runs etcd", "Start without the flag"));
+        }
+        if last_round <= round && (ELECTION_ROUNDS <= round || !is_quorum(&running)) {
+            break;
+        }
+        tracing::info!(responding = running.len(), "checking that the other members have no leader");
+        env.clock.sleep(config.election_timeout / 2).await;
+    }
+    Ok(if left.is_empty() { own.former_peer_urls().to_vec() } else { left })
+}

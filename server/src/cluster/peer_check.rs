@@ -1,0 +1,196 @@
+//! Asks silent peers what has become of them. A peer sends nothing to a member that it has removed, or whose
+//! [incarnation] it has left, so even a leader with a quorum must ask.
+//!
+//! | The response shows | This member |
+//! |---|---|
+//! | that this member was removed | stops |
+//! | a recovery from its incarnation, at a URL of its member list | stops, and keeps its data |
+//! | any other incarnation | reports the mismatch |
+//!
+//! Only a response can stop a member, because only then has it chosen the address, and verified the peer's certificate.
+//!
+//! A member whose incarnation is unknown asks all peers. It adopts the incarnation of one that has seen it take part. If all
+//! peers support incarnations and none has one, it becomes the first founder of one.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use evenkeel_proto::peer::QueryAnswer;
+use evenkeel_raft::{NodeId, Raft, mutant};
+use futures_util::future::join_all;
+
+use super::first_start::FirstStart;
+use super::roster::Roster;
+use super::{join, query, removal, started};
+use crate::env::QUERY_TIMEOUT;
+use crate::member::incarnation::{self, Record, SUPERSEDED};
+use crate::member::{Context, address};
+use crate::state::shared::Shared;
+
+/// A peer is asked after this many election timeouts of silence, and again at that interval.
+const SILENT_ELECTIONS: u32 = 2;
+/// Together with the timeout of a query, this limits the queries in flight.
+const INTERVAL_MIN: Duration = Duration::from_millis(500);
+
+/// Decides when to ask whom.
+#[derive(Default)]
+pub struct PeerCheck {
+    /// When each member's last accepted message arrived.
+    heard: BTreeMap<NodeId, Duration>,
+    next: Option<Duration>,
+    has_hurried: bool,
+}
+
+/// The queries of one moment.
+struct Round {
+    context: Arc<Context>,
+    shared: Arc<Shared>,
+    first_start: FirstStart,
+    /// This member has joined, but has received nothing yet.
+    is_joining: bool,
+}
+
+impl PeerCheck {
+    /// Records an accepted message.
+    pub fn heard(&mut self, peer: NodeId, now: Duration) {
+        self.heard.insert(peer, now);
+    }
+
+    /// Asks at the next tick, because a peer has an incarnation that this member may have to adopt.
+    pub fn hurry(&mut self) {
+        if !std::mem::replace(&mut self.has_hurried, true) {
+            self.next = Some(Duration::ZERO);
+        }
+    }
+
+    /// Called at startup, so that members which return usually stop before they elect a leader, and with every tick.
+    pub fn tick(
+        &mut self,
+        context: &Arc<Context>,
+        shared: &Arc<Shared>,
+        raft: &Raft,
+        roster: &Roster,
+        first_start: &FirstStart,
+    ) {
+        let (now, config, own) = (context.now(), &context.config, NodeId(context.ids.member));
+        let interval = INTERVAL_MIN.max(SILENT_ELECTIONS * config.election_timeout);
+        self.heard.retain(|_, at| now < *at + interval);
+        // A new member is querying its peers already.
+        if now < *self.next.get_or_insert(if first_start.is_done() { now } else { now + interval / 2 }) {
+            return;
+        }
+        self.next = Some(now + interval);
+        let (mut members, record) = (raft.configuration().members(), context.incarnation.record());
+        let is_joining = members.is_empty();
+        let is_leaderless = SILENT_ELECTIONS * config.election_ticks() <= raft.elapsed_since_leader_ticks();
+        mutant!(config.mutants, OnlyLeaderlessAsks, when !is_leaderless => return);
+        members.remove(&own);
+        let mut targets = Vec::new();
+        if members.is_empty() && !is_joining {
+            // A former peer may have been forced into a cluster of its own too.
+            targets.extend(record.former_peer_urls().iter().map(|url| (url.clone(), false)));
+        } else {
+            for (peer, url, is_listed) in roster.peer_urls().filter(|(peer, ..)| !roster.share_urls(own, *peer)) {
+                let is_member = is_joining || members.contains(&peer);
+                if is_leaderless || is_member && (record.is_unknown() || !self.heard.contains_key(&peer)) {
+                    targets.push((url.clone(), is_member && is_listed));
+                }
+            }
+        }
+        if targets.is_empty() && !record.is_unknown() {
+            return;
+        }
+        // Only a member that has caught up knows all others.
+        let may_found = record.is_unknown() && !context.lifecycle.is_starting();
+        let round =
+            Round { context: context.clone(), shared: shared.clone(), first_start: first_start.clone(), is_joining };
+        tokio::spawn(async move {
+            let supporters = join_all(targets.iter().map(|(url, is_configured)| round.ask(url, *is_configured))).await;
+            if may_found && members.iter().all(|member| supporters.contains(&Some(member.0))) {
+                round.adopt(record).await;
+            }
+        });
+    }
+}
+
+impl Round {
+    /// Returns the ID of the member at `url`, if it supports incarnations and has a matching one.
+    async fn ask(&self, url: &str, is_configured: bool) -> Option<u64> {
+        let (context, question) = (&self.context, query::from_member(&self.context));
+        let answer = tokio::select! {
+            biased;
+            () = context.lifecycle.stopped() => return None,
+            answer = query::exchange(&context.env, url, &question, QUERY_TIMEOUT) => answer.ok()?,
+        };
+        let own = context.incarnation.record();
+        // An earlier release that was forced separately has removed this member from another cluster.
+        let is_former_peer = !is_configured && own.former_peer_urls().iter().any(|former| former == url);
+        if answer.error.is_empty() && answer.removed && !is_former_peer {
+            removal::removed(context);
+        }
+        let theirs = Record::from(answer.incarnation.clone()?);
+        if !answer.error.is_empty() {
+            self.mismatch(is_configured.then_some(url), &answer, &own, theirs).await;
+            return None;
+        }
+        if is_configured && own.is_unknown() && !theirs.is_unknown() {
+            self.adopt(theirs).await;
+        }
+        Some(answer.from)
+    }
+
+    async fn mismatch(&self, configured_url: Option<&str>, answer: &QueryAnswer, own: &Record, theirs: Record) {
+        let (context, member) = (&self.context, self.context.ids.member);
+        let is_same_cluster = configured_url.is_some() && answer.cluster_id == context.ids.cluster;
+        let is_expected = is_same_cluster && join::lists(answer, member);
+        // This member has adopted the incarnation while the query was in flight.
+        if own.matches(member, (answer.from, theirs.id())) {
+            return;
+        }
+        if own.is_unknown() && is_same_cluster && (answer.may_adopt || is_expected && self.is_joining) {
+            return self.adopt(theirs).await;
+        }
+        // The other founders have begun with an earlier release, or with etcd.
+        if theirs.is_unknown() && is_expected && own.follows_from_cluster_id() && !join::knows_start(answer, member) {
+            incarnation::replace(context, |_| (!self.first_start.is_done()).then(|| theirs.clone())).await;
+            return;
+        }
+        // In these cases the peer may be about to change its incarnation. If it cannot, its own query is reported.
+        let may_adopt = theirs.is_unknown() && self.first_start.is_done();
+        let may_follow =
+            own.is_unknown() && answer.log_is_empty && !started::is_applied(self.shared.state().cluster(), answer.from);
+        if !(is_same_cluster && (may_adopt || may_follow)) {
+            incarnation::report_mismatch(context, answer.from, &theirs);
+        }
+        let is_recovery = answer.is_in_use && theirs.supersedes(own);
+        mutant!(context.config.mutants, AnyMismatchStops, differs !is_recovery => let is_recovery = true);
+        if let Some(url) = configured_url
+            && is_recovery
+            && self.is_listed_at(answer, url).await
+        {
+            tracing::error!(url, remote_incarnation = %theirs, "a peer reports a recovery from this cluster");
+            tokio::select! {
+                biased;
+                _ = incarnation::replace(context, |own| Some(own.superseded_by(&theirs))) => {}
+                // A disk that hangs must not keep the member serving.
+                () = context.timer(context.config.election_timeout) => {}
+            }
+            context.lifecycle.stop(Err(SUPERSEDED.to_owned()));
+        }
+    }
+
+    /// Whether the responder's own cluster has a member at `url`. A rehearsal may merely listen on all addresses.
+    async fn is_listed_at(&self, answer: &QueryAnswer, url: &str) -> bool {
+        let urls = Vec::from_iter(answer.members.iter().flat_map(|member| member.peer_urls.clone()));
+        address::resolve_to_overlap(&self.context.env, &urls, &[url.to_owned()]).await
+    }
+
+    async fn adopt(&self, record: Record) {
+        let context = &self.context;
+        let record = record.with_founder(&context.env, context.ids.member);
+        if incarnation::replace(context, |own| own.is_unknown().then(|| record.clone())).await {
+            tracing::info!(incarnation = %record, "adopted a cluster incarnation");
+        }
+    }
+}

@@ -1,0 +1,190 @@
+//! The cluster incarnation, which tells apart histories that have the same cluster ID and member IDs.
+//!
+//! Each bootstrap, restore and forced recovery begins an incarnation. Its ID has two parts:
+//!
+//! - The *origin* identifies the initial data, so the founders can compute it independently.
+//! - Each founder draws a *nonce* at its first start. Members send all nonces that they know with every message, and keep
+//!   those that they receive. A member that is added later copies the ID.
+//!
+//! Two IDs match unless they differ in the origin, or in the nonce of a founder. This needs no Raft entry, which earlier
+//! releases and etcd would have to carry. The first leader has the nonces of a quorum of the founders, and every member
+//! stores them before its next write to the WAL. Two histories of one origin therefore both know a nonce of some founder.
+//! These differ unless one directory has taken part in both, which it would have refused.
+//!
+//! Data from etcd or an earlier release has an *unknown* incarnation, without nonces. `cluster/peer_check.rs` gives it one.
+//! Messages of earlier releases have no ID, and are accepted.
+
+pub mod record;
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use bytes::Bytes;
+use evenkeel_proto::peer::Trailer;
+use evenkeel_proto::store::{IncarnationId, LogSamples};
+use evenkeel_raft::{NodeId, mutant};
+use evenkeel_storage::is_out_of_space;
+use prost::Message;
+use tokio::sync::Notify;
+
+use super::Context;
+pub use record::Record;
+
+/// The error with which a member stops, and refuses to start, once a peer has reported a recovery from its cluster.
+pub const SUPERSEDED: &str = "a peer was recovered from this member's cluster with --force-new-cluster or a restore, so this \
+    member has stopped. Keep its data directory, which may have writes that the recovered cluster lacks. To join that cluster, \
+    move the directory aside and add or replace the member there. If the recovery was a mistake, stop the recovered members, \
+    run `evenkeel util resume DATA_DIR` here, and start this member again";
+
+/// At most one mismatch is logged in this time.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The incarnation of a running member.
+pub struct Incarnation {
+    current: Mutex<Current>,
+    /// Held while the record is written.
+    storing: tokio::sync::Mutex<()>,
+    mismatch: Notify,
+}
+
+struct Current {
+    record: Record,
+    /// The encoded [`Trailer`] with the record's ID.
+    trailer: Vec<u8>,
+    is_stored: bool,
+    next_log: Duration,
+    /// The followers that get the encoded samples of this leader's log.
+    samples: (Vec<NodeId>, Vec<u8>),
+}
+
+fn trailer(record: &Record) -> Vec<u8> {
+    Trailer { incarnation: Some(record.id().clone()), samples: None }.encode_to_vec()
+}
+
+impl Incarnation {
+    pub(super) fn new(record: Record) -> Incarnation {
+        let (trailer, samples) = (trailer(&record), Default::default());
+        let current = Mutex::new(Current { record, trailer, is_stored: true, next_log: Duration::ZERO, samples });
+        Incarnation { current, storing: Default::default(), mismatch: Notify::new() }
+    }
+
+    fn current(&self) -> MutexGuard<'_, Current> {
+        self.current.lock().expect("not poisoned")
+    }
+
+    /// A copy of the current record.
+    pub fn record(&self) -> Record {
+        self.current().record.clone()
+    }
+
+    /// See [`Record::is_unknown`].
+    pub fn is_unknown(&self) -> bool {
+        self.current().record.is_unknown()
+    }
+
+    /// Whether the disk has all nonces that this member knows.
+    pub fn is_stored(&self) -> bool {
+        self.current().is_stored
+    }
+
+    /// Makes the messages to these followers carry the samples of this leader's log.
+    pub fn send_samples(&self, followers: Vec<NodeId>, samples: LogSamples) {
+        self.current().samples = (followers, Trailer { incarnation: None, samples: Some(samples) }.encode_to_vec());
+    }
+
+    /// Appends the trailer to an envelope.
+    pub fn append_trailer(&self, to: NodeId, envelope: Bytes) -> Bytes {
+        let (mut envelope, current) = (Vec::from(envelope), self.current());
+        envelope.extend_from_slice(&current.trailer);
+        if current.samples.0.contains(&to) {
+            envelope.extend_from_slice(&current.samples.1);
+        }
+        envelope.into()
+    }
+
+    /// Returns the trailer of an envelope, unless it only repeats this member's own ID.
+    pub fn unusual_trailer(&self, envelope: &[u8]) -> Result<Trailer, prost::DecodeError> {
+        if envelope.ends_with(&self.current().trailer) { Ok(Trailer::default()) } else { Trailer::decode(envelope) }
+    }
+
+    /// Resolves once a mismatch has been reported.
+    pub async fn mismatch_reported(&self) {
+        self.mismatch.notified().await;
+    }
+}
+
+/// Whether the member `peer` with this ID has the same history as this one. If so, its nonces are kept.
+pub fn admits(context: &Arc<Context>, peer: u64, id: &IncarnationId) -> bool {
+    let mut current = context.incarnation.current();
+    if !current.record.matches(context.ids.member, (peer, id)) {
+        mutant!(context.config.mutants, IncarnationIgnored => return true);
+        mutant!(context.config.mutants, OnlyOriginCompared, differs id.origin == current.record.id().origin => return true);
+        return false;
+    }
+    if !current.record.is_unknown() && current.record.learn(id) {
+        current.trailer = trailer(&current.record);
+        mutant!(context.config.mutants, NoncesNotStored => return true);
+        current.is_stored = false;
+        let context = context.clone();
+        tokio::spawn(async move { store(&context).await });
+    }
+    true
+}
+
+/// Makes the known nonces durable. Returns false if the disk has failed, which stops the member.
+pub async fn store(context: &Context) -> bool {
+    let _storing = context.incarnation.storing.lock().await;
+    if context.incarnation.is_stored() {
+        return true;
+    }
+    let record = context.incarnation.record();
+    let written = write(context, &record).await;
+    let mut current = context.incarnation.current();
+    current.is_stored = written.is_ok() && current.record == record;
+    written.err().is_none_or(|error| is_out_of_space(&error))
+}
+
+/// Replaces the record if `change` returns a new one. It takes effect only once it is durable, and not if the disk is full.
+pub async fn replace(context: &Context, change: impl FnOnce(Record) -> Option<Record>) -> bool {
+    let _storing = context.incarnation.storing.lock().await;
+    let Some(record) = change(context.incarnation.record()) else { return false };
+    if write(context, &record).await.is_err() {
+        return false;
+    }
+    let mut current = context.incarnation.current();
+    (current.trailer, current.record, current.is_stored) = (trailer(&record), record, true);
+    true
+}
+
+async fn write(context: &Context, record: &Record) -> io::Result<()> {
+    // After a failed write, the contents of the file are unknown.
+    if context.lifecycle.outcome().is_some_and(|outcome| outcome.is_err()) {
+        return Err(io::ErrorKind::Interrupted.into());
+    }
+    record.write(&*context.env.disk).await.inspect_err(|error| {
+        if !is_out_of_space(error) {
+            context.fail(format!("writing member/{} failed: {error}", record::FILES[0]));
+        }
+    })
+}
+
+/// Reports a peer of another incarnation in the log and the metrics.
+pub fn report_mismatch(context: &Context, peer: u64, theirs: &Record) {
+    context.metrics.incarnation_mismatches.inc();
+    context.incarnation.mismatch.notify_one();
+    let (mut current, now) = (context.incarnation.current(), context.now());
+    if current.next_log <= now {
+        current.next_log = now + LOG_INTERVAL;
+        tracing::error!(
+            remote_member_id = %NodeId(peer),
+            local_incarnation = %current.record,
+            remote_incarnation = %theirs,
+            "cluster incarnation mismatch: a peer's data comes from another bootstrap, restore or forced recovery, so the two \
+             members refuse each other. Check --data-dir and the mounts on both, and decide which data to keep. Stop the \
+             members of the other side, move their directories aside, and add or replace them"
+        );
+    }
+}

@@ -1,0 +1,243 @@
+//! What a member knows about its incarnation, and the two files in which it keeps that.
+//!
+//! The files have the same contents, and are overwritten one after the other. One of them is therefore intact after a crash
+//! or a fault of the disk, and an update needs no free space.
+
+use std::{fmt, io};
+
+use evenkeel_proto::store::incarnation::Kind;
+use evenkeel_proto::store::{Incarnation, IncarnationId};
+use evenkeel_storage::{Disk, OpenMode};
+use evenkeel_types::ids::cluster_id as hash_of;
+use prost::Message;
+
+use crate::env::Env;
+use crate::member::small_file;
+use crate::util::random::RandomPurpose;
+
+/// The names of the files.
+pub const FILES: [&str; 2] = ["incarnation", "incarnation.copy"];
+/// The maximum number of nonces in an ID, and the maximum length of a record's other lists.
+const LIST_MAX: usize = 16;
+
+/// The record of an incarnation.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Record(Incarnation);
+
+fn founder(nonce: u64) -> u32 {
+    (nonce >> 32) as u32
+}
+
+fn has_nonce(id: &IncarnationId, member: u64) -> bool {
+    id.nonces.iter().any(|nonce| founder(*nonce) == member as u32)
+}
+
+fn agree(one: &IncarnationId, other: &IncarnationId) -> bool {
+    let conflicts = |a: &u64| other.nonces.iter().take(LIST_MAX).any(|b| founder(*a) == founder(*b) && a != b);
+    one.origin == other.origin && !one.nonces.iter().take(LIST_MAX).any(conflicts)
+}
+
+/// Unlike [`agree`], this does not hold for founders that have never met.
+fn is_same(one: &IncarnationId, other: &IncarnationId) -> bool {
+    let have_met = one.nonces.iter().take(LIST_MAX).any(|nonce| other.nonces.contains(nonce));
+    agree(one, other) && (have_met || one.nonces.is_empty() || other.nonces.is_empty())
+}
+
+/// The clock is mixed in because an embedding program may give every start the same seed.
+fn random(env: &Env) -> u64 {
+    RandomPurpose::Incarnation.number(env.seed ^ env.clock.wall().as_nanos() as u64)
+}
+
+impl From<Incarnation> for Record {
+    fn from(mut record: Incarnation) -> Record {
+        record.id.get_or_insert_default();
+        record.ancestors.truncate(LIST_MAX);
+        record.id.iter_mut().chain(&mut record.ancestors).for_each(|id| id.nonces.truncate(LIST_MAX));
+        Record(record)
+    }
+}
+
+impl Record {
+    fn new(cluster_id: u64, kind: Kind, origin: u64, parent: Option<&Record>) -> Record {
+        let mut ancestors = Vec::from_iter(parent.iter().flat_map(|it| it.0.id.iter().chain(&it.0.ancestors)).cloned());
+        // A --force-new-cluster that is left on adds one at each start, which must not push out the original cluster.
+        if LIST_MAX < ancestors.len() {
+            ancestors.remove(LIST_MAX / 2);
+        }
+        let id = Some(IncarnationId { origin, nonces: Vec::new() });
+        Record(Incarnation { cluster_id, id, kind: kind.into(), ancestors, ..Incarnation::default() })
+    }
+
+    /// The record of data that has none.
+    pub fn unknown(cluster_id: u64) -> Record {
+        Record::new(cluster_id, Kind::Inherited, !cluster_id, None)
+    }
+
+    /// Begins an incarnation without data.
+    pub fn bootstrapped(cluster_id: u64) -> Record {
+        Record::new(cluster_id, Kind::Bootstrapped, cluster_id, None)
+    }
+
+    /// Begins an incarnation with a snapshot of `source`. The data's hash is needed unless the cluster ID depends on it.
+    pub fn restored(cluster_id: u64, data_hash: Option<u64>, source: Option<&Record>) -> Record {
+        Record::new(
+            cluster_id,
+            Kind::Restored,
+            data_hash.map_or(cluster_id, |hash| hash_of([cluster_id, hash])),
+            source,
+        )
+    }
+
+    /// Begins the incarnation that a member forces in `term`. If it has no data, that is no recovery.
+    pub fn forced(&self, env: &Env, term: u64, has_data: bool, left: Vec<String>) -> Record {
+        let record = Record::new(self.0.cluster_id, Kind::Forced, random(env), has_data.then_some(self));
+        let mut former_peer_urls = left;
+        former_peer_urls.truncate(LIST_MAX);
+        Record(Incarnation { forced_term: term, former_peer_urls, ..record.0 })
+    }
+
+    /// Makes `member` a founder. The record must be durable before the member sends it.
+    pub fn with_founder(mut self, env: &Env, member: u64) -> Record {
+        if !has_nonce(self.id(), member) {
+            self.learn(&IncarnationId { origin: 0, nonces: vec![member << 32 | random(env) >> 32] });
+        }
+        self
+    }
+
+    /// The ID.
+    pub fn id(&self) -> &IncarnationId {
+        self.0.id.as_ref().expect("every constructor sets it")
+    }
+
+    /// The cluster ID.
+    pub fn cluster_id(&self) -> u64 {
+        self.0.cluster_id
+    }
+
+    /// How the incarnation began.
+    pub fn kind(&self) -> Kind {
+        self.0.kind()
+    }
+
+    /// Whether the data is from etcd or an earlier release, and has not adopted an incarnation yet.
+    pub fn is_unknown(&self) -> bool {
+        self.kind() == Kind::Inherited && self.id().nonces.is_empty()
+    }
+
+    /// Whether every founder with this cluster ID has begun with the same data, whichever release it ran.
+    pub fn follows_from_cluster_id(&self) -> bool {
+        self.id().origin == self.0.cluster_id
+    }
+
+    /// Whether `member` is known to have stored this incarnation as a founder.
+    pub fn has_founder(&self, member: u64) -> bool {
+        has_nonce(self.id(), member)
+    }
+
+    /// Whether nothing shows that the two records are of different histories.
+    pub fn agrees_with(&self, other: &Record) -> bool {
+        agree(self.id(), other.id())
+    }
+
+    /// Whether the member `own` with this record may work with a peer. A founder without its nonce has another directory now.
+    pub fn matches(&self, own: u64, (peer, theirs): (u64, &IncarnationId)) -> bool {
+        let has_forgotten = |member, id: &IncarnationId, other| id.nonces.is_empty() && has_nonce(other, member);
+        agree(self.id(), theirs) && !has_forgotten(own, self.id(), theirs) && !has_forgotten(peer, theirs, self.id())
+    }
+
+    /// Adds the nonces of a matching ID, and returns whether one was new.
+    pub(super) fn learn(&mut self, other: &IncarnationId) -> bool {
+        let nonces = &mut self.0.id.get_or_insert_default().nonces;
+        let before = nonces.len();
+        for nonce in &other.nonces {
+            if nonces.len() < LIST_MAX
+                && let Err(place) = nonces.binary_search_by_key(&founder(*nonce), |it| founder(*it))
+            {
+                nonces.insert(place, *nonce);
+            }
+        }
+        before < nonces.len()
+    }
+
+    /// Whether this incarnation is a recovery from `old`, and the operator has not overruled it there.
+    pub fn supersedes(&self, old: &Record) -> bool {
+        !self.agrees_with(old)
+            && self.0.ancestors.iter().any(|ancestor| is_same(ancestor, old.id()))
+            && !old.0.overruled.iter().any(|overruled| is_same(overruled, self.id()))
+    }
+
+    /// Whether the member has stopped because of a recovery.
+    pub fn is_superseded(&self) -> bool {
+        self.0.superseded_by.is_some()
+    }
+
+    /// Notes the recovery for which the member stops.
+    pub fn superseded_by(self, recovery: &Record) -> Record {
+        Record(Incarnation { superseded_by: recovery.0.id.clone(), ..self.0 })
+    }
+
+    /// Lets the member start again and disregard that recovery. Returns `None` if it has not stopped for one.
+    pub fn resumed(mut self) -> Option<Record> {
+        self.0.overruled.insert(0, self.0.superseded_by.take()?);
+        self.0.overruled.truncate(LIST_MAX);
+        Some(self)
+    }
+
+    /// The term in which this member has forced the incarnation, or 0.
+    pub fn forced_term(&self) -> u64 {
+        self.0.forced_term
+    }
+
+    /// The peers that this member left when it forced the incarnation.
+    pub fn former_peer_urls(&self) -> &[String] {
+        &self.0.former_peer_urls
+    }
+
+    /// The part that holds for all members, as peers, backups and exports get it.
+    pub fn shared(&self) -> Incarnation {
+        let Incarnation { cluster_id, id, kind, ancestors, .. } = self.0.clone();
+        Incarnation { cluster_id, id, kind, ancestors, ..Incarnation::default() }
+    }
+
+    /// Reads the record of a member of this cluster. Also returns whether both files are in order.
+    pub async fn read(disk: &dyn Disk, cluster_id: u64) -> io::Result<(Record, bool)> {
+        let (mut copies, mut errors) = (Vec::new(), Vec::new());
+        for name in FILES {
+            match small_file::read::<Incarnation>(disk, name).await {
+                Ok(copy) => copies.push(copy.filter(|copy| copy.cluster_id == cluster_id)),
+                Err(error) => errors.push(io::Error::new(error.kind(), format!("member/{name}: {error}"))),
+            }
+        }
+        let is_intact = errors.is_empty() && copies[0] == copies[1];
+        match copies.into_iter().flatten().next() {
+            Some(record) => Ok((record.into(), is_intact)),
+            // A crash during the very first write leaves one invalid file.
+            None if errors.len() < 2 && errors.iter().all(|it| it.kind() == io::ErrorKind::InvalidData) => {
+                Ok((Record::unknown(cluster_id), true))
+            }
+            None => Err(errors.remove(0)),
+        }
+    }
+
+    /// Stores the record durably.
+    pub async fn write(&self, disk: &dyn Disk) -> io::Result<()> {
+        let (bytes, mut is_new) = (small_file::encode(&self.0.encode_to_vec()), false);
+        for name in FILES {
+            let file = disk.open(name, OpenMode::Create).await?;
+            is_new |= file.len().await? == 0;
+            file.write_at_and_sync(0, bytes.clone()).await?;
+        }
+        if is_new { disk.sync_dir("").await } else { Ok(()) }
+    }
+}
+
+/// The kind, the origin and a hash of the nonces. Members show the same text once all founders have started.
+impl fmt::Display for Record {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_unknown() {
+            return f.write_str("unknown");
+        }
+        let (kind, IncarnationId { origin, nonces }) = (self.kind().as_str_name().to_lowercase(), self.id());
+        write!(f, "{kind} {:08x}-{:08x}", origin >> 32, hash_of(nonces.iter().copied()) >> 32)
+    }
+}

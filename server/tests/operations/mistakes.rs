@@ -1,0 +1,257 @@
+//! Operators' mistakes around bootstraps, restores and forced recoveries, with real etcd tools and the last release.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::support::rpc::Rpc;
+use crate::support::web::metric;
+use crate::support::{Cluster, Node, READY, evenkeel, program, reference, run, server, skip, until};
+
+const MISMATCH: &str = "cluster incarnation mismatch: a peer's data";
+const SUPERSEDED: &str = "evenkeel util resume";
+const ADOPTED: &str = "adopted a cluster incarnation";
+
+fn output(command: &mut Command) -> String {
+    let output = run(command);
+    assert!(output.status.success(), "{command:?}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// Repeats a call until it succeeds.
+async fn call(node: &Node, name: &str, request: &str) -> String {
+    let mut response = Err(String::new());
+    until(name, async || {
+        response = Rpc::to(&node.endpoint).call(name, request).await;
+        response.is_ok()
+    })
+    .await;
+    response.unwrap()
+}
+
+async fn put(node: &Node, key: &str) {
+    call(node, "Put", &format!("key: '{key}'")).await;
+}
+
+async fn keys(node: &Node) -> String {
+    let response = call(node, "Range", r"key: '\0' range_end: '\0'").await;
+    Vec::from_iter(response.split('"').skip(1).step_by(2)).join(" ")
+}
+
+fn start(nodes: &mut [Node]) {
+    nodes.iter_mut().for_each(Node::start);
+    nodes.iter_mut().for_each(|node| drop(node.logged(READY)));
+}
+
+fn kill(nodes: &mut [Node]) {
+    nodes.iter_mut().for_each(Node::kill);
+}
+
+#[track_caller]
+fn fails_with(node: &mut Node, text: &str) -> String {
+    let (status, log) = node.ends();
+    assert!(status.code() == Some(1) && log.lines().last().unwrap().contains(text), "{status}: {log}");
+    log
+}
+
+/// Three members that all have the key `a`.
+async fn three(server: &Path) -> Cluster {
+    let mut cluster = Cluster::new(3);
+    cluster.nodes.iter_mut().for_each(|node| node.program = server.into());
+    cluster.start();
+    put(&cluster.nodes[0], "a").await;
+    for node in &cluster.nodes {
+        assert_eq!(keys(node).await, "a");
+    }
+    cluster
+}
+
+fn copy(from: &Path, to: &Path) {
+    output(Command::new("cp").arg("-aT").args([from, to]));
+}
+
+#[tokio::test]
+async fn a_forced_recovery_needs_an_override_beside_a_leader_and_can_be_reversed() {
+    let mut cluster = three(&server()).await;
+    let (old, [forced]) = cluster.nodes.split_at_mut(2) else { unreachable!() };
+    forced.kill();
+    forced.add("--force-new-cluster");
+    forced.start();
+    fails_with(forced, "the cluster has a leader");
+    put(&old[0], "b").await;
+
+    forced.add("--force-new-cluster-unchecked");
+    forced.start();
+    for node in &mut *old {
+        assert!(!fails_with(node, SUPERSEDED).contains(r#""fatal""#), "some scripts delete the data after that level");
+    }
+    assert_eq!(keys(forced).await, "a");
+    assert!(0.0 < metric(&forced.endpoint, "/metrics", "evenkeel_incarnation_mismatches_total"));
+
+    forced.kill();
+    for node in &mut *old {
+        node.start();
+        fails_with(node, SUPERSEDED);
+        assert!(output(evenkeel(["util", "resume"]).arg(node.data())).contains("can start again"));
+    }
+    start(old);
+    assert_eq!(keys(&old[0]).await, "a b");
+}
+
+#[tokio::test]
+async fn members_on_empty_directories_neither_overwrite_nor_stop_the_one_with_data() {
+    let mut cluster = three(&server()).await;
+    kill(&mut cluster.nodes);
+    let (empty, [intact]) = cluster.nodes.split_at_mut(2) else { unreachable!() };
+    empty.iter().for_each(Node::wipe);
+    start(empty);
+    put(&empty[0], "b").await;
+    intact.start();
+    intact.logged(MISMATCH);
+    empty[0].logged(MISMATCH);
+    assert!(0.0 < metric(&intact.endpoint, "/metrics", "evenkeel_incarnation_mismatches_total"));
+    kill(&mut cluster.nodes);
+    let status = output(evenkeel(["util", "status"]).args(cluster.nodes.iter().map(Node::data)));
+    assert!(status.contains("different clusters or incarnations"), "{status}");
+    cluster.nodes[2].add("--force-new-cluster");
+    start(&mut cluster.nodes[2..]);
+    assert_eq!(keys(&cluster.nodes[2]).await, "a");
+}
+
+#[tokio::test]
+async fn a_restore_with_etcdutl_replaces_the_cluster_only_once_it_has_a_quorum() {
+    let (Some(etcdctl), Some(etcdutl)) = (reference("etcdctl"), reference("etcdutl")) else { return };
+    let mut cluster = three(&server()).await;
+    let file = cluster.directory().join("backup");
+    output(program(&etcdctl, ["--endpoints", &cluster.nodes[0].endpoint, "snapshot", "save"]).arg(&file));
+    let restore = |node: &mut Node| {
+        node.kill();
+        node.wipe();
+        let is_shared = |flag: &&String| ["--name", "--data-dir", "--initial-"].iter().any(|it| flag.starts_with(it));
+        output(program(&etcdutl, ["snapshot", "restore"]).arg(&file).args(node.arguments().iter().filter(is_shared)));
+        node.start();
+    };
+    restore(&mut cluster.nodes[0]);
+    cluster.nodes.iter_mut().for_each(|node| drop(node.logged(MISMATCH)));
+    put(&cluster.nodes[2], "b").await;
+    restore(&mut cluster.nodes[1]);
+    fails_with(&mut cluster.nodes[2], SUPERSEDED);
+    assert_eq!(keys(&cluster.nodes[0]).await, "a");
+}
+
+#[tokio::test]
+async fn an_empty_member_does_not_bootstrap_beside_etcd() {
+    let Some(etcd) = reference("etcd") else { return };
+    let mut cluster = three(&etcd).await;
+    let node = &mut cluster.nodes[2];
+    node.kill();
+    node.wipe();
+    node.program = server();
+    node.start();
+    fails_with(node, "has already been bootstrapped");
+}
+
+#[tokio::test]
+async fn a_copy_at_other_urls_runs_only_as_a_cluster_of_its_own() {
+    let (mut cluster, mut spare) = (three(&server()).await, Cluster::new(1));
+    cluster.nodes[2].kill();
+    copy(cluster.nodes[2].data(), spare.nodes[0].data());
+    start(&mut cluster.nodes[2..]);
+    spare.nodes[0].start();
+    fails_with(&mut spare.nodes[0], "two processes must not run as one member");
+    spare.nodes[0].add("--force-new-cluster");
+    spare.start();
+    put(&spare.nodes[0], "b").await;
+    put(&cluster.nodes[2], "c").await;
+    assert_eq!([keys(&spare.nodes[0]).await, keys(&cluster.nodes[0]).await], ["a b", "a c"]);
+}
+
+#[tokio::test]
+async fn a_majority_on_old_copies_does_not_overwrite_the_member_that_returns() {
+    let mut cluster = three(&server()).await;
+    let copies = ["copy1", "copy2"].map(|name| cluster.directory().join(name));
+    kill(&mut cluster.nodes);
+    cluster.nodes.iter().zip(&copies).for_each(|(node, to)| copy(node.data(), to));
+    cluster.start();
+    put(&cluster.nodes[2], "b").await;
+    cluster.nodes[2].terminate();
+    for (node, from) in cluster.nodes.iter_mut().zip(&copies) {
+        node.kill();
+        node.wipe();
+        copy(from, node.data());
+    }
+    start(&mut cluster.nodes[..2]);
+    put(&cluster.nodes[0], "c").await;
+    cluster.nodes[2].start();
+    fails_with(&mut cluster.nodes[2], "the leader lacks entries");
+    kill(&mut cluster.nodes[..2]);
+    cluster.nodes[2].add("--force-new-cluster");
+    start(&mut cluster.nodes[2..]);
+    assert_eq!(keys(&cluster.nodes[2]).await, "a b");
+}
+
+/// Restarts the members one at a time with another build.
+fn roll(nodes: &mut [Node], server: &Path) {
+    for node in nodes.chunks_mut(1) {
+        node[0].terminate();
+        node[0].program = server.into();
+        start(node);
+    }
+}
+
+fn last_release() -> Option<PathBuf> {
+    let old = std::env::var_os("EVENKEEL_TEST_OLD").map(PathBuf::from);
+    if old.is_none() {
+        skip("set EVENKEEL_TEST_OLD to the path that scripts/last-release prints");
+    }
+    old
+}
+
+#[tokio::test]
+async fn an_upgrade_a_rollback_a_forced_recovery_and_a_second_upgrade_keep_one_cluster() {
+    let Some(old) = last_release() else { return };
+    let mut cluster = three(&old).await;
+    roll(&mut cluster.nodes, &server());
+    until("all adopt an incarnation", async || {
+        cluster.nodes.iter().all(|it| it.data().join("member/incarnation.copy").exists())
+    })
+    .await;
+    put(&cluster.nodes[0], "b").await;
+    roll(&mut cluster.nodes, &old);
+    put(&cluster.nodes[0], "c").await;
+
+    kill(&mut cluster.nodes);
+    let mut lost = cluster.nodes.split_off(1);
+    cluster.nodes[0].add("--force-new-cluster");
+    cluster.start();
+    cluster.nodes[0].add("--force-new-cluster=false");
+    let (added, data) = (cluster.join(), cluster.directory().join("added"));
+    cluster.nodes[added].add(&format!("--data-dir={}", data.display()));
+    cluster.nodes[added].program = old;
+    call(&cluster.nodes[0], "MemberAdd", &format!("peerURLs: '{}'", cluster.nodes[added].peer)).await;
+    start(&mut cluster.nodes[added..]);
+    put(&cluster.nodes[added], "d").await;
+
+    roll(&mut cluster.nodes, &server());
+    for node in &mut lost {
+        node.program = server();
+        node.start();
+    }
+    lost.iter_mut().for_each(|node| assert!(node.ends().1.contains("permanently removed")));
+    assert_eq!(keys(&cluster.nodes[added]).await, "a b c d");
+    assert!(cluster.nodes[added].killed().contains(ADOPTED));
+}
+
+#[tokio::test]
+async fn founders_may_start_late_and_with_different_releases() {
+    let Some(old) = last_release() else { return };
+    for first in [old.clone(), server()] {
+        let mut cluster = Cluster::new(3);
+        (cluster.nodes[0].program, cluster.nodes[1].program) = (first, old.clone());
+        start(&mut cluster.nodes[..2]);
+        put(&cluster.nodes[0], "a").await;
+        roll(&mut cluster.nodes[..2], &server());
+        start(&mut cluster.nodes[2..]);
+        assert_eq!(keys(&cluster.nodes[2]).await, "a");
+        cluster.nodes.iter_mut().for_each(|node| assert!(!node.killed().contains(MISMATCH)));
+    }
+}
