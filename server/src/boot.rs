@@ -220,7 +220,10 @@ async fn recover(
         Wal::survey(Arc::clone(disk), options(config, ids), found.start).await.map_err(|e| bad_wal(config, e))?;
     let before = cluster_after(&found.state, survey.entries());
     let (left, has_data) = match config.force_new_cluster {
-        true => (force_check::check(config, env, ids, &incarnation, &before).await?, Index(0) < survey.last().index),
+        true => (
+            force_check::check(config, env, ids, &incarnation, &before, survey.last()).await?,
+            Index(0) < survey.last().index,
+        ),
         false => (Vec::new(), Index(1) < survey.last().index),
     };
     let has_peers = !config.force_new_cluster && wal::has_other_voters(&before.configuration, ids.member);

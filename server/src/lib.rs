@@ -221,6 +221,7 @@ async fn serve_clients(
     let inspector = services.inspector.clone();
     let becomes_ready = async {
         let prepared = async {
+            cluster::force_check::confirm(&context).await;
             cluster::attributes::publish(&context, &shared, &consensus).await;
             integrity.check_at_start().await;
         };

@@ -54,6 +54,8 @@ const ROUNDS: u32 = 5;
 const REPLACE_ROUNDS: u32 = 15;
 /// How long a bootstrapping member waits for each peer, which may not be running yet.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(2);
+/// A peer that is merely slow gets this long to send its member list.
+const MEMBERS_PAGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The first round of a joining member ends after this time, because a member may be down. Each later round waits this
 /// much longer, because a member may be slow.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -178,7 +180,9 @@ pub async fn may_bootstrap(config: &Config, env: &Env, ids: Ids) -> Result<Other
     mutant!(config.mutants, WipedDiskAccepted => return Ok(Others::Silent));
     let question =
         Query { cluster_id: ids.cluster, from: ids.member, question: Some(membership_query()), incarnation: None };
-    let ask = async |url: &String| query::ask_either_program(env, url, &question, BOOTSTRAP_TIMEOUT).await;
+    let ask = async |url: &String| {
+        query::ask_either_program(env, url, &question, (BOOTSTRAP_TIMEOUT, MEMBERS_PAGE_TIMEOUT)).await
+    };
     for round in 0..ROUNDS {
         if 0 < round {
             env.clock.sleep(ROUND_PAUSE).await;
@@ -190,7 +194,8 @@ pub async fn may_bootstrap(config: &Config, env: &Env, ids: Ids) -> Result<Other
         {
             match answer {
                 Ok(answer) if answer.error.is_empty() => answers.push(answer),
-                Ok(QueryAnswer { members, .. }) | Err(members) => check_never_served(config, ids, &members)?,
+                Ok(other) => check_never_served(config, ids, &other)?,
+                Err(members) => check_never_served(config, ids, &QueryAnswer { members, ..Default::default() })?,
             }
         }
         let judge = answers.iter().find(|answer| answer.confirmed).or_else(|| newest(&answers));
@@ -200,7 +205,7 @@ pub async fn may_bootstrap(config: &Config, env: &Env, ids: Ids) -> Result<Other
         if answers.iter().any(|answer| knows_start(answer, ids.member)) {
             return Err(already_bootstrapped(ids.member));
         }
-        answers.iter().try_for_each(|answer| check_never_served(config, ids, &answer.members))?;
+        answers.iter().try_for_each(|answer| check_never_served(config, ids, answer))?;
         let runs_already = answers.iter().any(|answer| answer.confirmed || !answer.log_is_empty);
         // A member that the newest log has removed may have started before its removal.
         let judge = judge.filter(|judge| lists(judge, ids.member));
@@ -213,10 +218,11 @@ pub async fn may_bootstrap(config: &Config, env: &Env, ids: Ids) -> Result<Other
 }
 
 /// Fails if a member list shows that this machine has served before, even in etcd or under other IDs.
-fn check_never_served(config: &Config, ids: Ids, members: &[pb::Member]) -> Result<(), ServeError> {
+fn check_never_served(config: &Config, ids: Ids, answer: &QueryAnswer) -> Result<(), ServeError> {
     let own_urls = bootstrap::own_urls(config)?;
     let is_own = |member: &&pb::Member| member.id == ids.member || address::overlap(&member.peer_urls, own_urls);
-    let Some(own) = members.iter().filter(is_own).find(|member| !member.client_urls.is_empty()) else { return Ok(()) };
+    let has_started = |member: &&pb::Member| !member.client_urls.is_empty() || answer.started.contains(&member.id);
+    let Some(own) = answer.members.iter().filter(is_own).find(has_started) else { return Ok(()) };
     mutant!(config.mutants, BootstrapIgnoresOtherCluster => return Ok(()));
     Err(ServeError::Refused(format!(
         "member {:x} has already been bootstrapped at these peer URLs, according to a running peer, but the data directory {} \

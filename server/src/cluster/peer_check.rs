@@ -24,7 +24,7 @@ use super::first_start::FirstStart;
 use super::roster::Roster;
 use super::{join, query, removal, started};
 use crate::env::QUERY_TIMEOUT;
-use crate::member::incarnation::{self, Record, SUPERSEDED};
+use crate::member::incarnation::{self, Record};
 use crate::member::{Context, address};
 use crate::state::shared::Shared;
 
@@ -170,13 +170,7 @@ impl Round {
             && self.is_listed_at(answer, url).await
         {
             tracing::error!(url, remote_incarnation = %theirs, "a peer reports a recovery from this cluster");
-            tokio::select! {
-                biased;
-                _ = incarnation::replace(context, |own| Some(own.superseded_by(&theirs))) => {}
-                // A disk that hangs must not keep the member serving.
-                () = context.timer(context.config.election_timeout) => {}
-            }
-            context.lifecycle.stop(Err(SUPERSEDED.to_owned()));
+            incarnation::stop_for(context, &theirs).await;
         }
     }
 

@@ -58,13 +58,13 @@ pub async fn ask_either_program(
     env: &Env,
     url: &str,
     query: &Query,
-    timeout: Duration,
+    (timeout, page_timeout): (Duration, Duration),
 ) -> Result<QueryAnswer, Vec<pb::Member>> {
     let page = async {
         tokio::select! {
             biased;
             page = env.network.members_page(url.to_owned()) => page,
-            () = env.clock.sleep(timeout) => None,
+            () = env.clock.sleep(page_timeout) => None,
         }
     };
     match futures_util::future::join(exchange(env, url, query, timeout), page).await {
@@ -200,17 +200,19 @@ async fn respond(membership: &Arc<Membership>, mut query: Query, log: Log) -> Re
     }
     // Read before the state, because a record is removed when the state has the name.
     let started = started::recorded(&membership.context).await;
-    let started = started.map_err(|error| format!("cannot list the data directory: {error}"))?;
+    let mut started = started.map_err(|error| format!("cannot list the data directory: {error}"))?;
     let state = membership.shared.state();
     let known = state.cluster();
     let record = context.incarnation.record();
-    // etcdutl gives the members their names, but not their client URLs.
-    let has_published = known.members.get(&query.from).is_some_and(|info| !info.client_urls.is_empty());
-    let has_started = has_published || log.names.contains_key(&query.from) || started.contains(&query.from);
-    let may_adopt = query.cluster_id == cluster && has_started && !record.has_founder(query.from);
+    // Names do not show who has started, because etcdutl sets them too. Client URLs are only in the applied state.
+    if mismatch.is_some() {
+        let published = known.members.iter().filter(|(_, info)| !info.client_urls.is_empty()).map(|(id, _)| id);
+        started.extend(published.chain(log.names.keys()));
+    }
+    let may_adopt = query.cluster_id == cluster && started.contains(&query.from) && !record.has_founder(query.from);
     // In the other cases one side may be about to change its incarnation. If it cannot, it reports that itself.
     if let Some(theirs) = theirs.filter(|_| mismatch.is_some() && !record.is_unknown())
-        && !(theirs.is_unknown() && (may_adopt || log.end.index == Index(0)))
+        && !(theirs.is_unknown() && (may_adopt || theirs.agrees_with(&record) || log.end.index == Index(0)))
     {
         incarnation::report_mismatch(context, query.from, &theirs);
     }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use evenkeel_proto::store::incarnation::Kind;
 use evenkeel_raft::quorum::majority;
 use tokio::sync::Notify;
 
@@ -74,6 +75,16 @@ impl EtcdPeers {
         let (ids, members) = (Some(self.current()).filter(|ids| !ids.is_empty())?, self.shared.members());
         let etcd = || members.iter().filter(|member| ids.contains(&member.id));
         let names = Vec::from_iter(etcd().map(|member| format!("{} ({:x})", member.name, member.id))).join(", ");
+        let is_bootstrapped = self.context.incarnation.record().kind() == Kind::Bootstrapped;
+        if is_bootstrapped
+            && !self.context.lifecycle.is_starting()
+            && etcd().any(|member| member.client_urls.is_empty())
+        {
+            return Some(format!(
+                "this member was bootstrapped without data, and has never met these members, which run etcd: {names}. If it \
+                 should have imported etcd's data, stop it and correct --data-dir"
+            ));
+        }
         let voters = members.iter().filter(|member| !member.is_learner).count();
         let etcd_voters = etcd().filter(|member| !member.is_learner).count();
         let quorum = match majority(voters) {

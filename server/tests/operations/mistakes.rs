@@ -139,15 +139,29 @@ async fn a_restore_with_etcdutl_replaces_the_cluster_only_once_it_has_a_quorum()
 }
 
 #[tokio::test]
-async fn an_empty_member_does_not_bootstrap_beside_etcd() {
+async fn an_empty_member_does_not_bootstrap_beside_etcd_or_a_cluster_with_other_ids() {
     let Some(etcd) = reference("etcd") else { return };
-    let mut cluster = three(&etcd).await;
-    let node = &mut cluster.nodes[2];
-    node.kill();
-    node.wipe();
-    node.program = server();
-    node.start();
-    fails_with(node, "has already been bootstrapped");
+    for (peers, token) in [(etcd, "etcd-cluster"), (server(), "other")] {
+        let mut cluster = three(&peers).await;
+        let node = &mut cluster.nodes[2];
+        node.kill();
+        node.wipe();
+        node.program = server();
+        node.add(&format!("--initial-cluster-token={token}"));
+        node.start();
+        fails_with(node, "has already been bootstrapped");
+    }
+}
+
+#[tokio::test]
+async fn an_outdated_member_that_completes_a_quorum_is_not_forced() {
+    let mut cluster = three(&server()).await;
+    cluster.nodes[0].kill();
+    put(&cluster.nodes[1], "b").await;
+    cluster.nodes[2].kill();
+    cluster.nodes[0].add("--force-new-cluster");
+    cluster.nodes[0].start();
+    fails_with(&mut cluster.nodes[0], "has newer data");
 }
 
 #[tokio::test]

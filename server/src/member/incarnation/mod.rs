@@ -36,8 +36,8 @@ pub use record::Record;
 /// The error with which a member stops, and refuses to start, once a peer has reported a recovery from its cluster.
 pub const SUPERSEDED: &str = "a peer was recovered from this member's cluster with --force-new-cluster or a restore, so this \
     member has stopped. Keep its data directory, which may have writes that the recovered cluster lacks. To join that cluster, \
-    move the directory aside and add or replace the member there. If the recovery was a mistake, stop the recovered members, \
-    run `evenkeel util resume DATA_DIR` here, and start this member again";
+    move the directory aside and add the member there, or restore the same file here. If the recovery was a mistake, \
+    stop the recovered members, run `evenkeel util resume DATA_DIR` here, and start this member again";
 
 /// At most one mismatch is logged in this time.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -187,4 +187,15 @@ pub fn report_mismatch(context: &Context, peer: u64, theirs: &Record) {
              members of the other side, move their directories aside, and add or replace them"
         );
     }
+}
+
+/// Stops the member, and keeps it from starting again, because `recovery` has taken the place of its cluster.
+pub async fn stop_for(context: &Context, recovery: &Record) {
+    tokio::select! {
+        biased;
+        _ = replace(context, |own| Some(own.superseded_by(recovery))) => {}
+        // A disk that hangs must not keep the member serving.
+        () = context.timer(context.config.election_timeout) => {}
+    }
+    context.lifecycle.stop(Err(SUPERSEDED.to_owned()));
 }

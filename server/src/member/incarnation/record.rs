@@ -166,6 +166,12 @@ impl Record {
             && !old.0.overruled.iter().any(|overruled| is_same(overruled, self.id()))
     }
 
+    /// Whether this incarnation is another recovery from the one that `other` was recovered from.
+    pub fn is_rival_of(&self, other: &Record) -> bool {
+        let has_ancestor = |source| self.0.ancestors.iter().any(|ancestor| is_same(ancestor, source));
+        !self.agrees_with(other) && other.0.ancestors.first().is_some_and(has_ancestor)
+    }
+
     /// Whether the member has stopped because of a recovery.
     pub fn is_superseded(&self) -> bool {
         self.0.superseded_by.is_some()

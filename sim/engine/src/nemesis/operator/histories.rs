@@ -31,6 +31,7 @@ pub struct History {
     /// It runs only on the spare machine.
     pub is_rehearsal: bool,
     pub has_committed: bool,
+    has_served: bool,
     /// The highest revision that a client has seen, or with which the history must have begun.
     pub revision: i64,
     keys: Keys,
@@ -91,6 +92,14 @@ impl Histories {
         self.is_in_use(new) && self.ancestors(new).any(|ancestor| ancestor == self.incarnation(old))
     }
 
+    /// Whether `own` was forced beside another recovery of the same history, and has accepted no write.
+    pub fn has_lost_race(&self, own: usize) -> bool {
+        let History { origin: Origin::Forced, parent: Some(source), has_served: false, .. } = self.0[own] else {
+            return false;
+        };
+        self.recoveries(source).any(|new| new != own)
+    }
+
     fn is_in_use(&self, history: usize) -> bool {
         let history = &self.0[history];
         !history.is_rehearsal && (history.has_committed || history.origin == Origin::Forced)
@@ -99,11 +108,15 @@ impl Histories {
     /// Whether a recovery may stop the members of `old`. A directory that has met its peers, but has no committed entry yet,
     /// is one of those members.
     pub fn has_recovery(&self, old: usize) -> bool {
-        let (old, all) = (self.incarnation(old), &self.0);
+        self.recoveries(old).next().is_some()
+    }
+
+    fn recoveries(&self, old: usize) -> impl Iterator<Item = usize> {
+        let old = self.incarnation(old);
         let is_joining =
-            |one: usize, other| self.may_join(Lineage { history: one, has_stored: true, ..Lineage::default() }, other);
-        let mut sources = (0..all.len()).filter(|new| self.is_in_use(*new)).flat_map(|new| self.ancestors(new));
-        sources.any(|source| is_joining(old, source) || is_joining(source, old))
+            move |history, other| self.may_join(Lineage { history, has_stored: true, ..Lineage::default() }, other);
+        let is_old = move |source| is_joining(old, source) || is_joining(source, old);
+        (0..self.0.len()).filter(move |new| self.is_in_use(*new) && self.ancestors(*new).any(is_old))
     }
 }
 
@@ -136,7 +149,7 @@ impl History {
 
     /// Checks the revision of a response, which must be at least `minimum`.
     pub fn returned(&mut self, revision: i64, minimum: i64) -> Result<(), String> {
-        self.revision = self.revision.max(revision);
+        (self.revision, self.has_served) = (self.revision.max(revision), true);
         require(minimum <= revision, || format!("returns revision {revision} instead of at least {minimum}"))
     }
 

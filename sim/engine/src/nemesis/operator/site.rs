@@ -309,7 +309,7 @@ impl<'a> Site<'a> {
         let histories = &state.histories;
         match reason {
             REMOVED | NOT_A_MEMBER => true,
-            SUPERSEDED => histories.has_recovery(own),
+            SUPERSEDED => histories.has_recovery(own) || histories.has_lost_race(own),
             LEADER_LACKS_ENTRIES => {
                 (own + 1..histories.0.len()).any(|later| histories.incarnation(later) == histories.incarnation(own))
             }
