@@ -276,7 +276,7 @@ fn the_permissions_the_location_and_the_bandwidth_of_clients_are_named() {
     let wanted = ["They are located at n1. Their user `alice` starts with the permissions `write`."];
     assert_explains(&user("write", "served(u)"), &wanted, &[]);
     assert_explains(&user("write 0..4", "writes(u) in 3s..6s == 0"), &["succeeded"], &["reject the requests"]);
-    let overload = "cluster.net.bandwidth = '50kB'\nclient = [{ id = 'w', value_size = '20kB' }]\nstep = [{ at = '10s', do = 'quiesce' }]";
+    let overload = "cluster.net.bandwidth = '55kB'\nclient = [{ id = 'w', value_size = '20kB' }]\nstep = [{ at = '10s', do = 'quiesce' }]";
     let text = sim("explain", &scenario(overload), &[]);
     assert!(text.contains("`availability`") && text.contains("Likely cause: the setting `net.bandwidth`"), "{text}");
 }

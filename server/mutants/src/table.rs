@@ -15,7 +15,7 @@ mutant_table! {
     CiAhead = 44, "ci-ahead", adapted("etcd 13766",
             "index and state are pinned together and compared on load, so the mutant relabels the state too"),
         "a checkpoint is labeled with the index of an entry that it does not contain yet",
-        gate(123, "state-hash"), scenario("outages/index-ahead-of-the-data", "state-hash").seed(10);
+        gate(131, "state-hash"), scenario("outages/index-ahead-of-the-data", "state-hash").seed(10);
     VoteNotDurable = 1, "vote-not-durable", known("redpanda 14"),
         "a member sends its vote before the vote is durable",
         gate(0, "ledger"), scenario("everything-at-once", "ledger"), scenario("everything-and-membership", "ledger");
@@ -52,7 +52,7 @@ mutant_table! {
         gate(1344, "watch");
     CompactDropsTombstone = 47, "compact-drops-tombstone", known("etcd 18089"),
         "compaction at a revision drops the tombstones of that revision",
-        gate(11, "state-hash");
+        gate(11, "resources");
     RevDecrease = 48, "rev-decrease", adapted("etcd 17780",
             "the revision is stored and the newest tombstone survives compaction, so the mutant skips tombstones"),
         "a restart ignores tombstones when it recovers the current revision",
@@ -114,13 +114,13 @@ mutant_table! {
         scenario("watch-leaves-leaderless-member", "no watch waits for the cut to heal");
     ClientRepeatsWrite = 72, "client-repeats-write", known("textbook"),
         "a client retries a write that may already have been applied",
-        gate(45, "linearizable"), scenario("connections-break-under-load", "linearizable");
+        gate(46, "linearizable"), scenario("connections-break-under-load", "linearizable");
     AuthNotAtApply = 64, "auth-not-at-apply", Own,
         "a write is not authorized again when it is applied",
         scenario("users-among-faults", "access");
     OpenAtEveryRelease = 153, "open-at-every-release", Own,
         "the calls that etcd 3.5 serves without a login need none at later release levels either",
-        gate(119, "access");
+        gate(341, "access");
     WatchOutlivesRight = 65, "watch-outlives-permission", Own,
         "a watch continues after its user has lost read permission",
         scenario("users-among-faults", "access");
@@ -180,7 +180,7 @@ mutant_table! {
         gate(105, "recovery");
     ImportNotResumed = 164, "import-not-resumed", Own,
         "a start does not complete an import that has crashed after the exchange",
-        gate(105, "recovery");
+        gate(180, "recovery");
     StagingNotSynced = 165, "staging-not-synced", Own,
         "an import exchanges the directories before the new files are durable",
         gate(30, "recovery");
@@ -277,7 +277,7 @@ mutant_table! {
         scenario("downgrade-refused", "refused, and why");
     WindowKeepsBytes = 61, "window-keeps-bytes", Own,
         "the count of bytes in flight to a follower is not reset when its window is cleared",
-        gate(1, "resources");
+        gate(6, "resources");
     SyncInDriver = 11, "sync-in-driver", Own,
         "the Raft driver blocks until its own disk write has completed",
         gate(32, "single fault: the leader stays"), scenario("slow-disk-on-leader", "the leader stays");
@@ -393,10 +393,10 @@ mutant_table! {
         gate(110, "admission"), scenario("added-while-a-voter-is-down", "admission");
     TokenOutlivesPassword = 83, "token-outlives-password", Own,
         "a simple token stays valid after its user's password has changed",
-        gate(119, "access");
+        gate(236, "access");
     AlarmAllowsGrants = 84, "alarm-allows-grants", Own,
         "leases are granted although the NOSPACE alarm is active",
-        gate(264, "rejections");
+        gate(551, "rejections");
     BacklogTooEarly = 85, "backlog-too-early", Own,
         "writes are rejected with `too many requests` although the backlog is small",
         gate(32, "rejections");
@@ -444,7 +444,7 @@ mutant_table! {
         gate(1, "resources");
     FailedSnapshotKeepsHold = 95, "failed-snapshot-keeps-hold", Own,
         "a Raft snapshot transfer that fails never releases its hold on the WAL segments",
-        gate(246, "resources");
+        gate(426, "resources");
     LaggingLeaderStays = 99, "lagging-leader-stays", Own,
         "a leader whose disk falls further and further behind keeps its leadership",
         gate(587, "single fault: the number of elections");
@@ -468,7 +468,7 @@ mutant_table! {
         gate(72, "single fault: election timeouts are random");
     AnyExitIsSuspected = 106, "any-exit-is-suspected", Own,
         "a follower starts an election when any peer exits, not only the leader",
-        gate(382, "single fault: no member campaigns");
+        gate(697, "single fault: no member campaigns");
     ForwardedProposalDropped = 107, "forwarded-proposal-dropped", Own,
         "a forwarded proposal is dropped if a leadership transfer is aborted",
         gate(17, "single fault: no valid request fails");
@@ -537,31 +537,31 @@ mutant_table! {
         gate(4, "recovery");
     IncarnationIgnored = 167, "incarnation-ignored", Own,
         "a member accepts a peer of another cluster incarnation",
-        gate(14, "recovery");
+        gate(44, "recovery");
     OnlyOriginCompared = 168, "only-origin-compared", Own,
         "two bootstraps, or two restores of one file, count as the same incarnation",
-        gate(14, "recovery");
+        gate(224, "recovery");
     NoncesNotStored = 169, "nonces-not-stored", Own,
         "a member forgets the nonces of the other founders when it restarts",
-        gate(14, "recovery");
+        gate(644, "recovery");
     RestoreOriginOmitsData = 170, "restore-origin-omits-data", Own,
         "directories that etcdutl has restored from different files count as the same incarnation",
-        gate(14, "recovery");
+        gate(18704, "recovery");
     OnlyLeaderlessAsks = 171, "only-leaderless-asks", Own,
         "members that have a leader never ask a silent peer whether it was recovered",
-        gate(14, "recovery");
+        gate(134, "recovery");
     AnyMismatchStops = 172, "any-mismatch-stops", Own,
         "a peer of another incarnation stops a member even if it is no recovery",
         gate(14, "recovery");
     ForceIgnoresLeader = 173, "force-ignores-leader", Own,
         "--force-new-cluster is accepted while the other members have a leader",
-        gate(14, "recovery");
+        gate(704, "recovery");
     BootstrapIgnoresOtherCluster = 174, "bootstrap-ignores-other-cluster", Own,
         "an empty member bootstraps although a peer with other IDs has seen it serve",
-        gate(14, "recovery");
+        gate(2534, "recovery");
     CopyRunsAsMember = 175, "copy-runs-as-member", Own,
         "a copy of a running member's directory starts at other URLs",
-        gate(14, "recovery");
+        gate(1664, "recovery");
     LogSamplesIgnored = 176, "log-samples-ignored", Own,
         "a restarted member lets a rolled-back leader overwrite its committed entries",
         gate(14, "recovery");

@@ -29,11 +29,11 @@ async fn call(node: &Node, name: &str, request: &str) -> String {
 }
 
 async fn put(node: &Node, key: &str) {
-    call(node, "Put", &format!("key: '{key}'")).await;
+    call(node, "KV/Put", &format!("key: '{key}'")).await;
 }
 
 async fn keys(node: &Node) -> String {
-    let response = call(node, "Range", r"key: '\0' range_end: '\0'").await;
+    let response = call(node, "KV/Range", r"key: '\0' range_end: '\0'").await;
     Vec::from_iter(response.split('"').skip(1).step_by(2)).join(" ")
 }
 
@@ -241,7 +241,7 @@ async fn an_upgrade_a_rollback_a_forced_recovery_and_a_second_upgrade_keep_one_c
     let (added, data) = (cluster.join(), cluster.directory().join("added"));
     cluster.nodes[added].add(&format!("--data-dir={}", data.display()));
     cluster.nodes[added].program = old;
-    call(&cluster.nodes[0], "MemberAdd", &format!("peerURLs: '{}'", cluster.nodes[added].peer)).await;
+    call(&cluster.nodes[0], "Cluster/MemberAdd", &format!("peer_urls: '{}'", cluster.nodes[added].peer)).await;
     start(&mut cluster.nodes[added..]);
     put(&cluster.nodes[added], "d").await;
 

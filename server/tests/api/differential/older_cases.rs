@@ -65,7 +65,7 @@ async fn responses_follow_the_release_level_as_it_rises() {
         let mut preflight =
             evenkeel(["util", "preflight", "--user=root:a password", "--endpoints", &url, "--scratch-dir"]);
         let report = String::from_utf8(run(preflight.arg(cluster.directory())).stdout).unwrap();
-        let named = ["Simple tokens", "--enable-v2", "member list", "keep-alive"].map(|text| report.contains(text));
+        let named = ["Simple tokens", "--enable-v2", "alarm list", "keep-alive"].map(|text| report.contains(text));
         assert_eq!(named, [true, is_3_5, is_old, is_old], "{report}");
         cluster.nodes[0].terminate();
     }

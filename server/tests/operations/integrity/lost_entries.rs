@@ -52,8 +52,10 @@ async fn a_single_member_refuses_a_corrupt_last_write_until_the_loss_is_accepted
         spoil(node, "last");
         node.start();
         let (status, log) = node.ends();
-        let named = ["wal/0000000000000001.seg", "this affects entr", "evenkeel util accept-loss"];
+        let named = ["wal/0000000000000001.seg", "this affects entr", "evenkeel util check"];
         assert!(status.code() == Some(1) && named.iter().all(|text| log.contains(text)), "{log}");
+        let advice = offline::util(&["check", node.data().to_str().unwrap()], 1).0;
+        assert!(advice.contains("evenkeel util accept-loss"), "{advice}");
         let accepted = offline::json(node, &["accept-loss"], 0);
         assert!(
             accepted["revision"] == 4 && accepted["lostEntries"]["first"] == accepted["lostEntries"]["last"],
