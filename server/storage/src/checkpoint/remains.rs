@@ -14,7 +14,7 @@ pub struct Remains {
     pub file: String,
     /// The header, unless the first block is corrupt.
     pub header: Option<CheckpointHeader>,
-    /// The intact blocks of records in order, and the bytes that are in the place of the others.
+    /// The intact blocks of records in order, and the raw bytes of the corrupt blocks.
     pub parts: Vec<Result<Block, Vec<u8>>>,
     /// Whether the file has no corruption at all.
     pub is_intact: bool,

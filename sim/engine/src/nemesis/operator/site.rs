@@ -295,7 +295,7 @@ impl<'a> Site<'a> {
         self.kill(machine);
     }
 
-    /// Checks the reason of a member that has stopped by itself.
+    /// Checks why a member has exited although the operator did not stop it.
     pub fn check_exit(&self, machine: usize) {
         let ended = self.with(machine, |it| it.process.as_ref()?.server.as_ref()?.wait().now_or_never());
         let Some(Err(reason)) = ended else { return };

@@ -1,6 +1,6 @@
 //! `util preflight`, which rehearses an import with a backup of the running cluster, and reports whether it can move.
 //!
-//! The backup and the imported data are not encrypted. Their files have no names, so they end with the process.
+//! Neither the backup nor the imported data is encrypted. Their files have no names, so they end with the process.
 
 mod compare;
 mod older;
