@@ -58,6 +58,15 @@ impl<'a> Start<'a> {
         if config.initial_cluster_state == ClusterState::New && !has_data(fs, &member) && !is_denied(&member) {
             self.check_bootstrap(dir)?;
         }
+        let wal = self.wal_dir.map_or_else(|| member.join(WAL_DIR), Path::to_owned);
+        let is_shared = |name: &String| fs.target(&wal.join(name)).is_some_and(|it| !it.is_dir && 1 < it.links);
+        if config.force_new_cluster && fs.names(&wal).iter().any(is_shared) {
+            return Err(format!(
+                "--force-new-cluster would change another directory too, because the files in {} have hard links, as \
+                 after `cp -al`; make a real copy with `cp -aL`, and start on that",
+                wal.display()
+            ));
+        }
         // An installer may have created `snap` as an empty directory, which is in the way of the guard file.
         if fs.metadata(&member.join(SNAP_DIR)).is_ok_and(|found| found.is_dir) {
             let _ = fs.remove(&member.join(SNAP_DIR));

@@ -30,6 +30,8 @@ pub struct Metadata {
     pub inode: u64,
     /// Its creation time in nanoseconds, or 0 if that is unknown. Unlike the other times, a copy cannot preserve it.
     pub created_nanos: u64,
+    /// The number of its hard links, or 0 if that is unknown.
+    pub links: u64,
 }
 
 /// The file systems of a machine.

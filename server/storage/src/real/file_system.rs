@@ -29,6 +29,7 @@ impl FileSystem for RealFileSystem {
             is_file: found.is_file(),
             device: found.dev(),
             inode: found.ino(),
+            links: found.nlink(),
             created_nanos: created.unwrap_or_default().as_nanos() as u64,
         })
     }

@@ -115,10 +115,7 @@ fn a_corrupt_last_batch_is_refused_once_the_end_file_covers_it() {
     flip(&disk, entries[2].1);
     let error = open(&disk).map(|_| ()).unwrap_err().to_string();
     let place = format!("{}: corrupt at offset {}: ", segment_path(1), last_batch.offset);
-    assert!(
-        error.starts_with(&place) && error.contains("affects entry 3.") && error.contains("util check"),
-        "{error}"
-    );
+    assert!(error.starts_with(&place) && error.contains("affects entry 3.") && error.contains("util check"), "{error}");
     assert_eq!(survey(&disk).loss().unwrap().kind, LossKind::LastBatch);
 }
 
