@@ -133,7 +133,9 @@ impl Consensus {
         let len = request.encoded_len();
         let fits = quota::entry_bytes(&request, len, published) <= self.context.config.max_request_bytes;
         // This field does not count against the client's limit.
-        request.revision_bump = published.bump().0;
+        if published.bump().0 != 0 && !self.context.incarnation.is_unknown() {
+            request.revision_bump = published.bump().0;
+        }
         let len = if request.revision_bump == 0 { len } else { request.encoded_len() };
         let data = fits.then(|| {
             let mut data = Data::from_iter(std::iter::repeat_n(0, len));

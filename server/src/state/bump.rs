@@ -4,8 +4,8 @@
 //! or delete. It therefore survives every compaction and counts in `HashKV`, until a later bump replaces it.
 //!
 //! Releases up to 0.3.0 do not know the row, and omit it from their checkpoints and Raft snapshots. To share a cluster
-//! with them, it is outside the state's hashes and affects no entry's outcome. Every proposal repeats it, so that a
-//! member that has lost it in a rollback gets it back.
+//! with them, it is outside the state's hashes and affects no entry's outcome. Once the members have agreed on an
+//! incarnation, every proposal repeats it, so that a member that has lost it in a rollback gets it back.
 
 use evenkeel_mvcc::Revision;
 

@@ -95,11 +95,11 @@ impl Incarnation {
         self.current().samples = (followers, Trailer { incarnation: None, samples: Some(samples) }.encode_to_vec());
     }
 
-    /// Appends the trailer to an envelope.
+    /// Appends the trailer to an envelope. Until all members have agreed on an incarnation, it only names the origin.
     pub fn append_trailer(&self, to: NodeId, envelope: Bytes) -> Bytes {
         let (mut envelope, current) = (Vec::from(envelope), self.current());
         envelope.extend_from_slice(&current.trailer);
-        if current.samples.0.contains(&to) {
+        if !current.record.is_unknown() && current.samples.0.contains(&to) {
             envelope.extend_from_slice(&current.samples.1);
         }
         envelope.into()
