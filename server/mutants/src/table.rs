@@ -15,7 +15,7 @@ mutant_table! {
     CiAhead = 44, "ci-ahead", adapted("etcd 13766",
             "index and state are pinned together and compared on load, so the mutant relabels the state too"),
         "a checkpoint is labeled with the index of an entry that it does not contain yet",
-        gate(131, "state-hash"), scenario("outages/index-ahead-of-the-data", "state-hash").seed(10);
+        gate(145, "state-hash"), scenario("outages/index-ahead-of-the-data", "state-hash").seed(10);
     VoteNotDurable = 1, "vote-not-durable", known("redpanda 14"),
         "a member sends its vote before the vote is durable",
         gate(0, "ledger"), scenario("everything-at-once", "ledger"), scenario("everything-and-membership", "ledger");
@@ -52,7 +52,7 @@ mutant_table! {
         gate(1344, "watch");
     CompactDropsTombstone = 47, "compact-drops-tombstone", known("etcd 18089"),
         "compaction at a revision drops the tombstones of that revision",
-        gate(11, "resources");
+        gate(11, "state-hash");
     RevDecrease = 48, "rev-decrease", adapted("etcd 17780",
             "the revision is stored and the newest tombstone survives compaction, so the mutant skips tombstones"),
         "a restart ignores tombstones when it recovers the current revision",
@@ -126,7 +126,7 @@ mutant_table! {
         scenario("users-among-faults", "access");
     WaiterWinsWithoutKey = 117, "waiter-wins-without-key", Own,
         "the Lock and Election services report success to a waiter whose key is gone",
-        gate(63, "locks"), scenario("lock-services", "locks");
+        gate(96, "locks"), scenario("lock-services", "locks");
     ProxyReadsLocally = 118, "proxy-reads-locally", Own,
         "the gRPC proxy forwards a linearizable read as a serializable one",
         gate(58, "linearizable"), scenario("proxy-among-faults", "linearizable");
@@ -186,7 +186,7 @@ mutant_table! {
         gate(30, "recovery");
     PreparedNotVerified = 166, "prepared-not-verified", Own,
         "an import uses prepared values without reading them again",
-        gate(1005, "recovery");
+        gate(2955, "recovery");
     RelayAlsoSendsDirectly = 127, "relay-also-sends-directly", Own,
         "a relayed message is also sent on the direct link",
         gate(10, "linearizable");
@@ -559,12 +559,15 @@ mutant_table! {
     BootstrapIgnoresOtherCluster = 174, "bootstrap-ignores-other-cluster", Own,
         "an empty member bootstraps although a peer with other IDs has seen it serve",
         gate(2534, "recovery");
+    BootstrapIgnoresCallers = 177, "bootstrap-ignores-callers", Own,
+        "an empty member whose flags name no peer bootstraps although its old cluster contacts it",
+        gate(524, "recovery");
     CopyRunsAsMember = 175, "copy-runs-as-member", Own,
         "a copy of a running member's directory starts at other URLs",
         gate(1664, "recovery");
     LogSamplesIgnored = 176, "log-samples-ignored", Own,
         "a restarted member lets a rolled-back leader overwrite its committed entries",
-        gate(14, "recovery");
+        gate(674, "recovery");
     BenignSmallBatches = 54, "benign-small-batches", Benign,
         "a group commit omits the one pending write that is queued behind it";
     BenignExtraHeartbeat = 55, "benign-extra-heartbeat", Benign,

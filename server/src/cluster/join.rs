@@ -183,6 +183,18 @@ pub async fn may_bootstrap(config: &Config, env: &Env, ids: Ids) -> Result<Other
     let ask = async |url: &String| {
         query::ask_either_program(env, url, &question, (BOOTSTRAP_TIMEOUT, MEMBERS_PAGE_TIMEOUT)).await
     };
+    // The first member of a cluster that has grown, as under kubeadm, still has flags that name no peer.
+    if others(config).next().is_none() {
+        let callers = env.network.callers().await;
+        mutant!(config.mutants, BootstrapIgnoresCallers, differs !callers.is_empty() => return Ok(Others::Silent));
+        for answer in join_all(callers.iter().map(ask)).await {
+            check_never_served(
+                config,
+                ids,
+                &answer.unwrap_or_else(|members| QueryAnswer { members, ..Default::default() }),
+            )?;
+        }
+    }
     for round in 0..ROUNDS {
         if 0 < round {
             env.clock.sleep(ROUND_PAUSE).await;

@@ -150,7 +150,38 @@ async fn an_empty_member_does_not_bootstrap_beside_etcd_or_a_cluster_with_other_
         node.add(&format!("--initial-cluster-token={token}"));
         node.start();
         fails_with(node, "has already been bootstrapped");
+        // These are the flags of kubeadm's first node.
+        node.add("--name=first");
+        node.add(&format!("--initial-cluster=first={}", node.peer));
+        node.start();
+        fails_with(node, "has already been bootstrapped");
     }
+}
+
+#[tokio::test]
+async fn at_most_one_of_two_members_that_are_forced_together_serves() {
+    let mut cluster = three(&server()).await;
+    kill(&mut cluster.nodes);
+    let forced = &mut cluster.nodes[..2];
+    for node in &mut *forced {
+        node.add("--force-new-cluster");
+        node.start();
+    }
+    until("one of them exits", async || forced.iter_mut().any(|node| !node.is_running())).await;
+    let logs = Vec::from_iter(forced.iter_mut().filter_map(|node| (!node.is_running()).then(|| node.ends().1)));
+    assert!(logs.iter().any(|log| !log.contains(READY) && log.contains("was recovered")), "{logs:?}");
+}
+
+#[tokio::test]
+async fn a_copy_made_of_hard_links_is_not_forced() {
+    let (mut cluster, mut spare) = (three(&server()).await, Cluster::new(1));
+    kill(&mut cluster.nodes);
+    output(Command::new("cp").arg("-alT").args([cluster.nodes[0].data(), spare.nodes[0].data()]));
+    spare.nodes[0].add("--force-new-cluster");
+    spare.nodes[0].start();
+    fails_with(&mut spare.nodes[0], "hard links");
+    cluster.start();
+    assert_eq!(keys(&cluster.nodes[0]).await, "a");
 }
 
 #[tokio::test]

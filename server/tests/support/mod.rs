@@ -290,6 +290,10 @@ impl Node {
         (status, process.log.join("\n"))
     }
 
+    pub fn is_running(&mut self) -> bool {
+        self.process.as_mut().is_some_and(|it| it.child.try_wait().expect("it is our child").is_none())
+    }
+
     /// Empties its disk.
     pub fn wipe(&self) {
         std::fs::remove_dir_all(&self.data).expect("the directory is there");

@@ -19,6 +19,7 @@ use prost::Message as _;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tonic::{Status, Streaming};
 
+use super::callers::Callers;
 use crate::env::Inbound;
 use crate::env::queue::Sender;
 use crate::env::real::clock::RealClock;
@@ -133,6 +134,7 @@ pub(super) type ReverseStreams = Box<dyn Fn(NodeId, bool) -> Option<BoxStream<'s
 pub(super) struct Receiver {
     own: Arc<OnceLock<Own>>,
     reverse_streams: ReverseStreams,
+    callers: Callers,
     stop: watch::Receiver<bool>,
 }
 
@@ -140,9 +142,10 @@ impl Receiver {
     pub(super) fn new(
         own: Arc<OnceLock<Own>>,
         reverse_streams: ReverseStreams,
+        callers: Callers,
         stop: watch::Receiver<bool>,
     ) -> Receiver {
-        Receiver { own, reverse_streams, stop }
+        Receiver { own, reverse_streams, callers, stop }
     }
 
     fn own(&self) -> Result<&Own, Status> {
@@ -151,8 +154,9 @@ impl Receiver {
 
     async fn receive_until_stop(
         &self,
-        frames: impl Stream<Item = Result<Frame, Status>> + Unpin,
+        mut frames: impl Stream<Item = Result<Frame, Status>> + Unpin,
     ) -> Result<(), Status> {
+        self.callers.read(&mut frames).await;
         let (own, mut stop) = (self.own()?, self.stop.clone());
         tokio::select! {
             biased;
@@ -216,7 +220,8 @@ impl Peer for Receiver {
 
 /// Builds the routes, HTTP endpoints and limits of the peer port.
 pub(super) fn listener_config(receiver: Receiver, inspect: Arc<OnceLock<Arc<dyn Inspect>>>) -> ListenerConfig {
-    let mut listener_config = ListenerConfig::new(Arc::new(RealClock::new()), Some(Arc::new(PeerHttpHandler(inspect))));
+    let handler = PeerHttpHandler(inspect, receiver.callers.clone());
+    let mut listener_config = ListenerConfig::new(Arc::new(RealClock::new()), Some(Arc::new(handler)));
     listener_config.router = Some(Box::new(Arc::new(receiver)));
     listener_config.message_bytes_max = FRAME_BYTES_MAX;
     listener_config.limits.streams = STREAMS_MAX;
@@ -226,13 +231,17 @@ pub(super) fn listener_config(receiver: Receiver, inspect: Arc<OnceLock<Arc<dyn 
     listener_config
 }
 
-struct PeerHttpHandler(Arc<OnceLock<Arc<dyn Inspect>>>);
+struct PeerHttpHandler(Arc<OnceLock<Arc<dyn Inspect>>>, Callers);
 
 impl HttpHandler for PeerHttpHandler {
     fn page(&self, request: Request<()>) -> BoxFuture<'static, Response<String>> {
         let inspect = Arc::clone(&self.0);
         // etcd keeps trying to open its streams, and names itself in each attempt.
-        let id = |name| u64::from_str_radix(request.headers().get(name)?.to_str().ok()?, 16).ok();
+        let header = |name| request.headers().get(name)?.to_str().ok();
+        if let Some(urls) = header("x-peerurls") {
+            self.1.note(urls.split(',').map(str::to_owned));
+        }
+        let id = |name| u64::from_str_radix(header(name)?, 16).ok();
         if let Some((cluster, member)) = id("x-etcd-cluster-id").zip(id("x-server-from"))
             && let Some(peers) = inspect.get().and_then(|inspect| inspect.etcd_peers())
         {

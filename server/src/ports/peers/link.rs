@@ -41,6 +41,8 @@ use crate::transport::tls::Tls;
 
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// A refused attempt costs little, and a process that starts at the address must soon hear of this cluster (`callers.rs`).
+const REFUSED_PAUSE_MAX: Duration = Duration::from_millis(100);
 const ROUND_TRIP_INTERVAL: Duration = Duration::from_secs(2);
 const WINDOW_BYTES: u32 = 16 << 20;
 
@@ -191,7 +193,8 @@ impl Lane {
             if !held {
                 let arrival = self.own.arrivals.notified();
                 tokio::time::sleep(PAUSE_MIN).await;
-                _ = tokio::time::timeout(pause - PAUSE_MIN, arrival).await;
+                let limit = if refused { REFUSED_PAUSE_MAX } else { PAUSE_MAX };
+                _ = tokio::time::timeout(pause.min(limit) - PAUSE_MIN, arrival).await;
                 pause = (pause * 2).min(PAUSE_MAX);
                 let next = urls.next().expect("the URL cycle is endless");
                 was_up &= next == url;

@@ -1,6 +1,7 @@
 //! The peer transport. Members exchange messages over long-lived gRPC streams: one outgoing `Link` per peer, and the
 //! peer port for incoming streams.
 
+mod callers;
 mod inbound;
 mod lane;
 mod link;
@@ -26,11 +27,12 @@ use crate::transport::socket::{BindError, Port};
 use crate::transport::tls::Tls;
 use crate::transport::{http_client, listen};
 
+use callers::Callers;
 use inbound::{Own, Receiver};
 use link::Link;
 
 /// The real peer network of a process that runs one member. Its ports are bound on creation, and served from the first
-/// call of [`Network::start`] or [`Network::query`].
+/// call of [`Network::start`], [`Network::query`] or [`Network::callers`].
 pub struct RealNetwork {
     state: Arc<Mutex<State>>,
     tls: Option<Tls>,
@@ -38,6 +40,7 @@ pub struct RealNetwork {
     metrics: PeerMetrics,
     inspect: Arc<OnceLock<Arc<dyn Inspect>>>,
     own: Arc<OnceLock<Own>>,
+    callers: Callers,
     stop: watch::Sender<bool>,
 }
 
@@ -61,6 +64,7 @@ impl RealNetwork {
             metrics: PeerMetrics::new(),
             inspect: Arc::default(),
             own: Arc::default(),
+            callers: Callers::default(),
             stop: watch::Sender::new(false),
         })
     }
@@ -85,7 +89,7 @@ impl RealNetwork {
         state.links.clear();
     }
 
-    /// Starts serving the ports, unless they are already served. Called by the first query or by `start`.
+    /// Starts serving the ports, unless they are already served.
     fn open(&self) {
         let listeners = std::mem::take(&mut self.state().listeners);
         if listeners.is_empty() {
@@ -95,7 +99,8 @@ impl RealNetwork {
         let reverse_streams = Box::new(move |peer, is_bulk| {
             Some(state.upgrade()?.lock().expect("not poisoned").links.get(&peer)?.reverse(is_bulk).boxed())
         });
-        let receiver = Receiver::new(Arc::clone(&self.own), reverse_streams, self.stop.subscribe());
+        let receiver =
+            Receiver::new(Arc::clone(&self.own), reverse_streams, self.callers.clone(), self.stop.subscribe());
         let listener_config = Arc::new(inbound::listener_config(receiver, Arc::clone(&self.inspect)));
         for listener in listeners {
             tokio::spawn(listen::serve(
@@ -167,6 +172,12 @@ impl Network for RealNetwork {
     fn members_page(&self, url: String) -> Pin<Box<dyn Future<Output = Option<String>> + Send>> {
         let tls = self.tls.clone().map(Tls::for_http1);
         Box::pin(async move { http_client::get(&url, "/members", tls.as_ref()).await.ok() })
+    }
+
+    fn callers(&self) -> Pin<Box<dyn Future<Output = Vec<String>> + Send>> {
+        let callers = self.callers.listen();
+        self.open();
+        Box::pin(callers)
     }
 
     fn resolve(&self, host: String) -> Pin<Box<dyn Future<Output = Vec<IpAddr>> + Send>> {

@@ -65,6 +65,10 @@ impl Site<'_> {
                     self.empty_directory(),
                     Config { initial_cluster_token: "other".into(), ..flags },
                 ),
+                // These are the flags of the first member of a cluster that has grown.
+                EmptyDirectory if self.below("alone", 4) == 0 => {
+                    self.install(machine, self.empty_directory(), self.config(machine, &[machine]));
+                }
                 EmptyDirectory => self.install(machine, self.empty_directory(), flags),
                 OldDirectory => self.put_back(machine, flags),
                 CopiedDirectory => self.start_copy(machine).await,

@@ -26,13 +26,15 @@ struct Source {
 pub struct ByUrl {
     machine: usize,
     inner: Arc<dyn Network>,
+    /// The peer URLs of the members that were sending to this machine when the process began.
+    callers: Vec<String>,
     /// The ID and the station of each peer.
     peers: Arc<Mutex<Vec<(NodeId, NodeId)>>>,
 }
 
 impl ByUrl {
-    pub fn new(machine: usize, inner: Arc<dyn Network>) -> ByUrl {
-        ByUrl { machine, inner, peers: Arc::default() }
+    pub fn new(machine: usize, inner: Arc<dyn Network>, callers: Vec<String>) -> ByUrl {
+        ByUrl { machine, inner, callers, peers: Arc::default() }
     }
 
     fn station_of(&self, peer: NodeId) -> Option<NodeId> {
@@ -85,6 +87,10 @@ impl Network for ByUrl {
 
     fn query(&self, url: String, bytes: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         self.inner.query(url, bytes)
+    }
+
+    fn callers(&self) -> BoxFuture<'static, Vec<String>> {
+        Box::pin(std::future::ready(self.callers.clone()))
     }
 
     fn listen(&self, url: &str) -> Option<mpsc::Receiver<Accepted>> {

@@ -340,9 +340,10 @@ impl<'a> Site<'a> {
 
     pub async fn serve(&self, machine: usize) -> Result<(), ServeError> {
         let (draws, run_log) = (&self.nemesis.draws, self.nemesis.run_log.clone());
+        let callers = self.find(|it| it.listed(false).contains(&machine)).into_iter().map(peer_url).collect();
         let env = Env {
             disk: self.disk(machine).mount(),
-            network: Arc::new(ByUrl::new(machine, self.net.plug(station(machine)))),
+            network: Arc::new(ByUrl::new(machine, self.net.plug(station(machine)), callers)),
             clock: Arc::new(SimClock::new(0)),
             seed: draws.draw(draws.label("operate/seed")),
             secrets: Arc::new(SimSecrets(draws.clone())),
@@ -388,8 +389,10 @@ impl<'a> Site<'a> {
             !self.state().histories.has_recovery(history)
         });
         let Ok(directory) = Offline::read(self.disk(machine).mount()).await else {
-            let peer =
-                peers.into_iter().map(name).find(|peer| config.initial_cluster.iter().any(|it| it.0 == *peer))?;
+            let is_asked = |peer: &String| {
+                config.initial_cluster.len() == 1 || config.initial_cluster.iter().any(|it| it.0 == *peer)
+            };
+            let peer = peers.into_iter().map(name).find(is_asked)?;
             let bootstraps = config.initial_cluster_state == ClusterState::New;
             return bootstraps.then(|| format!("its directory is empty, and {peer} knows that it has started before"));
         };
