@@ -66,7 +66,7 @@ pub struct MutantsArgs {
     #[arg(long, value_name = "N", default_value_t = 60, value_parser = crate::cli::args::seconds)]
     shrink_seconds: u64,
     /// Run the short check: each known bug and the canary must be detected, and harmless changes must not be
-    #[arg(long, conflicts_with_all = ["only", "seconds", "trials", "seed", "scenario", "all", "shrink_seconds", "format"])]
+    #[arg(long, conflicts_with_all = ["seconds", "trials", "seed", "scenario", "all", "shrink_seconds", "format"])]
     gate: bool,
     /// List all mutants with their descriptions, and exit
     #[arg(long, exclusive = true)]
@@ -115,7 +115,7 @@ pub fn mutants(args: &MutantsArgs, world: &World, out: &mut dyn Write) -> Result
     let corpus = corpus_files::load(&args.corpus)?;
     let source = if args.guided { Source::Guided(args.profile, &corpus) } else { Source::Seeds(&seeds) };
     if args.gate {
-        return gate::gate(args.parallel.jobs(), source, world, out);
+        return gate::gate(&args.only, args.parallel.jobs(), source, world, out);
     }
     let effort = Effort {
         trials: args.trials,

@@ -12,6 +12,7 @@ use evenkeel_sim_base::catalog::mutants::{CATALOG, MutantInfo, Origin};
 use evenkeel_sim_base::error::Error;
 use evenkeel_sim_base::record::World;
 
+use crate::cli::output::progress::Progress;
 use crate::cli::output::table::{Table, duration};
 use crate::search::mutant_trial::{CheckerMode, Effort, Source, run_seeds, run_trials};
 
@@ -24,15 +25,28 @@ const QUIET_RUNS: u64 = 6;
 const CANARY_RUNS: u64 = 3;
 
 /// Returns true if every known bug is detected, the canary is detected in every run, and no harmless change is.
-pub fn gate(parallel: usize, source: Source<'_>, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
+/// If `only` names mutants, the others are skipped.
+pub fn gate(
+    only: &[&MutantInfo],
+    parallel: usize,
+    source: Source<'_>,
+    world: &World,
+    out: &mut dyn Write,
+) -> Result<bool, Error> {
     let mut table = Table::new(&["mutant", "must", "result", "by", ">runs", ">CPU time"]);
-    let mut holds = true;
+    let is_checked = |info: &&MutantInfo| info.gate.is_some() || matches!(info.origin, Origin::Benign | Origin::Canary);
+    if let Some(info) = only.iter().find(|info| !is_checked(info)) {
+        return Err(Error::Usage(format!("`{}` has no recorded seed; run it without --gate", info.name)));
+    }
+    let chosen = if only.is_empty() { CATALOG.iter().filter(is_checked).collect() } else { only.to_vec() };
+    let (mut holds, mut progress) = (true, Progress::new("checking mutants", chosen.len() as u64));
     let mut line = |info: &MutantInfo, must: &str, good: bool, by: &str, runs: u64, spent: Duration| {
         holds &= good;
+        progress.step(!good);
         let did = if good { "ok" } else { "FAILED" };
         table.row([info.name, must, did, by].map(str::to_owned).into_iter().chain([runs.to_string(), duration(spent)]));
     };
-    for info in CATALOG {
+    for info in chosen {
         match info.origin {
             Origin::Known { .. } | Origin::Own => {
                 let Some((first, expected)) = info.gate else { continue };
@@ -62,6 +76,7 @@ pub fn gate(parallel: usize, source: Source<'_>, world: &World, out: &mut dyn Wr
             }
         }
     }
+    progress.clear();
     out.write_all(table.render().as_bytes())?;
     Ok(holds)
 }
