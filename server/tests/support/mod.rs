@@ -129,6 +129,11 @@ pub fn oracle_program(version: &str, name: &str) -> Option<PathBuf> {
     Some(program)
 }
 
+/// Returns the factor by which the comparisons with etcd multiply their generated spellings and certificates.
+pub fn differential_rounds() -> usize {
+    std::env::var("DIFFERENTIAL_ROUNDS").map_or(1, |text| text.parse().expect("DIFFERENTIAL_ROUNDS is a number"))
+}
+
 /// Runs a command to its end.
 pub fn run(command: &mut Command) -> Output {
     command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"))

@@ -1,7 +1,10 @@
 //! A safe interface to AWS-LC's X.509 path validation (RFC 5280).
 //!
-//! AWS-LC builds the chain and checks signatures, validity periods, basic constraints, key usage, name constraints,
-//! policies and critical extensions. The caller checks what depends on its configuration, such as revocation and host names.
+//! AWS-LC checks signatures, validity periods, basic constraints, key usage, name constraints, policies and critical
+//! extensions. The caller checks what depends on its configuration, such as revocation and host names.
+//!
+//! With [`verify`], AWS-LC also builds the chain, but it tries only one, and requires the key identifiers to match. A caller
+//! that must handle renewed and cross-signed CAs chooses the paths itself, and passes each to [`verify_path`].
 #![allow(unsafe_code, reason = "calls a C library")]
 
 use std::ffi::{CStr, c_long};
@@ -127,7 +130,17 @@ fn stack_of(certificates: &[Owned<ffi::X509>]) -> Result<Owned<ffi::OPENSSL_STAC
 ///
 /// Returns the indexes of the intermediates that the chain uses, starting with the issuer of `leaf`.
 pub fn verify(leaf: &[u8], intermediates: &[&[u8]], anchor: &[u8], now: i64) -> Result<Vec<usize>, Error> {
-    let verified = verify_chain(leaf, intermediates, anchor, now);
+    without_queued_errors(verify_chain(leaf, intermediates, anchor, now, false))
+}
+
+/// Like [`verify`], but the chain must consist of all `intermediates` in their order, starting with the issuer of `leaf`.
+/// Key identifiers need not match, because they are only hints for finding a path.
+pub fn verify_path(leaf: &[u8], intermediates: &[&[u8]], anchor: &[u8], now: i64) -> Result<(), Error> {
+    let used = without_queued_errors(verify_chain(leaf, intermediates, anchor, now, true))?;
+    if used.into_iter().eq(0..intermediates.len()) { Ok(()) } else { Err(Error::UnknownIssuer) }
+}
+
+fn without_queued_errors<T>(verified: T) -> T {
     // SAFETY: this only clears the error queue of the current thread, which other users of AWS-LC expect to be empty.
     unsafe { ffi::ERR_clear_error() };
     verified
@@ -147,9 +160,46 @@ pub fn is_signed_by(certificate: &[u8], issuer: &[u8]) -> bool {
     }
 }
 
-fn verify_chain(leaf: &[u8], intermediates: &[&[u8]], anchor: &[u8], now: i64) -> Result<Vec<usize>, Error> {
+/// Replaces the key identifiers of a parsed certificate with its position in a path and that of its issuer. AWS-LC then
+/// follows that path, and does not mistake a certificate that has its issuer's name for a self-signed one.
+fn link(certificate: &Owned<ffi::X509>, own: usize, issuer: usize) -> Result<(), Error> {
+    // SAFETY: nothing else refers to the certificate. `authority` owns its identifier, and each value has the type of its
+    // extension and is copied. A missing extension is null, which counts as not critical.
+    unsafe {
+        let subject = Owned::new(ffi::ASN1_OCTET_STRING_new(), ffi::ASN1_OCTET_STRING_free)?;
+        let authority = Owned::new(ffi::AUTHORITY_KEYID_new(), ffi::AUTHORITY_KEYID_free)?;
+        (*authority.get()).keyid = ffi::ASN1_OCTET_STRING_new();
+        for (id, value, identifier, position) in [
+            (ffi::NID_subject_key_identifier, subject.get().cast(), subject.get(), own),
+            (ffi::NID_authority_key_identifier, authority.get().cast(), (*authority.get()).keyid, issuer),
+        ] {
+            let old = ffi::X509_get_ext(certificate.get(), ffi::X509_get_ext_by_NID(certificate.get(), id, -1));
+            let (critical, bytes) = (ffi::X509_EXTENSION_get_critical(old), position.to_be_bytes());
+            if identifier.is_null()
+                || ffi::ASN1_OCTET_STRING_set(identifier, bytes.as_ptr(), bytes.len() as _) != 1
+                || ffi::X509_add1_ext_i2d(certificate.get(), id, value, critical, ffi::X509V3_ADD_REPLACE as _) != 1
+            {
+                return Err(Error::Invalid("out of memory"));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn verify_chain(
+    leaf: &[u8],
+    intermediates: &[&[u8]],
+    anchor: &[u8],
+    now: i64,
+    is_path: bool,
+) -> Result<Vec<usize>, Error> {
     let (leaf, anchor) = (parse(leaf, &IGNORED_IN_LEAF)?, parse_ca(anchor)?);
     let intermediates = intermediates.iter().map(|der| parse_ca(der)).collect::<Result<Vec<_>, _>>()?;
+    if is_path {
+        for (at, certificate) in [&leaf].into_iter().chain(&intermediates).chain([&anchor]).enumerate() {
+            link(certificate, at, at.min(intermediates.len()) + 1)?;
+        }
+    }
     let untrusted = stack_of(&intermediates)?;
     // SAFETY: every pointer comes from an `Owned` that outlives `context`, or from `context` itself. AWS-LC's error
     // texts and built-in object identifiers are static.

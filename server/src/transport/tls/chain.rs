@@ -5,10 +5,16 @@
 //! configuration or on Go's rules: a certificate that is itself in the CA file is trusted, every certificate of the chain
 //! must permit the extended key usage and must not be revoked, and weak signatures are rejected.
 //!
+//! A CA that was renewed, cross-signed or given a new key has several certificates. As in Go, names and signatures alone
+//! decide which of them form a path, and one valid path is enough. The search starts at the trust anchor, so it never
+//! computes with a key that an unknown client has chosen.
+//!
 //! A path ends at the first certificate of the CA file, but a revocation above that certificate must count too. A certificate
 //! below a revoked CA is therefore no trust anchor. It remains an intermediate, because the CA may have been issued again.
 
-use evenkeel_x509::{Error, is_signed_by};
+use std::collections::{BTreeSet, VecDeque};
+
+use evenkeel_x509::{Error, is_signed_by, verify_path};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use x509_parser::oid_registry as oid;
 use x509_parser::prelude::{X509Certificate, X509Version};
@@ -24,6 +30,9 @@ const MAY_NOT_SIGN: &str = "certificate is not authorized to sign other certific
 const RSA_BITS_MIN: usize = 2048;
 /// The maximum number of certificates that a peer may send in addition to its own.
 const INTERMEDIATES_MAX: usize = 32;
+/// The number of signature checks after which the search below one trust anchor ends. CAs that have signed each other
+/// can form very many paths.
+const SIGNATURES_MAX: usize = 100;
 
 /// The role in which a certificate is presented.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -42,6 +51,52 @@ pub struct Rules<'a> {
     pub role: Role,
     /// The time of the verification.
     pub now: UnixTime,
+}
+
+/// A certificate that may be part of a path.
+struct Link<'a> {
+    der: &'a [u8],
+    parsed: X509Certificate<'a>,
+}
+
+impl Link<'_> {
+    /// Whether this certificate names the first CA of `path` as its issuer, and would not close a loop.
+    fn may_extend(&self, path: &[&Link<'_>]) -> bool {
+        same_name(self.parsed.issuer(), path[0].parsed.subject()) && path.iter().all(|ca| ca.owner() != self.owner())
+    }
+
+    /// Returns the subject, the key and the alternative names, by which Go recognizes a loop.
+    fn owner(&self) -> [&[u8]; 3] {
+        let names = self.parsed.extensions().iter().find(|it| it.oid == oid::OID_X509_EXT_SUBJECT_ALT_NAME);
+        [self.parsed.subject().as_raw(), self.parsed.public_key().raw, names.map_or(&[][..], |it| it.value)]
+    }
+}
+
+/// The reason why a path was rejected. The least one belongs to the path that was most likely intended.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Objection {
+    /// AWS-LC accepts the path, but a rule of this module does not.
+    Forbidden(String),
+    Invalid(String),
+    BadSignature(String),
+    NoPath,
+}
+
+impl Objection {
+    fn invalid(anchor: &Link<'_>, why: &str) -> Objection {
+        Objection::Invalid(format!("the chain to {} is not valid: {why}", anchor.parsed.subject()))
+    }
+
+    fn bad_signature(anchor: &Link<'_>) -> Objection {
+        Objection::BadSignature(format!("{UNKNOWN} ({})", Objection::invalid(anchor, "signature failure").into_text()))
+    }
+
+    fn into_text(self) -> String {
+        match self {
+            Objection::Forbidden(text) | Objection::Invalid(text) | Objection::BadSignature(text) => text,
+            Objection::NoPath => UNKNOWN.into(),
+        }
+    }
 }
 
 impl Rules<'_> {
@@ -93,32 +148,66 @@ impl Rules<'_> {
         if INTERMEDIATES_MAX < others.len() {
             return Err(format!("the chain has more than {INTERMEDIATES_MAX} intermediate certificates"));
         }
-        let intermediates = others.iter().map(|der| certificate::parse(der)).collect::<Result<Vec<_>, _>>()?;
-        let others = Vec::from_iter(others.iter().map(|der| &der[..]));
-        // The file may contain several certificates of a renewed CA. One that is valid for the chain is enough.
-        let mut objections = Vec::new();
-        for (anchor_der, anchor) in self.trusted.iter().filter_map(|der| Some((der, certificate::parse(der).ok()?))) {
-            if !intermediates.iter().chain([&leaf]).any(|issued| same_name(issued.issuer(), anchor.subject())) {
-                continue;
+        let mut intermediates: Vec<Link<'_>> = Vec::new();
+        for der in others {
+            if intermediates.iter().all(|known| known.der != &der[..]) {
+                intermediates.push(Link { der, parsed: certificate::parse(der)? });
             }
-            let invalid = |why| format!("the chain to {} is not valid: {why}", anchor.subject());
-            // The lowest rank belongs to the CA that is most likely the issuer.
-            objections.push(match evenkeel_x509::verify(der, &others, anchor_der, self.now.as_secs() as i64) {
-                Ok(path) => match self.check_chain(&leaf, path.iter().map(|at| &intermediates[*at]).chain([&anchor])) {
-                    Ok(()) => return Ok(&anchor_der[..]),
-                    Err(why) => (0, why),
-                },
-                Err(Error::NotACa) => (1, invalid(MAY_NOT_SIGN)),
-                Err(Error::Invalid(why)) => (1, invalid(why)),
-                Err(Error::BadSignature) => (2, format!("{UNKNOWN} ({})", invalid("signature failure"))),
-                // AWS-LC does not consider such a CA as an issuer.
-                Err(Error::UnknownIssuer) if intermediates.iter().chain([&anchor]).any(lacks_certificate_signing) => {
-                    (1, invalid(MAY_NOT_SIGN))
-                }
-                Err(Error::UnknownIssuer) => continue,
-            });
         }
-        Err(objections.into_iter().min().map_or_else(|| UNKNOWN.to_owned(), |(_, why)| why))
+        // Unusable certificates are tried last, and only serve to explain a rejection.
+        intermediates.sort_by_cached_key(|it| self.check_certificate(&it.parsed).is_err());
+        let (leaf, mut objections) = (Link { der, parsed: leaf }, Vec::new());
+        for der in self.trusted {
+            let Ok(parsed) = certificate::parse(der) else { continue };
+            match self.search(&leaf, &intermediates, &Link { der, parsed }) {
+                Ok(()) => return Ok(&der[..]),
+                Err(objection) => objections.push(objection),
+            }
+        }
+        Err(objections.into_iter().min().unwrap_or(Objection::NoPath).into_text())
+    }
+
+    /// Searches for a valid path from `anchor` down to `leaf`. It reaches every CA once before it tries other paths to them.
+    fn search<'c>(&self, leaf: &Link<'c>, intermediates: &[Link<'c>], anchor: &Link<'c>) -> Result<(), Objection> {
+        // Each path lists its CAs from the lowest one to the anchor.
+        let (mut paths, mut signatures, mut objection) = (VecDeque::from([vec![anchor]]), 0, Objection::NoPath);
+        let mut reached = BTreeSet::new();
+        while let Some(path) = paths.pop_front() {
+            if SIGNATURES_MAX <= signatures {
+                let why = "signature check attempts limit reached; send fewer intermediate certificates";
+                return Err(objection.min(Objection::invalid(anchor, why)));
+            }
+            if leaf.may_extend(&path) {
+                signatures += path.len();
+                let Err(found) = self.check_path(leaf, &path) else { return Ok(()) };
+                objection = objection.min(found);
+            }
+            for next in intermediates.iter().filter(|next| next.may_extend(&path)) {
+                signatures += 1;
+                let longer = [&[next], &path[..]].concat();
+                match is_signed_by(next.der, path[0].der) {
+                    true if reached.insert(next.owner()) => paths.push_front(longer),
+                    true => paths.push_back(longer),
+                    false => objection = objection.min(Objection::bad_signature(anchor)),
+                }
+            }
+        }
+        Err(objection)
+    }
+
+    fn check_path<'c>(&self, leaf: &Link<'c>, path: &[&Link<'c>]) -> Result<(), Objection> {
+        let (anchor, intermediates) = path.split_last().expect("a path has an anchor");
+        let (intermediates, mut cas) =
+            (Vec::from_iter(intermediates.iter().map(|it| it.der)), path.iter().map(|it| &it.parsed));
+        Err(match verify_path(leaf.der, &intermediates, anchor.der, self.now.as_secs() as i64) {
+            Ok(()) => return self.check_chain(&leaf.parsed, cas).map_err(Objection::Forbidden),
+            Err(Error::NotACa) => Objection::invalid(anchor, MAY_NOT_SIGN),
+            Err(Error::Invalid(why)) => Objection::invalid(anchor, why),
+            Err(Error::BadSignature) => Objection::bad_signature(anchor),
+            // AWS-LC does not consider such a CA as an issuer.
+            Err(Error::UnknownIssuer) if cas.any(lacks_certificate_signing) => Objection::invalid(anchor, MAY_NOT_SIGN),
+            Err(Error::UnknownIssuer) => Objection::NoPath,
+        })
     }
 
     /// Checks the CAs of a valid path, from the issuer of `leaf` to the trust anchor.

@@ -1,5 +1,6 @@
 //! End-to-end tests of TLS: which connections are accepted or rejected, and the reloading of changed files.
 
+mod ca_changes;
 mod clients;
 mod expiry;
 mod members;
