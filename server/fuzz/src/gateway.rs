@@ -15,7 +15,7 @@ use crate::Verdict;
 
 const BYTES_MAX: usize = 4 << 10;
 /// Every route accepts this, because unknown fields are ignored.
-const BODY: &str = r#"{"key":"YQ==","rangeEnd":"Yg","limit":"5","ID":7,"name":"YWJj","perm":{"permType":"WRITE"},
+const BODY: &str = r#"{"key":"YQ==","rangeEnd":"Y\r\ng","limit":"50e-1","ID":7.5e+18,"name":"YWJj","perm":{"permType":"WRITE"},
     "compare":[{"key":"YQ==","target":2,"mod_revision":1.0}],"success":[{"request_txn":{"failure":[{"request_put":{}}]}}],
     "create_request":{"key":"\u0059Q==","filters":["NOPUT",1]},"peerURLs":["http://a:1"],"other":[null,"\"}"]} {}"#;
 /// There are fewer routes than this.

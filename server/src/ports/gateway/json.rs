@@ -1,63 +1,20 @@
 //! Converts between protobuf and JSON with `prost-reflect`, in the dialect of etcd's gateway: fields have their names
 //! from the `.proto` files, default values are omitted, and unknown fields are ignored.
 
-use base64::prelude::{BASE64_STANDARD, Engine};
+mod read;
+
 use bytes::{Buf, Bytes};
-use prost::Message;
 use prost::encoding::{DecodeContext, decode_key, decode_varint, skip_field};
-use prost_reflect::{DeserializeOptions, DynamicMessage, Kind, MessageDescriptor, SerializeOptions};
-use serde_json::Value;
+use prost_reflect::{DynamicMessage, MessageDescriptor, SerializeOptions};
 use tonic::Status;
+
+pub(super) use read::{parse, parse_as_3_5};
 
 /// A larger message is converted one nested message at a time, because the reflected form of many small rows takes
 /// over ten times the memory of their encoding.
 const WHOLE_BYTES_MAX: usize = 64 << 10;
-/// The parser's errors may quote the input, so they are truncated to this length.
-const ERROR_CHARS_MAX: usize = 256;
 
-const READING: DeserializeOptions = DeserializeOptions::new().deny_unknown_fields(false);
 const WRITING: SerializeOptions = SerializeOptions::new().use_proto_field_name(true);
-
-/// Converts one JSON object to an encoded message.
-pub(super) fn parse(descriptor: &MessageDescriptor, text: &[u8]) -> Result<Bytes, Status> {
-    let mut deserializer = serde_json::Deserializer::from_slice(text);
-    match DynamicMessage::deserialize_with_options(descriptor.clone(), &mut deserializer, &READING) {
-        Ok(message) => Ok(message.encode_to_vec().into()),
-        Err(error) => Err(Status::invalid_argument(format!("proto: {:.ERROR_CHARS_MAX$}", error.to_string()))),
-    }
-}
-
-/// Like [`parse`], but also accepts the forms of bytes that etcd 3.5 does: base64 with line breaks, and arrays of numbers.
-pub(super) fn parse_as_3_5(descriptor: &MessageDescriptor, text: &[u8]) -> Result<Bytes, Status> {
-    parse(descriptor, text).or_else(|error| {
-        let mut message = serde_json::from_slice(text).map_err(|_| error)?;
-        normalize_bytes(&Kind::Message(descriptor.clone()), &mut message);
-        let text = message.to_string();
-        drop(message);
-        parse(descriptor, text.as_bytes())
-    })
-}
-
-/// No request has a repeated field of bytes. The JSON parser has limited the depth.
-fn normalize_bytes(kind: &Kind, value: &mut Value) {
-    match (kind, &mut *value) {
-        (Kind::Bytes, Value::String(text)) => text.retain(|it| !matches!(it, '\r' | '\n')),
-        (Kind::Bytes, Value::Array(items)) => {
-            if let Some(bytes) = items.iter().map(|it| it.as_u64()?.try_into().ok()).collect::<Option<Vec<u8>>>() {
-                *value = BASE64_STANDARD.encode(bytes).into();
-            }
-        }
-        (Kind::Message(_), Value::Array(items)) => items.iter_mut().for_each(|item| normalize_bytes(kind, item)),
-        (Kind::Message(message), Value::Object(fields)) => {
-            for (name, value) in fields {
-                if let Some(field) = message.get_field_by_name(name).or_else(|| message.get_field_by_json_name(name)) {
-                    normalize_bytes(&field.kind(), value);
-                }
-            }
-        }
-        _ => {}
-    }
-}
 
 /// Appends an encoded message to `out` as JSON.
 pub(super) fn write(descriptor: &MessageDescriptor, message: Bytes, out: &mut Vec<u8>) -> Result<(), Status> {
@@ -113,6 +70,7 @@ fn internal(error: impl std::fmt::Display) -> Status {
 #[cfg(test)]
 mod tests {
     use evenkeel_proto::{etcdserverpb as pb, mvccpb};
+    use prost::Message;
 
     use super::*;
 

@@ -5,6 +5,7 @@ mod cases;
 mod fields;
 mod gateway;
 mod grammar;
+mod json_spellings;
 mod known;
 mod listed;
 mod older;

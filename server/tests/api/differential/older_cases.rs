@@ -45,7 +45,7 @@ async fn responses_follow_the_release_level_as_it_rises() {
         assert_eq!(web::send(web::connect(&url), "GET /v3/kv/range HTTP/1.0", &[], "").status == 405, is_3_5);
 
         let token = nobody.token("root", "a password").await;
-        let loose = r#"{"success":[{"requestRange":{"key":"YQ==\n","range_end":[98]}}]}"#;
+        let loose = r#"{"success":[{"requestRange":{"key":"YQ==\n","range_end":[98],"limit":" 1 "}}]}"#;
         let (_, body) = web::post(&url, "kv/txn", &[&format!("Authorization: {token}")], loose);
         assert_eq!(body["responses"][0]["response_range"]["count"] == "1", is_3_5, "{body}");
         let root = nobody.with("token", &token);
