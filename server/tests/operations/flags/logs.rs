@@ -6,6 +6,7 @@ use std::os::unix::net::UnixListener;
 use std::time::{Duration, Instant};
 
 use super::{cluster, is_apart, refused, shell};
+use crate::support::rpc::Rpc;
 use crate::support::{READY, TIMEOUT};
 
 #[test]
@@ -53,5 +54,19 @@ fn the_journal_gets_each_line_with_its_priority() {
     assert_eq!(lines[..7], ["evenkeel", "", "4", "1", "0", "0", "0"]);
     for (start, text) in [("<4>{", "--enable-pprof has no effect"), ("<6>{", READY)] {
         assert!(lines.iter().any(|line| line.starts_with(start) && line.contains(text)), "{lines:#?}");
+    }
+}
+
+#[tokio::test]
+async fn control_characters_are_escaped_in_messages_and_fields() {
+    let (text, escaped) =
+        ("é\u{1b}\u{7f}\u{9b}\u{61c}\u{2028}\u{202e}\u{2066}", r"é\u001b\u007f\u009b\u061c\u2028\u202e\u2066\n.");
+    for format in ["json", "console"] {
+        let mut cluster = cluster(1, &format!("--log-format={format}"));
+        cluster.nodes[0].environment("ETCD_UNKNOWN", format!("{text}\n.").as_ref());
+        cluster.start();
+        Rpc::to(&cluster.nodes[0].endpoint).ok("Auth/RoleAdd", &format!(r"name: '{text}\n.'")).await;
+        let (_, log) = cluster.nodes[0].terminate();
+        assert!(log.contains(&format!("ETCD_UNKNOWN={escaped}")) && log.contains(&format!("\"{escaped}\"")), "{log}");
     }
 }

@@ -1,6 +1,7 @@
 //! Formats one log line, as zap's JSON or as console columns.
 //!
-//! The length of a line is bounded: a value longer than [`VALUE_BYTES_MAX`] is truncated.
+//! The length of a line is bounded: a value longer than [`VALUE_BYTES_MAX`] is truncated. Clients choose some of the
+//! text, so characters that could end a line, control a terminal or reorder the text are escaped.
 #![allow(clippy::disallowed_methods, reason = "lines carry the real time")]
 
 use std::fmt::{self, Write};
@@ -149,20 +150,38 @@ impl Line<'_> {
         for (name, value) in self.fields() {
             let _ = write!(text, r#","{name}":{value}"#);
         }
-        text.push_str("}\n");
-        text
+        escaped(text) + "}\n"
     }
 
     fn console(&self) -> String {
         let ts = timestamp(self.since_epoch, &ZONE);
-        let mut text = format!("{ts}\t{}\t{}\t{}", self.level, self.caller, self.message);
+        let mut text = format!("{ts}\t{}\t{}\t{}", self.level, self.caller, escaped(self.message.into()));
         let fields: Vec<String> = self.fields().map(|(name, value)| format!(r#""{name}": {value}"#)).collect();
         if !fields.is_empty() {
-            let _ = write!(text, "\t{{{}}}", fields.join(", "));
+            let _ = write!(text, "\t{{{}}}", escaped(fields.join(", ")));
         }
         text.push('\n');
         text
     }
+}
+
+/// Replaces control characters, line separators, and bidirectional and zero-width formatting characters with JSON escapes.
+fn escaped(text: String) -> String {
+    let needs_escape = |it: char| {
+        it.is_control() || matches!(u32::from(it), 0x61c | 0x200b..=0x200f | 0x2028..=0x202e | 0x2060..=0x206f | 0xfeff)
+    };
+    if !text.contains(needs_escape) {
+        return text;
+    }
+    let mut safe = String::with_capacity(text.len());
+    for it in text.chars() {
+        match it {
+            '\n' => safe.push_str("\\n"),
+            _ if needs_escape(it) => _ = write!(safe, "\\u{:04x}", u32::from(it)),
+            _ => safe.push(it),
+        }
+    }
+    safe
 }
 
 /// Go's `2006-01-02T15:04:05.000000Z0700`.
