@@ -7,6 +7,7 @@ mod logs;
 mod machine;
 mod records;
 mod registry;
+mod search_list;
 mod util;
 mod wal_dir;
 

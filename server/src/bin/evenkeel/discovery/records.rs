@@ -1,7 +1,7 @@
 //! DNS discovery (`--discovery-srv`): each SRV record is one member.
 //!
 //! A record counts even if its host does not resolve yet. etcd skips such records, with the result that members which
-//! start early bootstrap a smaller cluster.
+//! start early bootstrap a smaller cluster. For the same reason, the queries for both services must succeed.
 
 use std::collections::BTreeSet;
 use std::slice::from_ref;
@@ -21,9 +21,8 @@ pub(super) async fn members(config: &Config, env: &Env, domain: &str, suffix: &s
     let trusts_public =
         config.peer_tls.as_ref().is_some_and(|tls| tls.trusted_ca_file.is_none() && tls.self_signed_years.is_none());
     let within = format!(".{}", domain.trim_end_matches('.').to_lowercase());
-    let (resolver, mut urls) = (Resolver::of_system(), BTreeSet::new());
-    for (scheme, service) in &services {
-        let targets = resolver.targets(service).await;
+    let (found, mut urls) = (Resolver::of_system().targets([&services[0].1, &services[1].1]).await, BTreeSet::new());
+    for ((scheme, service), targets) in services.iter().zip(found) {
         for Target { host, port, .. } in
             targets.map_err(|why| format!("error querying DNS SRV records for {service}: {why}"))?
         {

@@ -107,15 +107,18 @@ impl Members {
 
     async fn discover(&self, tls: &Tls) -> Result<Vec<Endpoint>, String> {
         let suffix = given(&self.discovery_srv_name).map(|name| format!("-{name}")).unwrap_or_default();
-        let (domain, resolver) = (&self.discovery_srv, Resolver::of_system());
-        let (mut endpoints, mut has_records) = (Vec::new(), false);
-        for (scheme, service) in [("https", "etcd-client-ssl"), ("http", "etcd-client")] {
-            let service = format!("_{service}{suffix}._tcp.{domain}");
-            let targets = resolver.targets(&service).await;
-            for Target { host, port, priority, weight } in
-                targets.map_err(|why| format!("error querying DNS SRV records for {service}: {why}"))?
-            {
-                has_records = true;
+        let (domain, mut endpoints) = (&self.discovery_srv, Vec::new());
+        let [secure, plain] = ["etcd-client-ssl", "etcd-client"].map(|name| format!("_{name}{suffix}._tcp.{domain}"));
+        let found = Resolver::of_system().targets([&secure, &plain]).await;
+        let has_records = found.iter().flatten().any(|targets| !targets.is_empty());
+        for (scheme, targets) in ["https", "http"].into_iter().zip(found) {
+            match &targets {
+                // Unlike a new cluster, a proxy does not need to know all members.
+                Err(error) if has_records => tracing::warn!(%error, "error querying DNS SRV records"),
+                Err(error) => return Err(format!("error querying DNS SRV records: {error}")),
+                Ok(_) => {}
+            }
+            for Target { host, port, priority, weight } in targets.unwrap_or_default() {
                 let url = format!("{scheme}://{host}:{port}");
                 let verified = async {
                     let stream = dial::connect(&format!("http://{host}:{port}"), None).await?;
