@@ -33,7 +33,7 @@ pub fn check(input: &[u8]) -> Verdict {
     Ok(())
 }
 
-const FILES: [&str; 3] = [
+const FILES: [&str; 4] = [
     "name: a
 listen-peer-urls: &peer https://127.0.0.1:2380
 initial-advertise-peer-urls: *peer
@@ -47,6 +47,11 @@ peer-transport-security:
 ",
     r#"{"heartbeat-interval": 1e2, "election-timeout": 0x400, "log-outputs": ["stderr"], "name": "\u00e9"}"#,
     "auto-compaction-mode: periodic\nauto-compaction-retention: 1h30.5m\nauth-token: jwt,priv-key=k,sign-method=RS256,ttl=5m\n",
+    "enable-distributed-tracing: true
+distributed-tracing-address: dns:///[::1]:4317
+discovery-token: t
+discovery-endpoints: HTTP://user@:2379/v3,[db]:2379
+",
 ];
 
 /// Returns `FILES`, plus one file per flag of `--help` that sets the flag to the first of a few values that it accepts.

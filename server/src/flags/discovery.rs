@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::values::Values;
-use super::{ConfigError, urls};
+use super::{ConfigError, addresses, urls};
 use crate::config::tls::KeyFiles;
 
 const CONFLICT: &str = "multiple discovery or bootstrap flags are set. Choose one of \"initial-cluster\", \
@@ -100,7 +100,7 @@ fn registry(values: &Values) -> Result<DiscoveryService, ConfigError> {
         || takes_any_server
         || !values.is_true("discovery-insecure-transport");
     let scheme = if is_tls { "https" } else { "http" };
-    let url = |place: String| if place.contains("://") { place } else { format!("{scheme}://{place}") };
+    let url = |place: String| addresses::url(&place, scheme, addresses::LOCAL_HOST);
     let endpoints: Vec<_> = values.list("discovery-endpoints").into_iter().map(url).collect();
     Ok(DiscoveryService {
         urls: urls::list("discovery-endpoints", &endpoints.join(","))?,

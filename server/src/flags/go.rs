@@ -28,7 +28,7 @@ pub(super) fn unsigned(text: &str) -> Option<u64> {
 }
 
 /// As `strconv.ParseInt` with base 0.
-pub(super) fn signed(text: &str) -> Option<i64> {
+pub fn signed(text: &str) -> Option<i64> {
     match text.strip_prefix('-') {
         Some(digits) => 0i64.checked_sub_unsigned(unsigned(digits)?),
         None => i64::try_from(unsigned(text.strip_prefix('+').unwrap_or(text))?).ok(),

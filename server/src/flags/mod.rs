@@ -17,6 +17,7 @@ use std::io;
 
 use crate::release::Release;
 
+pub mod addresses;
 mod auth;
 mod compaction;
 pub mod discovery;

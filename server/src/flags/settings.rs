@@ -225,7 +225,7 @@ fn tracing(values: &Values) -> Result<Option<TracingConfig>, ConfigError> {
         ))
     })?;
     Ok(Some(TracingConfig {
-        address: values.text("distributed-tracing-address").to_owned(),
+        address: super::addresses::grpc_target(values.text("distributed-tracing-address")),
         service_name: values.text("distributed-tracing-service-name").to_owned(),
         instance_id: values.set("distributed-tracing-instance-id").map(str::to_owned),
         samples_per_million,

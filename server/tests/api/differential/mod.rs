@@ -2,6 +2,7 @@
 //! field by field. A quarter of the requests go through the JSON gateways. See `docs/etcd.md`.
 
 mod cases;
+mod command_lines;
 mod fields;
 mod gateway;
 mod grammar;

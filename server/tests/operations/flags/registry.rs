@@ -13,7 +13,8 @@ async fn the_first_who_register_found_the_cluster_and_never_ask_again() {
     let url = &registry.nodes[0].endpoint;
     let mut cluster = cluster(3, FLAGS);
     refused(&mut cluster.nodes[0], "both --discovery-token and --discovery-endpoints must be set");
-    cluster.nodes.iter_mut().for_each(|node| node.add(&format!("--discovery-endpoints={url}")));
+    let without_host = url.replace("127.0.0.1", "");
+    cluster.nodes.iter_mut().for_each(|node| node.add(&format!("--discovery-endpoints={without_host}/v3")));
     let [first, second, late] = &mut cluster.nodes[..] else { unreachable!() };
     refused(first, "size key not found");
     Rpc::to(url).ok("KV/Put", &format!("{SIZE} '2'")).await;

@@ -1,5 +1,6 @@
 //! The subcommands: `util`, `top`, `grpc-proxy` and `gateway`. Under the name `etcdutl`, the program runs `util`.
 
+mod arguments;
 mod proxies;
 mod util;
 

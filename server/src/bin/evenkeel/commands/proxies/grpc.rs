@@ -268,7 +268,11 @@ pub(super) async fn serve(flags: Flags, signals: Signals) -> Result<(), String> 
     let (config, tls_config) = (flags.config()?, flags.incoming.tls()?);
     let url = listen_url(if tls_config.is_some() { "https" } else { "http" }, &flags.listen_addr).await?;
     let metrics_urls = given(&flags.metrics_addr).map(|text| urls::list("metrics-addr", &text));
-    let metrics_urls = metrics_urls.transpose().map_err(|error| error.message)?.unwrap_or_default();
+    let mut metrics_urls = metrics_urls.transpose().map_err(|error| error.message)?.unwrap_or_default();
+    for url in metrics_urls.iter_mut().filter(|url| !Url::of(url).is_unix) {
+        let Url { is_tls, address, .. } = Url::of(url);
+        *url = listen_url(if is_tls { "https" } else { "http" }, address).await?;
+    }
     if tls_config.is_none() && metrics_urls.iter().any(|url| Url::of(url).is_tls) {
         return Err("--metrics-addr with TLS needs --cert-file and --key-file, or --auto-tls".into());
     }

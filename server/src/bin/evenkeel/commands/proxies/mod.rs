@@ -9,14 +9,15 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, CommandFactory, Parser, Subcommand};
 use evenkeel::env::real::files;
-use evenkeel::flags::{LogLevel, LogSettings, go};
+use evenkeel::flags::{LogLevel, LogSettings, addresses, go};
 use evenkeel::transport::dial;
 use evenkeel::transport::dns::{Resolver, Target};
 use evenkeel::transport::tls::Tls;
 use evenkeel_proto::url::Url;
 
+use super::arguments::CommandLine;
 use crate::logging;
 use crate::process::signals::{Signals, name_of};
 use crate::process::{notify, runtime};
@@ -91,7 +92,7 @@ impl Members {
             return Ok(discovered);
         }
         let endpoint = |text: &str| {
-            let url = if Url::of(text).has_scheme { text.to_owned() } else { format!("{scheme}://{text}") };
+            let url = addresses::url(text, scheme, addresses::LOCAL_HOST);
             match Url::of(&url).is_complete() {
                 true => Ok(Endpoint { url, priority: 0, weight: 0 }),
                 false => Err(format!("--endpoints: {text:?} is neither [http[s]://]HOST:PORT nor unix[s]://PATH")),
@@ -148,11 +149,13 @@ impl Members {
 
 /// Returns a listen address, such as `:2379`, as a URL that can be bound.
 async fn listen_url(scheme: &str, address: &str) -> Result<String, String> {
-    let address = if address.starts_with(':') { format!("0.0.0.0{address}") } else { address.to_owned() };
+    let address = addresses::host_and_port(address, addresses::ANY_HOST);
     let found = tokio::net::lookup_host(&address).await.map(Vec::from_iter);
-    let found = found.map_err(|error| format!("--listen-addr {address}: {error}; write it as HOST:PORT"))?;
+    let found = found.map_err(|error| format!("cannot listen on {address}: {error}; write it as HOST:PORT"))?;
     let first = found.iter().min_by_key(|found| found.is_ipv6());
-    first.map(|first| format!("{scheme}://{first}")).ok_or_else(|| format!("--listen-addr {address} does not resolve"))
+    first
+        .map(|first| format!("{scheme}://{first}"))
+        .ok_or_else(|| format!("the listen address {address} does not resolve"))
 }
 
 /// Reports to systemd that the proxy is listening, and resolves at a stop signal.
@@ -165,15 +168,44 @@ async fn until_stopped(mut signals: Signals) {
     tracing::info!(signal = name_of(signals.next().await), "received signal; shutting down");
 }
 
+/// Parses the command line. Also returns the words that belong to no flag, which etcd ignores.
+fn parse(arguments: impl Iterator<Item = OsString>) -> Result<(Command, Vec<OsString>), clap::Error> {
+    let mut line = CommandLine::read(Command::command(), arguments)?;
+    let is_gateway = line.commands.get(1).is_some_and(|name| name == "gateway");
+    for (flag, value) in &mut line.flags {
+        let Some(text) = value.as_ref().and_then(|value| value.to_str()) else { continue };
+        let urls = |host| Vec::from_iter(text.split(',').map(|url| addresses::socket_url(url.trim(), host))).join(",");
+        *value = Some(match &flag[..] {
+            "--endpoints" if is_gateway => urls(addresses::LOCAL_HOST).into(),
+            "--metrics-addr" => urls(addresses::ANY_HOST).into(),
+            // A negative size selects the default, as 0 does.
+            "--max-send-bytes" | "--max-recv-bytes" if go::signed(text).is_some_and(i64::is_negative) => "0".into(),
+            _ => continue,
+        });
+    }
+    let is_start = line.commands.get(2).is_some_and(|name| name == "start");
+    let ignored = if is_start { std::mem::take(&mut line.words) } else { Vec::new() };
+    Ok((Command::try_parse_from(line.into_arguments())?, ignored))
+}
+
 /// Runs one of the two subcommands. `arguments` includes the program name.
 pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
-    let command = Command::parse_from(arguments);
+    let (command, ignored) = match parse(arguments) {
+        Ok(parsed) => parsed,
+        Err(error) => {
+            let _ = error.print();
+            return if error.use_stderr() { ExitCode::FAILURE } else { ExitCode::SUCCESS };
+        }
+    };
     let mut log = LogSettings::default();
     if matches!(&command, Command::GrpcProxy(Start::Start(flags)) if flags.debug) {
         log.level = LogLevel::Debug;
     }
     let run = || {
         logging::start(&log).map_err(|error| error.to_string())?;
+        if !ignored.is_empty() {
+            tracing::warn!(words = ?ignored, "ignoring words that belong to no flag; write a value as --flag=value");
+        }
         files::raise_limit();
         let runtime = runtime::build()?;
         let end = runtime.block_on(async {
