@@ -1,17 +1,21 @@
-//! Distributed tracing: one span for each client RPC, exported with OTLP over gRPC.
+//! Distributed tracing: one span for each client RPC, with a child span that describes its request, exported
+//! with OTLP over gRPC.
 //!
 //! Tracing wraps the [`Router`] and is installed only if it is enabled, so it costs nothing otherwise. A span continues
 //! the trace in the call's `traceparent` header. The SDK's export queue is bounded, and drops spans while the collector
 //! is unreachable.
 
+mod requests;
+
 use std::time::Duration;
 
 use evenkeel_http2::Headers;
-use futures_util::StreamExt;
-use opentelemetry::KeyValue;
+use evenkeel_proto::url::Url;
+use futures_util::{StreamExt, TryStreamExt};
 use opentelemetry::propagation::{Extractor, TextMapPropagator};
-use opentelemetry::trace::{Span as _, SpanKind, Status, Tracer as _, TracerProvider};
-use opentelemetry_otlp::{SpanExporter, WithExportConfig};
+use opentelemetry::trace::{Span as _, SpanKind, Status, TraceContextExt, Tracer as _, TracerProvider};
+use opentelemetry::{Context, KeyValue};
+use opentelemetry_otlp::{SpanExporter, WithTonicConfig};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::propagation::TraceContextPropagator;
 use opentelemetry_sdk::trace::{Sampler, SdkTracer, SdkTracerProvider, Span};
@@ -20,9 +24,12 @@ use tonic::Code;
 use crate::config::TracingConfig;
 use crate::transport::call::{Piece, Route, Weigh, Work};
 use crate::transport::connection::{ClientInfo, Router};
+use crate::transport::dial;
 
 /// How long a shutdown waits for the collector to accept the remaining spans.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+/// The timeout for connecting to the collector, and for each export.
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The exporter of a member's spans.
 pub(super) struct Tracing(SdkTracerProvider);
@@ -32,8 +39,18 @@ impl Tracing {
     pub(super) fn start(config: &TracingConfig) -> Result<Tracing, String> {
         let address = &config.address;
         let url = if address.contains("://") { address.clone() } else { format!("http://{address}") };
-        let exporter = SpanExporter::builder().with_tonic().with_endpoint(url).build();
-        let exporter = exporter.map_err(|error| format!("--distributed-tracing-address {address}: {error}"))?;
+        let is_usable = Url::of(&url).is_complete() && !Url::of(&url).is_tls;
+        // As in etcd, an unusable address does not keep the member from serving.
+        let Some(channel) = dial::on_demand(&url, EXPORT_TIMEOUT).ok().filter(|_| is_usable) else {
+            tracing::warn!(
+                address,
+                "distributed tracing is off; set --distributed-tracing-address to HOST:PORT of a collector without TLS"
+            );
+            return Ok(Tracing(SdkTracerProvider::builder().with_sampler(Sampler::AlwaysOff).build()));
+        };
+        let exporter = SpanExporter::builder().with_tonic().with_channel(channel).build();
+        let exporter =
+            exporter.map_err(|error| format!("cannot export traces: {error}; check the OTEL_* variables"))?;
         let instance = config.instance_id.clone().map(|id| KeyValue::new("service.instance.id", id));
         let resource = Resource::builder().with_service_name(config.service_name.clone()).with_attributes(instance);
         let share = Sampler::TraceIdRatioBased(f64::from(config.samples_per_million) / 1e6);
@@ -78,10 +95,22 @@ impl Router for Traced {
         }
         let attributes = [("rpc.system", "grpc"), ("rpc.service", service), ("rpc.method", method)];
         span.set_attributes(attributes.map(|(key, value)| KeyValue::new(key, value.to_owned())));
-        let span = CallSpan { span, code: Code::Cancelled };
+        let (tracer, method) = (self.tracer.clone(), name.rsplit('.').next().unwrap_or_default().to_owned());
+        let parent = Context::new().with_remote_span_context(span.span_context().clone());
+        let child = move |request: &[u8]| {
+            let (name, attributes) = requests::describe(&method, request)?;
+            Some(tracer.span_builder(name).with_attributes(attributes).start_with_context(&tracer, &parent))
+        };
+        let mut span = CallSpan { child: None, span, code: Code::Cancelled };
         match route {
-            Route::Unary(begin) => Route::Unary(Box::new(|request| span.covering(begin(request)))),
-            Route::Stream(begin) => Route::Stream(Box::new(|requests| span.covering(begin(requests)))),
+            Route::Unary(begin) => Route::Unary(Box::new(move |request| {
+                span.child = child(&request);
+                span.covering(begin(request))
+            })),
+            // A stream can have any number of requests, so their spans end at once.
+            Route::Stream(begin) => Route::Stream(Box::new(move |requests| {
+                span.covering(begin(Box::pin(requests.inspect_ok(move |request| drop(child(request))))))
+            })),
             refused => refused,
         }
     }
@@ -89,6 +118,8 @@ impl Router for Traced {
 
 /// The span of a call, which ends when this is dropped.
 struct CallSpan {
+    /// The span of its only request.
+    child: Option<Span>,
     span: Span,
     code: Code,
 }
@@ -117,6 +148,7 @@ impl CallSpan {
 
 impl Drop for CallSpan {
     fn drop(&mut self) {
+        drop(self.child.take());
         self.span.set_attribute(KeyValue::new("rpc.grpc.status_code", self.code as i64));
     }
 }

@@ -55,6 +55,12 @@ pub async fn dial_peer(
     tune(endpoint(url)?).connect_with_connector(connector).await
 }
 
+/// Returns a channel without TLS that connects when it is used. `timeout` limits each connection attempt and each call.
+pub(crate) fn on_demand(url: &str, timeout: Duration) -> Result<Channel, Error> {
+    let connector = Connector { url: url.to_owned(), tls: None, timeouts: UNLIMITED };
+    Ok(endpoint(url)?.connect_timeout(timeout).timeout(timeout).connect_with_connector_lazy(connector))
+}
+
 fn endpoint(url: &str) -> Result<Endpoint, Error> {
     let Url { is_unix, address, .. } = Url::of(url);
     Endpoint::from_shared(format!("http://{}", if is_unix { "localhost" } else { address }))
