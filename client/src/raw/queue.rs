@@ -5,15 +5,18 @@
 //! holds the lock, and every other key waits for its predecessor. A waiter wins only through a read that shows both that
 //! its own key exists and that no older key does.
 //!
-//! Each write is conditional on a `mod_revision`, and a caller that finds its key already present writes it again. A
-//! deletion is therefore safe to retry: neither a delayed duplicate nor the cleanup of an abandoned call can delete the
-//! key of a later holder. A creation is not safe to retry, because a delayed duplicate could add a key that no caller
-//! knows about.
+//! Each deletion is conditional on a `mod_revision`, so it is safe to retry. A creation is not, because a delayed
+//! duplicate could add a key that no caller knows about.
+//!
+//! The cleanup of an abandoned call must not delete the key of a later holder. The callers of one client therefore take
+//! turns with a key, and write it again if it exists. The calls of a server cannot take turns, and follow `shared`.
 
 mod observe;
+mod shared;
 mod turns;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use bytes::Bytes;
 use evenkeel_proto::etcdserverpb as pb;
@@ -56,6 +59,18 @@ pub enum Effect {
     WritesOnce,
 }
 
+/// When a call writes a key that already exists, so that the cleanup of another call cannot delete it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Rewrites {
+    /// No cleanup deletes a key that is first.
+    Never,
+    /// The key is written if its last writer had to wait, because [`Store::after_denial`] lets that call delete it.
+    AfterWait,
+    /// Any cleanup may delete a key that is unchanged, as in release 0.3.0.
+    Always,
+}
+
 /// The key-value store that holds a queue. All reads must be linearizable.
 pub trait Store: Clone + Send + Sync + 'static {
     /// Reads a range.
@@ -70,6 +85,16 @@ pub trait Store: Clone + Send + Sync + 'static {
 
     /// Waits before the next attempt after this many consecutive transient errors. Returns false to give up.
     fn back_off(&self, failures: u32) -> impl Future<Output = bool> + Send;
+
+    /// Returns when a call must write a key that it shares with other calls.
+    fn rewrites(&self) -> Rewrites {
+        Rewrites::Always
+    }
+
+    /// If the error means that the caller has lost its permission, returns a store that can still delete its key.
+    fn after_denial(&self, _: &Error) -> Option<Self> {
+        None
+    }
 
     /// Returns whether a mutant is enabled.
     #[cfg(feature = "mutants")]
@@ -114,6 +139,9 @@ pub struct Queues<S> {
     turns: Option<Arc<Turns>>,
 }
 
+/// The key that is first in its queue, and the header of the read that showed that.
+type Acquired = (LeaderKey, Option<pb::ResponseHeader>);
+
 /// The write with which a caller joined a queue.
 #[derive(Clone, Copy)]
 struct Entry {
@@ -133,24 +161,24 @@ impl<S: Store> Queues<S> {
 
     /// Joins the queue and waits until the key is first. Returns the key and the header of the deciding read. If the
     /// future fails or is dropped, the key is deleted, unless another caller with the same lease may rely on it.
-    pub async fn acquire(
-        &self,
-        name: Bytes,
-        value: Bytes,
-        lease: i64,
-    ) -> Result<(LeaderKey, Option<pb::ResponseHeader>)> {
+    pub async fn acquire(&self, name: Bytes, value: Bytes, lease: i64) -> Result<Acquired> {
+        self.acquire_with(name, Some(value), lease).await
+    }
+
+    /// Like [`Self::acquire`], but without a `value` an existing key keeps its own.
+    pub async fn acquire_with(&self, name: Bytes, value: Option<Bytes>, lease: i64) -> Result<Acquired> {
         if lease == 0 {
             return Err(Error::invalid("a lease is required"));
         }
         let suffix = format!("/{}{:x}", if lease < 0 { "-" } else { "" }, lease.unsigned_abs());
         let key = Bytes::from([&name, suffix.as_bytes()].concat());
-        let turn = match &self.turns {
-            Some(turns) => Some(Turn::take(turns, &key).await),
-            None => None,
-        };
-        let known = self.store.range(one(&key)).await?.kvs.pop();
+        let mut place = LeaderKey { name, key, rev: 0, lease };
+        let Some(turns) = &self.turns else { return self.acquire_shared(place, value).await };
+        let turn = Turn::take(turns, &place.key).await;
+        let known = self.store.range(one(&place.key)).await?.kvs.pop();
+        let value = value.or_else(|| Some(known.as_ref()?.value.clone())).unwrap_or_default();
         let ((report, entered), (keep, kept)) = (oneshot::channel(), oneshot::channel());
-        let (queues, mut place) = (self.clone(), LeaderKey { name, key, rev: 0, lease });
+        let queues = self.clone();
         // A separate task does the write, so that cleanup still runs if the caller's future is dropped.
         tokio::spawn(async move {
             let was_absent = known.is_none();
@@ -163,22 +191,23 @@ impl<S: Store> Queues<S> {
                         queues.withdraw(&place, Some(entry)).await;
                     }
                 }
-                // Without a turn, the key that exists now may belong to a retry of this call on another member.
-                Err(error) if was_absent && error.may_have_happened() && turn.is_some() => {
-                    queues.withdraw(&place, None).await
-                }
+                Err(error) if was_absent && error.may_have_happened() => queues.withdraw(&place, None).await,
                 Err(_) => {}
             }
             drop(turn);
         });
         let place = entered.await.map_err(|_| Error::cut_off("the runtime is shutting down"))??;
+        let header = self.wait(&place, &AtomicBool::new(false)).await?;
+        _ = keep.send(());
+        Ok((place, header))
+    }
+
+    /// Waits until `place` is first in the queue. Sets `has_waited` when it finds an older key.
+    async fn wait(&self, place: &LeaderKey, has_waited: &AtomicBool) -> Result<Option<pb::ResponseHeader>> {
         let mut failures = 0;
         loop {
-            match self.move_up(&place).await {
-                Ok(Some(first)) => {
-                    _ = keep.send(());
-                    return Ok((place, first.header));
-                }
+            match self.move_up(place, has_waited).await {
+                Ok(Some(first)) => return Ok(first.header),
                 Ok(None) => failures = 0,
                 Err(error) => self.back_off(error, &mut failures).await?,
             }
@@ -247,22 +276,17 @@ impl<S: Store> Queues<S> {
 
     /// Returns the response that shows that `place` is first in the queue. Otherwise waits until its key or its
     /// predecessor may have been deleted, and returns `None`.
-    async fn move_up(&self, place: &LeaderKey) -> Result<Option<pb::TxnResponse>> {
+    async fn move_up(&self, place: &LeaderKey, has_waited: &AtomicBool) -> Result<Option<pb::TxnResponse>> {
         let success = only(Request::RequestRange(predecessor(place)));
         let txn = pb::TxnRequest { compare: vec![created_at(&place.key, place.rev)], success, failure: Vec::new() };
         let response = self.store.txn(txn, Effect::Reads).await?;
         if !response.succeeded {
-            return Err(Error::Refused(Status::not_found(KEY_LOST)));
+            return Err(key_lost());
         }
         let Some(before) = found(response.clone())? else { return Ok(Some(response)) };
-        let deletion = |key: &Bytes| pb::WatchCreateRequest {
-            key: key.clone(),
-            start_revision: revision(&response.header) + 1,
-            filters: vec![FilterType::Noput.into()],
-            ..Default::default()
-        };
-        let mut theirs = self.store.watch(deletion(&before.key)).await?;
-        let mut ours = self.store.watch(deletion(&place.key)).await?;
+        has_waited.store(true, Relaxed);
+        let mut theirs = self.store.watch(deletion(&before.key, revision(&response.header))).await?;
+        let mut ours = self.store.watch(deletion(&place.key, revision(&response.header))).await?;
         tokio::select! {
             biased;
             deleted = events(&mut theirs) => {
@@ -364,6 +388,16 @@ async fn events(stream: &mut Messages<pb::WatchResponse>) -> Result<Option<pb::W
         Some(response) if response.canceled && response.compact_revision == 0 => Err(refusal(&response.cancel_reason)),
         response => Ok(response.filter(|response| !response.canceled)),
     }
+}
+
+/// Returns a watch for the deletions of a key after a revision.
+fn deletion(key: &Bytes, after: i64) -> pb::WatchCreateRequest {
+    let filters = vec![FilterType::Noput.into()];
+    pb::WatchCreateRequest { key: key.clone(), start_revision: after + 1, filters, ..Default::default() }
+}
+
+fn key_lost() -> Error {
+    Error::Refused(Status::not_found(KEY_LOST))
 }
 
 fn contended() -> Error {

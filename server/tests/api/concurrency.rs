@@ -1,6 +1,7 @@
 //! End-to-end tests of the Lock and Election services, in the cases where they differ from etcd's or must wait. The
 //! differential test covers the others, and the simulator covers faults.
 
+use futures_util::future::join_all;
 use tokio::task::JoinHandle;
 
 use crate::support::rpc::Rpc;
@@ -16,6 +17,11 @@ async fn grant(rpc: &Rpc, leases: std::ops::RangeInclusive<u32>) {
 
 async fn has_key(rpc: &Rpc, key: &str) -> bool {
     rpc.ok("KV/Range", &format!("key: '{key}'")).await.contains("count")
+}
+
+/// Each waiting call has two watchers.
+fn watchers(cluster: &Cluster) -> f64 {
+    crate::support::web::metric(&cluster.nodes[0].endpoint, "/metrics", "etcd_debugging_mvcc_watcher_total")
 }
 
 /// Starts a call that must wait, and returns once its key exists.
@@ -129,4 +135,61 @@ async fn a_wait_has_the_permissions_of_its_caller_and_outlives_its_token() {
         .await;
     assert!(waiter.await.unwrap().unwrap().contains("q/3"));
     assert!(leaders.text().await.unwrap().contains("q/3"));
+}
+
+#[tokio::test]
+async fn repeated_calls_with_one_lease_all_succeed_and_change_nothing() {
+    let cluster = Cluster::serving(1);
+    let rpc = Rpc::to(&cluster.nodes[0].endpoint);
+    grant(&rpc, 1..=2).await;
+    let many = |method, request| join_all(vec![&rpc; 40].into_iter().map(move |rpc| rpc.ok(method, request)));
+    many("Election/Campaign", "name: 'q' lease: 1 value: 'first'").await;
+    many("Lock/Lock", "name: 'q' lease: 1").await;
+    assert!(rpc.ok("KV/Range", "key: 'q/1'").await.contains("version:1,value:\"first\""));
+    many("Election/Campaign", "name: 'q' lease: 1 value: 'second'").await;
+    assert!(rpc.ok("Election/Leader", "name: 'q'").await.contains("second"));
+
+    // The waiters survive the cleanup of the call that created their key.
+    let creator = waits(&rpc, &rpc, "Lock/Lock", 2).await;
+    let before = rpc.ok("KV/Range", "key: 'q/2'").await;
+    tokio::join!(many("Lock/Lock", "name: 'q' lease: 2"), async {
+        until("all calls wait", async || watchers(&cluster) == 2.0 * 41.0).await;
+        assert_eq!(rpc.ok("KV/Range", "key: 'q/2'").await, before);
+        creator.abort();
+        until("the cleanup has run", async || rpc.ok("KV/Range", "key: 'q/2'").await != before).await;
+        rpc.ok("Lock/Unlock", "key: 'q/1'").await;
+    });
+    assert!(has_key(&rpc, "q/2").await);
+}
+
+#[tokio::test]
+async fn a_waiter_that_loses_its_permission_leaves_the_queue_unless_another_call_uses_its_key() {
+    let mut cluster = Cluster::new(1);
+    cluster.nodes[0].add("--bcrypt-cost=4");
+    cluster.start();
+    let nobody = Rpc::to(&cluster.nodes[0].endpoint);
+    grant(&nobody, 1..=3).await;
+    nobody.ok("Auth/UserAdd", "name: 'root' password: 'a password'").await;
+    nobody.script("Auth/UserGrantRole user: 'root' role: 'root'\nAuth/AuthEnable").await;
+    let log_in = async |user| nobody.with("token", &nobody.token(user, "a password").await);
+    let root = log_in("root").await;
+    for (method, loss, next_lease) in [
+        ("Lock/Lock", "Auth/UserRevokeRole name: 'app' role: 'root'", 3),
+        ("Election/Campaign", "Auth/UserDelete name: 'app'", 3),
+        ("Lock/Lock", "Auth/UserChangePassword name: 'app' password: 'another'", 3),
+        ("Lock/Lock", "Auth/UserChangePassword name: 'app' password: 'another'", 2),
+    ] {
+        _ = root.call("Auth/UserDelete", "name: 'app'").await;
+        root.script("Auth/UserAdd name: 'app' password: 'a password'\nAuth/UserGrantRole user: 'app' role: 'root'")
+            .await;
+        root.ok(method, "name: 'q' lease: 1").await;
+        let denied = waits(&log_in("app").await, &root, method, 2).await;
+        let next = waits(&root, &root, method, next_lease).await;
+        until("both calls wait", async || watchers(&cluster) == 4.0).await;
+        root.script(&format!("{loss}\nLock/Unlock key: 'q/1'")).await;
+        denied.await.unwrap().unwrap_err();
+        next.await.unwrap().unwrap();
+        let deleted = root.ok("KV/DeleteRange", "key: 'q/' range_end: 'q0'").await;
+        assert!(deleted.contains("deleted:1"), "{loss}: {deleted}");
+    }
 }

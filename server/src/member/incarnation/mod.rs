@@ -18,6 +18,7 @@ pub mod record;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -41,6 +42,8 @@ pub const SUPERSEDED: &str = "a peer was recovered from this member's cluster wi
 
 /// At most one mismatch is logged in this time.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
+/// The most peers of earlier releases that are remembered.
+const EARLIER_PEERS_MAX: usize = 64;
 
 /// The incarnation of a running member.
 pub struct Incarnation {
@@ -58,6 +61,8 @@ struct Current {
     next_log: Duration,
     /// The followers that get the encoded samples of this leader's log.
     samples: (Vec<NodeId>, Vec<u8>),
+    /// The peers whose latest message had no ID.
+    earlier_peers: BTreeSet<NodeId>,
 }
 
 fn trailer(record: &Record) -> Vec<u8> {
@@ -67,7 +72,14 @@ fn trailer(record: &Record) -> Vec<u8> {
 impl Incarnation {
     pub(super) fn new(record: Record) -> Incarnation {
         let (trailer, samples) = (trailer(&record), Default::default());
-        let current = Mutex::new(Current { record, trailer, is_stored: true, next_log: Duration::ZERO, samples });
+        let current = Mutex::new(Current {
+            record,
+            trailer,
+            is_stored: true,
+            next_log: Duration::ZERO,
+            samples,
+            earlier_peers: BTreeSet::new(),
+        });
         Incarnation { current, storing: Default::default(), mismatch: Notify::new() }
     }
 
@@ -106,8 +118,21 @@ impl Incarnation {
     }
 
     /// Returns the trailer of an envelope, unless it only repeats this member's own ID.
-    pub fn unusual_trailer(&self, envelope: &[u8]) -> Result<Trailer, prost::DecodeError> {
-        if envelope.ends_with(&self.current().trailer) { Ok(Trailer::default()) } else { Trailer::decode(envelope) }
+    pub fn unusual_trailer(&self, from: NodeId, envelope: &[u8]) -> Result<Trailer, prost::DecodeError> {
+        let mut current = self.current();
+        let is_usual = envelope.ends_with(&current.trailer);
+        let trailer = if is_usual { Trailer::default() } else { Trailer::decode(envelope)? };
+        if is_usual || trailer.incarnation.is_some() {
+            current.earlier_peers.remove(&from);
+        } else if current.earlier_peers.len() < EARLIER_PEERS_MAX {
+            current.earlier_peers.insert(from);
+        }
+        Ok(trailer)
+    }
+
+    /// Whether a peer ran 0.3.0 or an earlier release when it was last heard.
+    pub fn has_earlier_peers(&self) -> bool {
+        !self.current().earlier_peers.is_empty()
     }
 
     /// Resolves once a mismatch has been reported.

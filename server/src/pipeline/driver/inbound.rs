@@ -118,7 +118,7 @@ impl Driver {
 
     /// Checks the trailer of an envelope.
     fn has_same_history(&mut self, from: NodeId, envelope: &[u8]) -> bool {
-        let Ok(trailer) = self.context.incarnation.unusual_trailer(envelope) else { return false };
+        let Ok(trailer) = self.context.incarnation.unusual_trailer(from, envelope) else { return false };
         if let Some(id) = &trailer.incarnation {
             if self.context.incarnation.is_unknown() && !id.nonces.is_empty() {
                 self.peer_check.hurry();

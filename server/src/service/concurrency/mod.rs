@@ -24,6 +24,7 @@ use super::middleware::fast_path::{decoded, streamed};
 use super::middleware::rpc::{self, Ending, Method, Source};
 use crate::member::Context;
 use crate::state::auth::needs::Needs;
+use crate::state::shared::Shared;
 use crate::transport::CallInfo;
 use crate::transport::call::{Encoded, Route};
 use store::CallerStore;
@@ -37,11 +38,12 @@ const CALLS_MAX: usize = 1 << 17;
 #[derive(Clone)]
 pub(super) struct Concurrency {
     permits: Arc<Semaphore>,
+    shared: Arc<Shared>,
 }
 
 impl Concurrency {
-    pub(super) fn new(context: &Context) -> Concurrency {
-        Concurrency { permits: context.resources.semaphore("lock_calls", CALLS_MAX) }
+    pub(super) fn new(context: &Context, shared: &Arc<Shared>) -> Concurrency {
+        Concurrency { permits: context.resources.semaphore("lock_calls", CALLS_MAX), shared: shared.clone() }
     }
 }
 
@@ -54,7 +56,7 @@ pub(super) fn route(services: Arc<Services>, path: &[u8], call_info: CallInfo) -
     Some(match path {
         b"/v3lockpb.Lock/Lock" => serve(call, Method::unary(LOCK, "Lock").may_wait(), |store, request| {
             let lock::LockRequest { name, lease } = request;
-            let acquired = acquire(store, name, Bytes::new(), lease);
+            let acquired = acquire(store, name, None, lease);
             once(acquired.map_ok(|(place, header)| lock::LockResponse { header, key: place.key }))
         }),
         b"/v3lockpb.Lock/Unlock" => serve(call, Method::unary(LOCK, "Unlock"), |store, lock::UnlockRequest { key }| {
@@ -63,7 +65,7 @@ pub(super) fn route(services: Arc<Services>, path: &[u8], call_info: CallInfo) -
         b"/v3electionpb.Election/Campaign" => {
             serve(call, Method::unary(ELECTION, "Campaign").may_wait(), |store, request| {
                 let election::CampaignRequest { name, lease, value } = request;
-                let acquired = acquire(store, name, value, lease);
+                let acquired = acquire(store, name, Some(value), lease);
                 once(acquired.map_ok(|(place, header)| election::CampaignResponse { header, leader: Some(place) }))
             })
         }
@@ -98,12 +100,12 @@ pub(super) fn route(services: Arc<Services>, path: &[u8], call_info: CallInfo) -
 async fn acquire(
     store: CallerStore,
     name: Bytes,
-    value: Bytes,
+    value: Option<Bytes>,
     lease: i64,
 ) -> Result<(election::LeaderKey, Option<ResponseHeader>)> {
     let store = store.authorized_for(&name).await?;
     let lease = if lease == 0 { store.grant(queue::DEFAULT_TTL_SECONDS).await? } else { lease };
-    Queues::new(store).acquire(name, value, lease).await
+    Queues::new(store).acquire_with(name, value, lease).await
 }
 
 async fn release(store: CallerStore, key: Bytes, created: Option<i64>) -> Result<Option<ResponseHeader>> {

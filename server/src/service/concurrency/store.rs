@@ -1,14 +1,15 @@
 //! This member's KV, Lease and Watch handlers as the store of a lock or an election, acting for one caller.
 //!
 //! The caller is identified once, so a wait outlives its token. Its permissions are checked again for every operation.
+//! Only the key of a waiter that has lost them is deleted in the member's name.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use evenkeel_auth::Caller;
-use evenkeel_client::raw::queue::{self, Effect, Store};
-use evenkeel_client::{Messages, Result};
+use evenkeel_client::raw::queue::{self, Effect, Rewrites, Store};
+use evenkeel_client::{Error, Messages, Result};
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::mutant;
 use futures_util::{TryStreamExt, future, stream};
@@ -83,6 +84,9 @@ impl CallerStore {
         if self.services.context().damage.withholds() {
             return Err(RequestError::MemberDamaged.into());
         }
+        if self.client.caller == Caller::Member {
+            return Ok(Caller::Member);
+        }
         let mut client = self.client.clone();
         self.services.gate.access.admit(&mut client, request, AuthConsistency::Usually).await?;
         Ok(client.caller)
@@ -112,6 +116,25 @@ impl Store for CallerStore {
             Ok(Some((response.expect("our own encoding"), source)))
         });
         Ok(Messages::new(responses.try_filter(|response| future::ready(response.canceled || !response.created))))
+    }
+
+    fn rewrites(&self) -> Rewrites {
+        if self.services.context().incarnation.has_earlier_peers() {
+            Rewrites::Always
+        } else if self.services.concurrency.shared.published().auth().is_some_and(|auth| auth.is_enabled()) {
+            Rewrites::AfterWait
+        } else {
+            Rewrites::Never
+        }
+    }
+
+    fn after_denial(&self, error: &Error) -> Option<CallerStore> {
+        let is_denied = RequestError::from_text(error.message()).is_some_and(RequestError::is_about_the_caller);
+        (is_denied && self.client.caller != Caller::Member).then(|| {
+            let mut store = self.clone();
+            store.client.caller = Caller::Member;
+            store
+        })
     }
 
     async fn back_off(&self, failures: u32) -> bool {
