@@ -36,12 +36,22 @@ impl Settings {
     /// its usual default.
     pub fn fit_into_memory(&mut self, memory_limit: u64) {
         self.memory_limit = Some(memory_limit);
-        for (flag, bytes_each, place) in FOLLOWING.into_iter().filter(|(flag, ..)| !self.fixed_limits.contains(flag)) {
-            let (limit, fitting) =
-                (place(&mut self.config.capacity), (memory_limit / bytes_each).clamp(1, LIMIT_MAX) as usize);
-            *limit = if flag == "max-bytes-in-flight" { fitting } else { fitting.min(*limit) };
-        }
+        fit_capacity(&mut self.config.capacity, memory_limit, &self.fixed_limits);
         fit_queues(&mut self.config.limits, &self.config.capacity);
+    }
+
+    /// Returns the default limits under a cgroup's memory limit.
+    pub fn capacity_for(memory_limit: u64) -> Capacity {
+        let mut capacity = Capacity::DEFAULT;
+        fit_capacity(&mut capacity, memory_limit, &[]);
+        capacity
+    }
+}
+
+fn fit_capacity(capacity: &mut Capacity, memory_limit: u64, fixed: &[&str]) {
+    for (flag, bytes_each, place) in FOLLOWING.into_iter().filter(|(flag, ..)| !fixed.contains(flag)) {
+        let (limit, fitting) = (place(capacity), (memory_limit / bytes_each).clamp(1, LIMIT_MAX) as usize);
+        *limit = if flag == "max-bytes-in-flight" { fitting } else { fitting.min(*limit) };
     }
 }
 

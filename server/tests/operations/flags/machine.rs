@@ -50,5 +50,10 @@ fn the_budget_follows_the_memory_limit_of_the_cgroup() {
         cluster.start();
         let metrics = crate::support::page(&cluster.nodes[0].endpoint, "/metrics");
         assert!(metrics.contains(&format!("evenkeel_limit{{limit=\"bytes_in_flight\"}} {budget}\n")), "{metrics}");
+        // The proxy logs its budget before it finds that the member has its port.
+        let address = &cluster.nodes[0].endpoint["http://".len()..];
+        let mut proxy = crate::support::evenkeel(["grpc-proxy", "start", "--listen-addr", address]);
+        let log = String::from_utf8(crate::support::run(proxy.args(flags.split_whitespace())).stderr).unwrap();
+        assert!(log.contains(&format!("\"max-bytes-in-flight\":{budget}")), "{log}");
     }
 }

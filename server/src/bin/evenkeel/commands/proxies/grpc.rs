@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use clap::Args;
 use evenkeel::config::Config;
+use evenkeel::config::capacity::Capacity;
 use evenkeel::config::tls::{KeyFiles, TlsConfig};
 use evenkeel::env::real::clock::RealClock;
-use evenkeel::env::real::files::ConnectionClass;
-use evenkeel::flags::{tls, urls};
+use evenkeel::env::real::files::{self, ConnectionClass};
+use evenkeel::flags::{Settings, tls, urls};
+use evenkeel::member::budget::Budget;
 use evenkeel::proxy::{Proxy, ProxyConfig};
 use evenkeel::transport::connection::{ListenerConfig, client_limits};
 use evenkeel::transport::socket::{Port, Stream};
@@ -24,6 +26,10 @@ use tokio::task::JoinSet;
 
 use super::pages::Pages;
 use super::{DEFAULT_ADDRESS, Members, Signals, Switch, boolean, duration, given, listen_url, until_stopped};
+use crate::process::{allocator, cgroup, machine};
+
+/// The memory budget of `--metrics-addr`, which clients cannot use up.
+const METRICS_BUDGET_BYTES: usize = 16 << 20;
 
 #[derive(Args)]
 pub struct Flags {
@@ -45,9 +51,9 @@ pub struct Flags {
     /// TTL of the registration, in seconds
     #[arg(long, default_value = "0")]
     resolver_ttl: u32,
-    /// Maximum memory, in bytes, for requests, responses, watchers and buffered events. Not in etcd
-    #[arg(long, default_value = "1073741824")]
-    max_bytes_in_flight: usize,
+    /// Maximum memory, in bytes, for requests, responses, watchers and buffered events. The default is 1 GiB, or a quarter of the cgroup's memory limit up to 4 GiB. Not in etcd
+    #[arg(long)]
+    max_bytes_in_flight: Option<usize>,
     /// Log at the debug level
     #[arg(long, default_value = "false", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = boolean)]
     pub debug: Switch,
@@ -237,7 +243,7 @@ async fn connect(members: &Members, flags: &Outgoing) -> Result<(Channel, Tls), 
 }
 
 impl Flags {
-    fn config(&self) -> Result<ProxyConfig, String> {
+    fn config(&self, capacity: &Capacity) -> Result<ProxyConfig, String> {
         let resolver = match (given(&self.resolver_prefix), self.resolver_ttl) {
             (None, 0) => None,
             (Some(prefix), ttl @ 1..) if !self.advertise_client_url.is_empty() => Some((prefix, ttl.into())),
@@ -257,7 +263,7 @@ impl Flags {
             request_bytes_max: Some(self.outgoing.max_send_bytes)
                 .filter(|it| 0 < *it)
                 .unwrap_or(defaults.request_bytes_max),
-            budget_bytes: self.max_bytes_in_flight,
+            budget_bytes: self.max_bytes_in_flight.unwrap_or(capacity.bytes_in_flight),
             ..defaults
         })
     }
@@ -265,7 +271,13 @@ impl Flags {
 
 pub(super) async fn serve(flags: Flags, signals: Signals) -> Result<(), String> {
     flags.ignored.warn();
-    let (config, tls_config) = (flags.config()?, flags.incoming.tls()?);
+    machine::disable_huge_pages();
+    allocator::configure_purging();
+    let memory_limit = cgroup::memory_limit();
+    let capacity = memory_limit.map_or(Capacity::DEFAULT, Settings::capacity_for);
+    files::of_this_process().allow_clients(capacity.client_connections);
+    let (config, tls_config) = (flags.config(&capacity)?, flags.incoming.tls()?);
+    tracing::info!(memory_limit, max_bytes_in_flight = config.budget_bytes, "sized for the available resources");
     let url = listen_url(if tls_config.is_some() { "https" } else { "http" }, &flags.listen_addr).await?;
     let metrics_urls = given(&flags.metrics_addr).map(|text| urls::list("metrics-addr", &text));
     let mut metrics_urls = metrics_urls.transpose().map_err(|error| error.message)?.unwrap_or_default();
@@ -284,7 +296,7 @@ pub(super) async fn serve(flags: Flags, signals: Signals) -> Result<(), String> 
     let (members, member_tls) = connect(&flags.members, &flags.outgoing).await?;
     let clock = Arc::new(RealClock::new());
     let proxy = Proxy::new(config, members, clock.clone());
-    let pages = Arc::new(Pages { proxy: proxy.clone(), tls: member_tls.for_http1() });
+    let pages = || Arc::new(Pages::new(proxy.clone(), member_tls.clone().for_http1()));
     let Incoming { max_concurrent_streams, grpc_keepalive_interval, grpc_keepalive_timeout, .. } = flags.incoming;
     let mut calls = proxy.listener();
     calls.limits = client_limits(&Config {
@@ -293,12 +305,14 @@ pub(super) async fn serve(flags: Flags, signals: Signals) -> Result<(), String> 
         grpc_keepalive_timeout,
         ..Config::default()
     });
-    calls.pages = Some(pages.clone());
+    calls.pages = Some(pages());
+    let mut metrics = ListenerConfig::new(clock, Some(pages()));
+    metrics.budget = Budget::new(METRICS_BUDGET_BYTES, None);
 
     let (stop, mut serving) = (watch::Sender::new(false), JoinSet::new());
     for (ports, listener, class) in [
         (ports, Arc::new(calls), ConnectionClass::Clients),
-        (metrics_ports, Arc::new(ListenerConfig::new(clock, Some(pages))), ConnectionClass::Operators),
+        (metrics_ports, Arc::new(metrics), ConnectionClass::Operators),
     ] {
         ports
             .into_iter()

@@ -10,15 +10,19 @@ use futures_core::future::BoxFuture;
 use hyper::header::CONTENT_TYPE;
 use hyper::{Method, Request, Response};
 use serde_json::json;
+use tokio::sync::Semaphore;
 
 const TEXT: &str = "text/plain; charset=utf-8";
 const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
+/// The most concurrent requests for a member's metrics on one listener. Each needs a connection and a buffer.
+const FETCHES_MAX: usize = 4;
 
 #[derive(Clone)]
 pub struct Pages {
-    pub proxy: Arc<Proxy>,
+    proxy: Arc<Proxy>,
     /// The TLS configuration for HTTP/1 requests to members.
-    pub tls: Tls,
+    tls: Tls,
+    fetches: Arc<Semaphore>,
 }
 
 impl HttpHandler for Pages {
@@ -33,6 +37,10 @@ impl HttpHandler for Pages {
 }
 
 impl Pages {
+    pub fn new(proxy: Arc<Proxy>, tls: Tls) -> Pages {
+        Pages { proxy, tls, fetches: Arc::new(Semaphore::new(FETCHES_MAX)) }
+    }
+
     async fn respond(&self, request: &Request<()>) -> (u16, &'static str, String) {
         match request.uri().path() {
             "/health" | "/proxy/health" => {
@@ -43,6 +51,7 @@ impl Pages {
             }
             "/proxy/metrics" => (200, METRICS, self.proxy.metrics()),
             "/metrics" => {
+                let _turn = self.fetches.acquire().await;
                 let mut failures = String::new();
                 for url in self.proxy.endpoints() {
                     match http_client::get(&url, "/metrics", Some(&self.tls)).await {
