@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::balancer::lanes::Lane;
+
 /// A gRPC method with its metadata and retry policy.
 #[derive(Clone, Debug)]
 #[must_use]
@@ -15,6 +17,7 @@ pub struct Call<'a> {
     pub(crate) timeout: Option<Duration>,
     pub(crate) attempts_max: Option<u32>,
     pub(crate) metadata: Vec<(String, Bytes)>,
+    pub(crate) lane: Option<Lane>,
 }
 
 impl<'a> Call<'a> {
@@ -29,6 +32,7 @@ impl<'a> Call<'a> {
             timeout: None,
             attempts_max: None,
             metadata: Vec::new(),
+            lane: None,
         }
     }
 

@@ -44,11 +44,7 @@ pub(super) fn spawn(balancer: &Arc<Balancer>, number: u64, url: String) {
 }
 
 async fn run(mut dial: Dial, url: String, options: Arc<ConnectOptions>, clock: Clock, is_pinned: bool) {
-    let greeted = tokio::select! {
-        biased;
-        greeted = Box::pin(greet(&url, &options, clock)) => greeted,
-        () = clock.sleep(options.connect_timeout) => Err(io::ErrorKind::TimedOut.into()),
-    };
+    let greeted = greet(&url, &options, clock, None).await;
     let Ok(mut driver) = greeted.map_err(|error| dial.trouble = error.to_string()) else { return };
     let (link, lasted_at) = (driver.link.clone(), clock.after(options.backoff.1));
     if link.health().is_none()
@@ -61,6 +57,7 @@ async fn run(mut dial: Dial, url: String, options: Arc<ConnectOptions>, clock: C
         ended = driver.until(Phase::Draining) => ended,
         () = monitor_health(&dial.balancer, &link), if !is_pinned => Ok(()),
     };
+    link.pooled().iter().for_each(|pooled| pooled.retire());
     dial.has_lasted = lasted_at <= clock.now();
     if ended.map_err(|error| dial.trouble = error.to_string()).is_ok() {
         drop(dial);
@@ -75,7 +72,7 @@ async fn run(mut dial: Dial, url: String, options: Arc<ConnectOptions>, clock: C
 
 /// A draining connection accepts no health check, so nothing else would notice that its member has lost power. Calls that can
 /// continue elsewhere therefore move after the time in which a missed response and a health check would have moved them.
-async fn move_silent_calls(link: &Link) {
+pub(super) async fn move_silent_calls(link: &Link) {
     loop {
         link.forget_arrivals();
         link.clock.sleep(link.options.check_timeout.saturating_mul(2)).await;
@@ -83,7 +80,26 @@ async fn move_silent_calls(link: &Link) {
     }
 }
 
-async fn greet(url: &str, options: &Arc<ConnectOptions>, clock: Clock) -> io::Result<Driver> {
+/// Opens a connection. If it is for lanes, `main` is the member's main connection.
+pub(super) async fn greet(
+    url: &str,
+    options: &Arc<ConnectOptions>,
+    clock: Clock,
+    main: Option<&Arc<Link>>,
+) -> io::Result<Driver> {
+    tokio::select! {
+        biased;
+        greeted = Box::pin(handshake(url, options, clock, main)) => greeted,
+        () = clock.sleep(options.connect_timeout) => Err(io::ErrorKind::TimedOut.into()),
+    }
+}
+
+async fn handshake(
+    url: &str,
+    options: &Arc<ConnectOptions>,
+    clock: Clock,
+    main: Option<&Arc<Link>>,
+) -> io::Result<Driver> {
     let address = Address::parse(url, options).map_err(io::Error::other)?;
     let io = match &options.connector {
         Some(connector) => connector.connect(url).await?,
@@ -92,7 +108,7 @@ async fn greet(url: &str, options: &Arc<ConnectOptions>, clock: Clock) -> io::Re
         #[cfg(madsim)]
         None => return Err(io::Error::other("a simulation has no sockets; set a connector with with_connector")),
     };
-    let mut driver = Driver::new(Link::new(&address, options.clone(), clock), io);
+    let mut driver = Driver::new(Link::new(url, &address, options.clone(), clock, main), io);
     driver.until(Phase::Open).await?;
     Ok(driver)
 }
@@ -137,7 +153,7 @@ async fn monitor_health(balancer: &Weak<Balancer>, link: &Arc<Link>) {
 
 /// Runs one health check. It needs no token, because a member completes the linearizable read barrier before it rejects
 /// a user, so an authentication error also counts as healthy.
-async fn check(link: &Arc<Link>) -> Health {
+pub(super) async fn check(link: &Arc<Link>) -> Health {
     let request = pb::RangeRequest { key: "health".into(), count_only: true, ..Default::default() }.encode_to_vec();
     let call = Call::read("/etcdserverpb.KV/Range").with_leader(true);
     let deadline = link.clock.after(link.options.check_timeout);

@@ -5,6 +5,7 @@
 //! ([`connection`]).
 
 mod connection;
+pub(crate) mod lanes;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -17,6 +17,8 @@ use crate::time::{NEVER, Timer};
 
 /// The initial and the maximum size of one read. The size doubles whenever a read fills the buffer.
 const READ_BYTES: (usize, usize) = (2 << 10, 256 << 10);
+/// The maximum size of one read on a connection for lanes, of which there are many.
+const LANE_READ_BYTES: usize = 32 << 10;
 /// The maximum number of consecutive reads or writes before the driver yields to other tasks.
 const ROUNDS_MAX: usize = 16;
 /// With more open calls than this, the driver yields once before it writes, so that runnable callers can add their
@@ -29,6 +31,8 @@ pub(crate) struct Driver {
     input: BytesMut,
     read_bytes: usize,
     output: BytesMut,
+    /// The most that `output` has held. A connection for lanes does not keep large buffers.
+    output_peak: usize,
     owes_flush: bool,
     has_yielded: bool,
     /// The timer is replaced only when it has fired or must fire earlier.
@@ -44,6 +48,7 @@ impl Driver {
             input,
             read_bytes: READ_BYTES.0,
             output,
+            output_peak: 0,
             owes_flush: false,
             has_yielded: false,
             timer,
@@ -95,7 +100,8 @@ impl Driver {
                 return Err(io::Error::other("closed by the member"));
             }
             if self.read_bytes <= bytes {
-                self.read_bytes = READ_BYTES.1.min(2 * self.read_bytes);
+                let most = if self.link.main.is_some() { LANE_READ_BYTES } else { READ_BYTES.1 };
+                self.read_bytes = most.min(2 * self.read_bytes);
             }
             let (now, mut state) = (self.link.clock.now(), self.link.state());
             while let Some(event) = state.core.receive(&mut self.input, now).map_err(broken)? {
@@ -111,12 +117,17 @@ impl Driver {
                 let mut state = self.link.state();
                 self.output.extend_from_slice(state.core.output());
                 state.core.sent(self.output.len());
-                while state.core.next_drained().is_some() {}
+                self.output_peak = self.output_peak.max(self.output.len());
+                state.wake_drained();
             }
             if self.output.is_empty() {
                 if self.owes_flush {
                     ready!(Pin::new(&mut self.io).poll_flush(cx))?;
                     self.owes_flush = false;
+                    if self.link.main.is_some() && LANE_READ_BYTES < self.output_peak {
+                        (self.output, self.output_peak) = (BytesMut::new(), 0);
+                        self.link.state().core.release_buffers(true);
+                    }
                 }
                 return Poll::Ready(Ok(()));
             }

@@ -8,13 +8,14 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes, BytesMut};
 use evenkeel_http2::grpc::{self, Deframer};
 use evenkeel_http2::{OpenError, StreamId};
 use tonic::Status;
 
 use super::state::Pending;
-use super::{BUSY, Health, Link, Phase, WINDOW_BYTES};
+use super::{BUSY, Health, LANE_WINDOW_BYTES, Link, PREFIX_BYTES, Phase, WINDOW_BYTES};
+use crate::balancer::lanes::{self, StreamPermit};
 use crate::call::Call;
 use crate::error::{Error, Result};
 use crate::time::NEVER;
@@ -59,7 +60,20 @@ impl Sender {
 
     /// Like [`Self::send`], but takes an encoded request.
     pub fn send_bytes(&self, request: &[u8]) -> Result<()> {
-        self.queue(framed(request, self.link.options.gzip), false)
+        self.queue(framed(request, self.link.uses_gzip()), false)
+    }
+
+    /// Waits until flow control has let all queued requests pass, or the stream has ended. Only one task may wait.
+    pub async fn drained(&self) {
+        poll_fn(|cx| {
+            let mut state = self.link.state();
+            let is_queued = 0 < state.core.queued(self.stream);
+            let call = state.calls.get_mut(&self.stream).filter(|call| is_queued && call.end.is_none());
+            let Some(call) = call else { return Poll::Ready(()) };
+            call.sender = Some(cx.waker().clone());
+            Poll::Pending
+        })
+        .await
     }
 
     /// Closes the sending half of the stream. Responses can still be received.
@@ -100,17 +114,31 @@ pub(crate) struct Exchange {
     deframer: Deframer,
     /// The bytes of flow-control window that were granted and have not yet been passed to the deframer.
     window_bytes: usize,
+    /// How much the member may send beyond what [`Self::read`] asks for.
+    pub ahead_bytes: usize,
+    _permit: Option<StreamPermit>,
 }
 
 impl Exchange {
     /// Starts the attempt and waits for as much as its [`Shape`] requires. Also returns the first response, which is
-    /// empty for `Shape::Open`.
+    /// empty for `Shape::Open`. Of a call in a lane, it returns only the prefix of that response.
     pub async fn begin(link: &Arc<Link>, attempt: &Attempt<'_>) -> Result<(Exchange, Bytes)> {
-        let mut exchange = Exchange::open(link, attempt)?;
+        let mut exchange = match attempt.call.lane {
+            Some(lane) => {
+                let (link, permit) = Box::pin(lanes::connect(link, lane, attempt.deadline)).await?;
+                Exchange::open(&link, attempt, Some(permit))?
+            }
+            None => Exchange::open(link, attempt, None)?,
+        };
         if matches!(attempt.shape, Shape::Open) {
             return Ok((exchange, Bytes::new()));
         }
-        let answer = exchange.next().await?.ok_or_else(|| Error::cut_off("the call ended without an answer"))?;
+        let missing = || Error::cut_off("the call ended without an answer");
+        if attempt.call.lane.is_some() {
+            let prefix = exchange.read(PREFIX_BYTES).await?.ok_or_else(missing)?;
+            return Ok((exchange, prefix));
+        }
+        let answer = exchange.next().await?.ok_or_else(missing)?;
         if !matches!(attempt.shape, Shape::Unary(_)) {
             link.state().set_alarm(exchange.sender.stream, NEVER);
         } else if exchange.next().await.map_err(|error| Error::InDoubt(error.into()))?.is_some() {
@@ -119,7 +147,7 @@ impl Exchange {
         Ok((exchange, answer))
     }
 
-    fn open(link: &Arc<Link>, attempt: &Attempt<'_>) -> Result<Exchange> {
+    fn open(link: &Arc<Link>, attempt: &Attempt<'_>, _permit: Option<StreamPermit>) -> Result<Exchange> {
         let (&Attempt { call, shape, token, deadline, is_balanced }, options) = (attempt, &link.options);
         let (now, is_unary) = (link.clock.now(), matches!(shape, Shape::Unary(_)));
         if deadline <= now {
@@ -128,7 +156,7 @@ impl Exchange {
         // Round up to milliseconds, so that the header usually equals that of the previous call and HPACK can reuse it.
         let millis = deadline.saturating_sub(now).as_nanos().div_ceil(1_000_000).max(1) as u64;
         let timeout = (is_unary && deadline < NEVER).then(|| grpc::format_timeout(Duration::from_millis(millis)));
-        let gzip = options.gzip.then_some("gzip");
+        let gzip = link.uses_gzip().then_some("gzip");
         let own = [
             (":method", Some("POST")),
             (":scheme", Some(link.scheme)),
@@ -146,8 +174,8 @@ impl Exchange {
         fields.extend(own.iter().filter_map(|&(name, value)| Some((name.as_bytes(), value?.as_bytes()))));
         fields.extend(call.metadata.iter().map(|(name, value)| (name.as_bytes(), &value[..])));
         let (request, has_said_all) = match shape {
-            Shape::Unary(request) | Shape::ServerStreaming(request) => (Some(framed(request, options.gzip)), true),
-            Shape::Bidirectional(request) => (Some(framed(request, options.gzip)), false),
+            Shape::Unary(request) | Shape::ServerStreaming(request) => (Some(framed(request, gzip.is_some())), true),
+            Shape::Bidirectional(request) => (Some(framed(request, gzip.is_some())), false),
             Shape::Open => (None, false),
         };
 
@@ -164,7 +192,9 @@ impl Exchange {
             }
         };
         let is_movable = is_balanced && call.is_repeatable;
-        state.calls.insert(stream, Pending { is_unary, is_movable, has_said_all, deadline, ..Pending::default() });
+        state
+            .calls
+            .insert(stream, Pending { is_unary, is_movable, has_said_all, began: now, deadline, ..Pending::default() });
         if let Some(request) = request {
             state.core.send_data(stream, request, has_said_all);
             state.set_alarm(
@@ -172,20 +202,64 @@ impl Exchange {
                 if is_balanced { deadline.min(now.saturating_add(options.check_timeout)) } else { deadline },
             );
         }
+        let window_bytes = state.core.stream_window() as usize;
+        let ahead_bytes = if is_unary { LANE_WINDOW_BYTES.1 } else { LANE_WINDOW_BYTES.0 };
         state.flush();
         let deframer = Deframer::new(options.answer_bytes_max, options.gzip);
-        Ok(Exchange { sender: Sender { link: link.clone(), stream }, deframer, window_bytes: WINDOW_BYTES })
+        Ok(Exchange { sender: Sender { link: link.clone(), stream }, deframer, window_bytes, ahead_bytes, _permit })
     }
 
     /// Returns the next response. The future is safe to cancel.
     pub async fn next(&mut self) -> Result<Option<Bytes>> {
-        poll_fn(|cx| self.poll(cx)).await.inspect_err(|error| {
-            if error.code() == tonic::Code::DeadlineExceeded {
-                self.sender.link.miss(Health::Suspect);
-            } else if error.is_transient() {
-                self.sender.link.doubt(Health::Suspect);
+        poll_fn(|cx| self.poll(cx)).await.inspect_err(|error| self.report(error))
+    }
+
+    /// Returns exactly `len` bytes, or `None` if the call has succeeded without further data. A call uses either this
+    /// or [`Self::next`].
+    pub async fn read(&mut self, len: usize) -> Result<Option<Bytes>> {
+        poll_fn(|cx| self.poll_read(cx, len)).await.inspect_err(|error| self.report(error))
+    }
+
+    fn report(&self, error: &Error) {
+        if error.code() == tonic::Code::DeadlineExceeded {
+            self.sender.link.miss(Health::Suspect);
+        } else if error.is_transient() {
+            self.sender.link.doubt(Health::Suspect);
+        }
+    }
+
+    fn poll_read(&mut self, cx: &mut Context<'_>, len: usize) -> Poll<Result<Option<Bytes>>> {
+        let Sender { link, stream } = &self.sender;
+        let (mut state, wanted, is_large) = (link.state(), len + self.ahead_bytes, self.ahead_bytes < len);
+        if self.window_bytes < wanted - self.ahead_bytes / 2 {
+            state.core.grant(*stream, wanted - std::mem::replace(&mut self.window_bytes, wanted));
+            state.flush();
+        }
+        let Pending { data, end, caller, .. } = state.calls.get_mut(stream).expect("a call stays until it is dropped");
+        if len <= data.len() {
+            self.window_bytes -= len;
+            // The result and the remainder never share a buffer, so that neither keeps the other's memory alive.
+            if is_large {
+                let rest = BytesMut::from(&data[len..]);
+                return Poll::Ready(Ok(Some(std::mem::replace(data, rest).freeze().slice(..len))));
             }
-        })
+            let bytes = Bytes::copy_from_slice(&data[..len]);
+            if data.len() == len {
+                *data = BytesMut::new()
+            } else {
+                data.advance(len)
+            }
+            return Poll::Ready(Ok(Some(bytes)));
+        }
+        match end {
+            Some(Ok(())) if !data.is_empty() => Poll::Ready(Err(Error::garbled("the answer ends inside a message"))),
+            Some(end) => Poll::Ready(end.clone().map(|()| None)),
+            None => {
+                data.reserve(if is_large { wanted - data.len() } else { 0 });
+                *caller = Some(cx.waker().clone());
+                Poll::Pending
+            }
+        }
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>>> {

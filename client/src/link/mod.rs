@@ -10,7 +10,8 @@ mod driver;
 mod exchange;
 mod state;
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
 
 pub(crate) use driver::Driver;
 pub use exchange::Sender;
@@ -19,12 +20,17 @@ use state::{Locked, State};
 use tokio::sync::Notify;
 
 use crate::address::Address;
-use crate::mutant;
+use crate::balancer::lanes::Pool;
 use crate::options::ConnectOptions;
 use crate::time::Clock;
+use crate::{locked, mutant};
 
 /// The flow-control window of a stream: how much a member may send before the caller reads.
 const WINDOW_BYTES: usize = 1 << 20;
+/// The windows of a stream and of a unary call in a lane. A proxy must set this much aside for each call.
+pub(crate) const LANE_WINDOW_BYTES: (usize, usize) = (4 << 10, 16 << 10);
+/// The size of the flag and the length that precede a gRPC message.
+pub(crate) const PREFIX_BYTES: usize = 5;
 
 /// The error message for a connection at its limit of concurrent streams. It does not indicate an unhealthy member.
 pub(crate) const BUSY: &str = "the member takes no more calls at once";
@@ -58,16 +64,26 @@ pub(crate) struct Link {
     pub worsened: Notify,
     pub options: Arc<ConnectOptions>,
     pub clock: Clock,
+    pub url: String,
+    /// A main connection has a pool of connections for lanes, each of which refers back to it.
+    pub pool: Mutex<Pool>,
+    main: Option<Weak<Link>>,
     scheme: &'static str,
     authority: String,
 }
 
 impl Link {
-    pub fn new(address: &Address<'_>, options: Arc<ConnectOptions>, clock: Clock) -> Link {
+    pub fn new(
+        url: &str,
+        address: &Address<'_>,
+        options: Arc<ConnectOptions>,
+        clock: Clock,
+        main: Option<&Arc<Link>>,
+    ) -> Link {
         let ping_interval = options.ping_interval;
         mutant!(options, NeverLeavesBlackHole, when ping_interval.is_some() => let ping_interval = None);
         let limits = evenkeel_http2::Limits {
-            stream_window: WINDOW_BYTES as u32,
+            stream_window: main.map_or(WINDOW_BYTES, |_| LANE_WINDOW_BYTES.0) as u32,
             ping_interval,
             ping_timeout: options.ping_timeout,
             ..Default::default()
@@ -77,6 +93,9 @@ impl Link {
             worsened: Notify::new(),
             options,
             clock,
+            url: url.to_owned(),
+            pool: Mutex::default(),
+            main: main.map(Arc::downgrade),
             scheme: if address.has_tls { "https" } else { "http" },
             authority: address.authority().to_owned(),
         }
@@ -84,6 +103,25 @@ impl Link {
 
     fn state(&self) -> Locked<'_> {
         Locked::new(&self.state)
+    }
+
+    pub fn pooled(&self) -> Vec<Arc<Link>> {
+        locked(&self.pool).links()
+    }
+
+    fn uses_gzip(&self) -> bool {
+        self.options.gzip && self.main.is_none()
+    }
+
+    /// Whether a call that began by this time is an unfinished unary call, or has data that its caller is not reading.
+    pub fn has_backlog(&self, began_by: Duration) -> bool {
+        let state = self.state();
+        let mut old = state.calls.values().filter(|call| call.began <= began_by && call.end.is_none());
+        old.any(|call| call.is_unary || call.caller.is_none() && LANE_WINDOW_BYTES.0 / 2 <= call.data.len())
+    }
+
+    pub fn streams_max(&self) -> usize {
+        self.state().core.peer_streams_max()
     }
 
     /// Returns the member's health, or `None` if the connection does not accept calls.
@@ -98,6 +136,9 @@ impl Link {
 
     /// Lowers the member's health to `health`, unless it is already that bad or worse.
     pub fn doubt(&self, health: Health) {
+        if let Some(main) = self.main.as_ref().and_then(Weak::upgrade) {
+            main.doubt(health);
+        }
         let mut state = self.state();
         if state.health < health {
             state.health = health;
@@ -114,17 +155,20 @@ impl Link {
 
     /// Returns whether any open call could move to another member if this one were stuck.
     pub fn has_listeners(&self) -> bool {
-        self.state().calls.values().any(|call| call.is_movable && call.end.is_none())
+        self.pooled().iter().any(|link| link.has_listeners())
+            || self.state().calls.values().any(|call| call.is_movable && call.end.is_none())
     }
 
     /// Resets the record of which calls have received data. Called at the start of a health check.
     pub fn forget_arrivals(&self) {
+        self.pooled().iter().for_each(|link| link.forget_arrivals());
         self.state().calls.values_mut().for_each(|call| call.is_answered = false);
     }
 
     /// Ends the calls that can continue on another member. A call that is receiving data stays, because its large
     /// response may be what delayed the health check.
     pub fn evict(&self) {
+        self.pooled().iter().for_each(|link| link.evict());
         self.state().evict("the member fails its health check", &|call| !call.is_answered);
     }
 

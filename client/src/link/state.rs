@@ -31,6 +31,7 @@ pub(super) struct Pending {
     pub is_unary: bool,
     pub is_movable: bool,
     pub has_said_all: bool,
+    pub began: Duration,
     pub deadline: Duration,
     /// The next time at which the call needs attention: first when it counts as slow, then its deadline.
     pub alarm: Option<Duration>,
@@ -41,6 +42,8 @@ pub(super) struct Pending {
     pub is_answered: bool,
     pub end: Option<Result<()>>,
     pub caller: Option<Waker>,
+    /// The task that waits until the queued requests have been sent.
+    pub sender: Option<Waker>,
 }
 
 /// A lock guard for the state that wakes tasks only after it has released the lock. A woken task would immediately
@@ -99,6 +102,12 @@ impl State {
         }
     }
 
+    pub fn wake_drained(&mut self) {
+        while let Some(stream) = self.core.next_drained() {
+            self.woken.extend(self.calls.get_mut(&stream).and_then(|call| call.sender.take()));
+        }
+    }
+
     pub fn set_alarm(&mut self, stream: StreamId, at: Duration) {
         let Some(call) = self.calls.get_mut(&stream) else { return };
         if let Some(before) = call.alarm.take() {
@@ -134,7 +143,7 @@ impl State {
     pub fn end(&mut self, stream: StreamId, end: Result<()>) {
         let Some(call) = self.calls.get_mut(&stream).filter(|call| call.end.is_none()) else { return };
         call.end = Some(end);
-        self.woken.extend(call.caller.take());
+        self.woken.extend(call.caller.take().into_iter().chain(call.sender.take()));
         self.set_alarm(stream, NEVER);
         self.core.reset(stream, ErrorCode::Cancel);
     }

@@ -15,6 +15,7 @@
 mod attempts;
 mod login;
 pub mod queue;
+mod relay;
 pub(crate) mod watch;
 
 use std::sync::Arc;
@@ -23,12 +24,14 @@ use bytes::Bytes;
 pub use evenkeel_proto as proto;
 use prost::Message;
 
+pub use crate::balancer::lanes::Lane;
 use crate::balancer::{Balancer, PickPolicy};
 pub use crate::call::Call;
 use crate::error::{Error, Result};
 pub use crate::link::Sender;
 use crate::link::{Exchange, Shape};
 use crate::options::ConnectOptions;
+pub use relay::Relayed;
 
 /// A set of connections to a cluster, which are opened on first use. Clones share the connections, which close when the
 /// last clone and the last stream are dropped.

@@ -187,6 +187,11 @@ impl Connection {
         self.streams.len()
     }
 
+    /// Returns the peer's limit on concurrent streams.
+    pub fn peer_streams_max(&self) -> usize {
+        self.peer.streams as usize
+    }
+
     /// Returns whether the stream is open or half-closed.
     pub fn is_open(&self, stream: StreamId) -> bool {
         self.streams.get(stream).is_some()
