@@ -4,14 +4,19 @@
 //! member's response or status is returned unchanged. It therefore serves nothing that the caller may not read, and
 //! nothing stale. Watchers share a member's watch only if they have the same credentials.
 //!
+//! Clients are isolated from each other. Each has its own connections to the members and a quota of memory (`clients`), and
+//! no response is received before its memory is reserved (`responses`).
+//!
 //! `calls` forwards calls, `watch` coalesces watches, `namespace` prefixes keys, and `registry` advertises the proxy. The
 //! connections are served by [`crate::transport`], and the members are reached through the client library, so the same
 //! code runs in the simulator.
 
 mod calls;
+mod clients;
 mod metrics;
 mod namespace;
 mod registry;
+mod responses;
 mod watch;
 
 use std::sync::Arc;
@@ -19,7 +24,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
-use evenkeel_client::raw::{Call, Channel};
+use evenkeel_client::raw::{Call, Channel, Relayed};
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::Mutants;
 use futures_util::{FutureExt, Stream, StreamExt, stream};
@@ -37,6 +42,11 @@ use namespace::Namespace;
 
 /// The timeout of the proxy's own calls.
 const OWN_CALL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The error for a stream whose fixed cost does not fit into the budget.
+const TOO_MANY_STREAMS: &str = "evenkeel: too many streams for the proxy's memory budget; raise --max-bytes-in-flight";
+/// The estimated memory of a stream to a member, including its flow-control window.
+const STREAM_BYTES: usize = Relayed::STREAM_WINDOW_BYTES + (4 << 10);
 
 /// The configuration of a proxy.
 #[derive(Clone, Debug)]
@@ -81,6 +91,9 @@ pub struct Proxy {
     clock: Arc<dyn Clock>,
     budget: Arc<Budget>,
     namespace: Namespace,
+    clients: clients::Clients,
+    /// The growth of all flow-control windows.
+    windows: clients::Total,
     feeds: watch::Feeds,
     metrics: ProxyMetrics,
     is_stopping: tokio::sync::watch::Sender<bool>,
@@ -93,7 +106,8 @@ impl Proxy {
         let (budget, namespace) = (Budget::new(config.budget_bytes, None), Namespace::new(config.namespace.clone()));
         let feeds = watch::Feeds::new(budget.account());
         let (metrics, is_stopping) = (ProxyMetrics::new(), tokio::sync::watch::Sender::new(false));
-        Arc::new(Proxy { config, members, clock, budget, namespace, feeds, metrics, is_stopping })
+        let (clients, windows) = Default::default();
+        Arc::new(Proxy { config, members, clock, budget, namespace, clients, windows, feeds, metrics, is_stopping })
     }
 
     /// Returns the configuration of a listener that serves the proxy's clients.

@@ -1,5 +1,7 @@
 //! End-to-end tests of `evenkeel grpc-proxy` and `evenkeel gateway`. The simulator tests the gRPC proxy under faults.
 
+mod isolation;
+
 use std::process::{Child, Stdio};
 
 use futures_util::{StreamExt, stream};

@@ -2,7 +2,7 @@
 //!
 //! A feed contains every matching event of the revisions `from..next`. The buffer is limited, and old events are evicted
 //! once the fastest watcher has read them. The feed stops reading from its member until then, so that a single slow
-//! watcher still makes progress.
+//! watcher still makes progress. A feed that stays full is closed and emptied, and its watchers resume when they read again.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -19,10 +19,16 @@ use tonic::Status;
 use super::{Interest, upstream};
 use crate::member::budget::{Account, Reservation};
 use crate::proxy::Proxy;
+use crate::proxy::clients::{Client, Counted, Total};
 
 /// Each watcher adds this much to the buffer of its feed, up to the maximum.
 const BUFFER_BYTES_PER_WATCHER: usize = 64 << 10;
 const BUFFER_BYTES_MAX: usize = 16 << 20;
+/// The buffers of one client's private feeds, and those of all shared feeds, may take the budget divided by this.
+const PRIVATE_DIVISOR: usize = 16;
+const SHARED_DIVISOR: usize = 4;
+/// This is added to the ID of a private feed, so that every shared feed counts as older.
+const PRIVATE: u64 = 1 << 63;
 /// The memory of a buffered revision, apart from its events.
 const REVISION_BYTES: usize = 128;
 /// A response combines revisions up to this size.
@@ -40,6 +46,7 @@ pub struct Feeds {
     /// Numbers feeds and subscriptions in the order of their creation.
     serial: AtomicU64,
     account: Arc<Account>,
+    shared_bytes: Total,
 }
 
 /// The feeds with the same interest, oldest first.
@@ -51,6 +58,8 @@ struct Group {
 
 pub(super) struct Feed {
     id: u64,
+    /// The client whose watcher opened the feed.
+    pub client: Client,
     pub interest: Arc<Interest>,
     group: Arc<Group>,
     state: Mutex<State>,
@@ -65,6 +74,8 @@ pub(super) enum End {
     Canceled(Box<pb::WatchResponse>),
     Failed(Status),
     Unused,
+    /// No watcher has read the buffered events in time.
+    Stalled,
 }
 
 #[derive(Default)]
@@ -73,19 +84,24 @@ pub(super) struct State {
     revisions: VecDeque<(i64, Bytes)>,
     bytes: usize,
     memory: Reservation,
+    /// This buffer's part of the total for private or shared feeds, and the limit of that total.
+    counted: Counted,
+    total_bytes_max: usize,
     /// The start revision that was sent to the member.
     requested: i64,
     /// 0 until the member has reported where a watch without a start revision begins.
     from: i64,
     pub next: i64,
     /// The first revision that no watcher has read.
-    read_to: i64,
+    pub read_to: i64,
     /// The header with which the member created the watch, and that of its latest response.
     pub created: Option<pb::ResponseHeader>,
     pub header: pb::ResponseHeader,
     /// Whether the member has shown that the start revision is not compacted.
-    is_confirmed: bool,
+    pub is_confirmed: bool,
     pub wants_progress: bool,
+    /// Whether the next progress response may let the watchers move to a shared feed.
+    is_superseded: bool,
     /// The number of responses to progress requests, and of periodic notifications.
     pub progress_responses: u64,
     pub notifications: u64,
@@ -100,6 +116,7 @@ pub(super) struct Inbox(pub Mutex<(Vec<i64>, Option<Waker>)>);
 
 /// What a feed knows of one watcher, and the means to wake it.
 pub(super) struct Signal {
+    pub client: Client,
     pub watch_id: i64,
     /// The start revision that the client has requested, or 0.
     pub start: i64,
@@ -155,7 +172,7 @@ impl State {
 
     /// Records that the member has sent all events up to `revision`.
     pub fn progress(&mut self, revision: i64, is_periodic: bool) {
-        let is_news = is_periodic || !self.is_confirmed;
+        let is_news = std::mem::take(&mut self.is_superseded) || is_periodic || !self.is_confirmed;
         (self.next, self.is_confirmed) = (self.next.max(revision + 1), true);
         *if is_periodic { &mut self.notifications } else { &mut self.progress_responses } += 1;
         self.watchers.values().filter(|it| is_news || it.awaits_progress.load(Relaxed)).for_each(|it| it.wake());
@@ -169,6 +186,22 @@ impl State {
     pub fn make_space(&mut self, feeds: &Feeds) -> bool {
         let is_short = feeds.account.budget().is_crowded();
         let most = if is_short { 0 } else { BUFFER_BYTES_MAX.min(BUFFER_BYTES_PER_WATCHER * self.watchers.len()) };
+        self.evict(most.min(self.total_bytes_max.saturating_sub(self.counted.others())), feeds);
+        !self.is_full
+    }
+
+    /// Ends the feed and empties its buffer. Cursors still advance to the first unread event, so that only a compaction of
+    /// that event can cancel a watcher.
+    pub fn stall(&mut self, feeds: &Feeds) {
+        while let Some((revision, events)) = self.revisions.pop_back_if(|(revision, _)| self.read_to <= *revision) {
+            (self.next, self.bytes) = (revision, self.bytes - REVISION_BYTES - events.len());
+        }
+        self.evict(0, feeds);
+        self.revisions.shrink_to_fit();
+        self.end.get_or_insert(End::Stalled);
+    }
+
+    fn evict(&mut self, most: usize, feeds: &Feeds) {
         while most < self.bytes
             && let Some((revision, events)) = self.revisions.pop_front_if(|(revision, _)| *revision < self.read_to)
         {
@@ -176,9 +209,9 @@ impl State {
         }
         if self.memory.bytes() != self.bytes {
             self.memory = feeds.account.charge(self.bytes);
+            self.counted.set(self.bytes);
         }
         self.is_full = most < self.bytes;
-        !self.is_full
     }
 
     /// Returns the next events from `cursor` up to the revision `limit`, with the revision of the last one.
@@ -201,6 +234,23 @@ impl State {
 impl Feed {
     pub fn state(&self) -> MutexGuard<'_, State> {
         locked(&self.state)
+    }
+
+    pub fn is_shared(&self) -> bool {
+        self.id < PRIVATE
+    }
+
+    fn is_private_to(&self, client: &Client) -> bool {
+        !self.is_shared() && self.client.quota.id == client.quota.id
+    }
+
+    /// Brings the private feeds of the group up to date, so that their watchers can move to this one.
+    pub fn supersede_private(&self) {
+        for (_, private) in locked(&self.group.feeds).range(PRIVATE..).take(CANDIDATES_MAX) {
+            let mut state = private.state();
+            (state.wants_progress, state.is_superseded) = (true, true);
+            private.changed.notify_one();
+        }
     }
 
     /// Ends the feed, and removes it from its group. Its watchers can still read what it contains.
@@ -285,7 +335,10 @@ impl Subscription {
     /// Joins an older feed that contains `cursor`, if there is one.
     pub fn older(&self, cursor: i64, signal: &Arc<Signal>, feeds: &Feeds) -> Option<Subscription> {
         let others = locked(&self.feed.group.feeds);
-        others.range(..self.feed.id).take(CANDIDATES_MAX).find_map(|(_, feed)| feeds.join(feed, cursor, signal))
+        let older = others.range(..self.feed.id).take(CANDIDATES_MAX).map(|(_, feed)| feed);
+        // A member may still reject a shared feed that was opened after this private one.
+        let mut safe = older.filter(|feed| feed.is_shared() == self.feed.is_shared() || feed.state().is_confirmed);
+        safe.find_map(|feed| feeds.join(feed, cursor, signal))
     }
 }
 
@@ -312,7 +365,7 @@ pub(super) struct Start {
 
 impl Feeds {
     pub(in crate::proxy) fn new(account: Arc<Account>) -> Feeds {
-        Feeds { groups: Mutex::default(), serial: AtomicU64::new(0), account }
+        Feeds { groups: Mutex::default(), serial: AtomicU64::new(0), account, shared_bytes: Total::default() }
     }
 
     fn subscribe(&self, feed: &Arc<Feed>, state: &mut State, signal: &Arc<Signal>) -> Subscription {
@@ -323,7 +376,8 @@ impl Feeds {
 
     fn join(&self, feed: &Arc<Feed>, cursor: i64, signal: &Arc<Signal>) -> Option<Subscription> {
         let mut state = feed.state();
-        state.suits(signal.start, cursor).then(|| self.subscribe(feed, &mut state, signal))
+        let is_open = feed.is_shared() || feed.is_private_to(&signal.client);
+        (is_open && state.suits(signal.start, cursor)).then(|| self.subscribe(feed, &mut state, signal))
     }
 
     /// Joins any feed that contains `cursor`. The newest are tried first, because the watchers of a failed feed all need
@@ -344,10 +398,17 @@ impl Feeds {
     ) -> Subscription {
         let Start { requested, from, .. } = start;
         mutant!(proxy.config.mutants, ProxyJoinsFutureWatch, differs 0 < requested => let requested = 0);
-        let (this, state) = (&proxy.feeds, State { requested, from, next: from, ..State::default() });
+        let (this, client) = (&proxy.feeds, signal.client.clone());
         let mut groups = locked(&this.groups);
         let (id, group) = (this.serial.fetch_add(1, Relaxed), groups.entry(interest.clone()).or_default().clone());
-        let feed = Arc::new(Feed { id, interest, group, state: Mutex::new(state), changed: Notify::new() });
+        let is_private = locked(&group.feeds).values().next().is_none_or(|oldest| oldest.is_private_to(&client));
+        let (id, counted, divisor) = match is_private {
+            true => (PRIVATE + id, client.quota.buffered.add(0), PRIVATE_DIVISOR),
+            false => (id, this.shared_bytes.add(0), SHARED_DIVISOR),
+        };
+        let total_bytes_max = proxy.config.budget_bytes / divisor;
+        let state = State { requested, from, next: from, counted, total_bytes_max, ..State::default() };
+        let feed = Arc::new(Feed { id, client, interest, group, state: Mutex::new(state), changed: Notify::new() });
         let subscription = this.subscribe(&feed, &mut feed.state(), signal);
         let mut feeds = locked(&feed.group.feeds);
         feeds.insert(id, feed.clone());

@@ -25,13 +25,13 @@ use super::Interest;
 use super::feed::{End, Feeds, Inbox, Position, Signal, Start, Subscription};
 use super::upstream::WHOLE_STREAM;
 use crate::error::RequestError;
-use crate::member::budget::WatchCharge;
 use crate::proxy::Proxy;
+use crate::proxy::clients::{Client, FixedCost};
 use crate::transport::call::{Encoded, Piece, Requests};
 use crate::watch::fragment::fragments;
 use crate::watch::response::Response;
 
-/// The estimated memory of a watcher that has its own feed, apart from its keys and its token.
+/// The estimated memory of a watcher, apart from its feed, its keys and its token.
 const WATCHER_BYTES: usize = 2 << 10;
 /// The stream ends after this many consecutive feeds of one watcher have failed.
 const FAILURES_MAX: u32 = 4;
@@ -44,7 +44,8 @@ const HOLD_MAX: Duration = Duration::from_millis(500);
 const WATCHERS_PER_REQUEST: u32 = 16;
 
 const REASON_DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
-const REASON_NO_MEMORY: &str = "evenkeel: too many watchers for the memory budget; raise --max-bytes-in-flight";
+pub(super) const REASON_NO_MEMORY: &str =
+    "evenkeel: too many watchers for the memory budget; raise --max-bytes-in-flight";
 /// The error of a stream whose watcher a member has accepted once, but not again. Its code makes clients log in and resume.
 const NOT_RESUMED: &str = "evenkeel: the proxy could not resume a watch; watch again";
 
@@ -61,7 +62,7 @@ struct Watcher {
     /// The number of the feed's progress responses before the one that the watcher waits for.
     progress_responses: u64,
     failures: u32,
-    _memory: WatchCharge,
+    _memory: FixedCost,
 }
 
 impl Watcher {
@@ -90,6 +91,8 @@ struct Progress {
 
 pub(super) struct WatchStream {
     proxy: Arc<Proxy>,
+    client: Client,
+    _memory: FixedCost,
     /// The caller's part of every watcher's interest.
     caller: Interest,
     /// `None` once the client has closed its side. Events continue.
@@ -115,11 +118,19 @@ impl Drop for WatchStream {
 }
 
 impl WatchStream {
-    pub fn new(proxy: Arc<Proxy>, caller: Interest, requests: Requests) -> WatchStream {
+    pub fn new(
+        proxy: Arc<Proxy>,
+        client: Client,
+        _memory: FixedCost,
+        caller: Interest,
+        requests: Requests,
+    ) -> WatchStream {
         let (watchers, inbox, ready, header, outbox) = Default::default();
         let (requests, opening, progress) = (Some(requests), None, None);
         WatchStream {
             proxy,
+            client,
+            _memory,
             caller,
             requests,
             watchers,
@@ -188,7 +199,7 @@ impl WatchStream {
         let pb::WatchCreateRequest { mut key, mut range_end, mut filters, start_revision: start, prev_kv, .. } = create;
         let bytes =
             WATCHER_BYTES + 2 * (key.len() + range_end.len()) + 2 * self.caller.token.as_ref().map_or(0, Bytes::len);
-        let _memory = match self.proxy.budget.try_charge_watch(bytes) {
+        let _memory = match self.client.try_charge_fixed(&self.proxy, bytes) {
             _ if create.watch_id != 0 && self.watchers.contains_key(&create.watch_id) => {
                 return self.reject(REASON_DUPLICATE_ID);
             }
@@ -207,7 +218,14 @@ impl WatchStream {
             self.next_auto_id = watch_id + 1;
         }
         let (is_waiting, awaits_progress) = (false.into(), false.into());
-        let signal = Arc::new(Signal { watch_id, start, inbox: self.inbox.clone(), is_waiting, awaits_progress });
+        let signal = Arc::new(Signal {
+            client: self.client.clone(),
+            watch_id,
+            start,
+            inbox: self.inbox.clone(),
+            is_waiting,
+            awaits_progress,
+        });
         let at = Start { from: start, requested: start, delay: Duration::ZERO };
         let watcher = Watcher {
             subscription: Feeds::open(&self.proxy, interest, at, &signal),
@@ -286,7 +304,7 @@ impl WatchStream {
                 ));
                 self.ready.push_back(watch_id);
             }
-            (None, Some(End::Unused) | None) => {}
+            (None, Some(End::Unused | End::Stalled) | None) => {}
         }
         Ok(())
     }
@@ -307,8 +325,12 @@ impl WatchStream {
         if let Some((revision, events)) = read.events {
             watcher.reported = revision;
             let response = Response { events, ..response(revision) };
-            match watcher.fragment {
-                true => self.outbox.extend(fragments(response, self.proxy.message_bytes_max())),
+            match watcher.fragment && self.proxy.message_bytes_max() <= response.head.len() + response.events.len() {
+                true => {
+                    // The fragments wait here, where the connection does not count them.
+                    let memory = self.client.account.charge(response.events.len());
+                    self.outbox.extend(fragments(Response { memory, ..response }, self.proxy.message_bytes_max()));
+                }
                 false => self.outbox.push_back(response),
             }
         } else if is_notified
@@ -341,7 +363,9 @@ impl WatchStream {
                     self.ready.push_back(watch_id);
                 }
             }
-            Position::Evicted => self.resume(watch_id, Duration::ZERO, false),
+            Position::Evicted | Position::Ended { end: End::Stalled, .. } => {
+                self.resume(watch_id, Duration::ZERO, false)
+            }
             Position::Ended { end: End::Canceled(response), .. } => self.canceled(watch_id, *response)?,
             Position::Ended { end: End::Failed(status), was_created } => {
                 watcher.failures = if was_created { 1 } else { watcher.failures + 1 };

@@ -1,21 +1,30 @@
 //! The task of a feed, which runs one watch on a member and appends its events to the feed.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use evenkeel_client::raw::{Call, Receiver, Sender};
+use evenkeel_client::raw::{Call, Sender};
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_proto::mvccpb::Event;
+use futures_util::{FutureExt, TryStreamExt};
 use pb::watch_request::RequestUnion;
 use prost::Message;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::feed::{End, Feed, Start};
+use super::stream::REASON_NO_MEMORY;
 use super::{Interest, PATH};
-use crate::proxy::Proxy;
 use crate::proxy::calls::on_behalf;
+use crate::proxy::clients::{Class, EVENTS};
+use crate::proxy::responses::{Responses, TOO_LARGE};
+use crate::proxy::{Proxy, STREAM_BYTES};
 
 /// The watch ID of the response to a progress request.
 pub(super) const WHOLE_STREAM: i64 = -1;
+/// A full feed is closed after this time if other clients need its memory, or if it is shared and has not been read.
+const STALL_INTERVAL: Duration = Duration::from_millis(200);
+/// Any other full feed is closed after this many intervals without a read.
+const STALL_INTERVALS_MAX: u32 = 10;
 
 pub(super) async fn run(proxy: Arc<Proxy>, feed: Arc<Feed>, start: Start) {
     proxy.metrics.feeds.inc();
@@ -29,15 +38,16 @@ fn send(requests: &Sender, request: RequestUnion) {
     _ = requests.send(&pb::WatchRequest { request_union: Some(request) });
 }
 
-async fn open(proxy: &Proxy, interest: &Interest, start: Start) -> Result<(Sender, Receiver), Status> {
+async fn open(proxy: &Arc<Proxy>, feed: &Feed, start: Start) -> Result<(Sender, Responses), Status> {
     if !start.delay.is_zero() {
         proxy.clock.sleep(start.delay).await;
     }
-    let Interest { token, wants_leader, key, range_end, prev_kv, filters } = interest.clone();
+    let Interest { token, wants_leader, key, range_end, prev_kv, filters } = Interest::clone(&feed.interest);
     // As a read, the stream ends if its member fails the health check.
     let call = on_behalf(Call::read(PATH), wants_leader);
     let call = token.iter().fold(call, |call, token| call.with_metadata("token", token));
-    let (requests, responses) = proxy.members.stream(&call).await?;
+    let class = if feed.is_shared() { Class::SharedFeeds } else { Class::PrivateFeeds };
+    let (requests, responses) = Responses::open(proxy, (&feed.client, class), call, None).await?;
     // Periodic notifications keep the cursors of idle watchers ahead of compactions.
     let (start_revision, progress_notify) = (start.requested, true);
     let create = pb::WatchCreateRequest {
@@ -53,25 +63,72 @@ async fn open(proxy: &Proxy, interest: &Interest, start: Start) -> Result<(Sende
     Ok((requests, responses))
 }
 
-async fn follow(proxy: &Proxy, feed: &Feed, start: Start) -> Result<End, Status> {
-    let (requests, mut responses) = open(proxy, &feed.interest, start).await?;
+/// Ends the watchers of a feed as a member would, without ending their streams.
+fn canceled(feed: &Feed, reason: &str) -> End {
+    let state = feed.state();
+    let (header, created, cancel_reason) = (Some(state.header), state.created.is_none(), reason.to_owned());
+    let response = pb::WatchResponse { header, created, cancel_reason, ..Default::default() };
+    End::Canceled(Box::new(pb::WatchResponse { watch_id: WHOLE_STREAM, canceled: true, ..response }))
+}
+
+/// Resolves when a feed that is full should be closed.
+async fn stalled(proxy: &Proxy, feed: &Feed) {
+    let mut unread_intervals = 0;
+    while unread_intervals < if feed.is_shared() { 1 } else { STALL_INTERVALS_MAX } {
+        let read_to = feed.state().read_to;
+        proxy.clock.sleep(STALL_INTERVAL).await;
+        if proxy.budget.has_waiters(EVENTS) || proxy.budget.is_crowded() {
+            return;
+        }
+        unread_intervals = if feed.state().read_to == read_to { unread_intervals + 1 } else { 0 };
+    }
+}
+
+async fn follow(proxy: &Arc<Proxy>, feed: &Feed, start: Start) -> Result<End, Status> {
+    let Some(_cost) = feed.client.try_charge_fixed(proxy, STREAM_BYTES) else {
+        return Ok(canceled(feed, REASON_NO_MEMORY));
+    };
+    let (requests, mut responses) = match Box::pin(open(proxy, feed, start)).await {
+        Ok((requests, responses)) => (requests, responses.messages()),
+        Err(status) if status.code() == Code::ResourceExhausted => return Ok(canceled(feed, status.message())),
+        Err(status) => return Err(status),
+    };
+    // The memory of the last response stays reserved until the buffer is within its limit again.
+    let (mut reserved, mut stall, mut was_confirmed) = (None, None, false);
     loop {
-        let has_space = {
+        let (has_space, wants_progress, is_confirmed) = {
             let mut state = feed.state();
             if state.end.is_some() {
                 return Ok(End::Unused);
             }
-            if state.created.is_some() && std::mem::take(&mut state.wants_progress) {
-                send(&requests, RequestUnion::ProgressRequest(Default::default()));
-            }
-            state.make_space(&proxy.feeds)
+            (state.make_space(&proxy.feeds), state.created.is_some() && state.wants_progress, state.is_confirmed)
         };
-        let response: Option<pb::WatchResponse> = tokio::select! {
+        if std::mem::replace(&mut was_confirmed, is_confirmed) != is_confirmed && feed.is_shared() {
+            feed.supersede_private();
+        }
+        if has_space {
+            drop((reserved.take(), stall.take()));
+        }
+        let received = tokio::select! {
             biased;
-            response = responses.message(), if has_space => response?,
+            () = requests.drained(), if wants_progress => {
+                feed.state().wants_progress = false;
+                send(&requests, RequestUnion::ProgressRequest(Default::default()));
+                continue;
+            }
+            received = responses.try_next(), if has_space => received,
+            () = async { stall.get_or_insert_with(|| stalled(proxy, feed).boxed()).await }, if !has_space => {
+                feed.state().stall(&proxy.feeds);
+                return Ok(End::Stalled);
+            }
             () = feed.changed.notified() => continue,
         };
-        let response = response.ok_or_else(|| Status::unavailable("the member ended the watch"))?;
+        let (message, memory) = match received {
+            Err(status) if status.message() == TOO_LARGE => return Ok(canceled(feed, TOO_LARGE)),
+            received => received?.ok_or_else(|| Status::unavailable("the member ended the watch"))?,
+        };
+        reserved = Some(memory);
+        let response = pb::WatchResponse::decode(message).map_err(|error| Status::internal(error.to_string()))?;
         if response.canceled {
             return Ok(End::Canceled(Box::new(response)));
         }
