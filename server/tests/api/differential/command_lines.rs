@@ -77,6 +77,8 @@ async fn assert_serves(path: &Path, line: &str, cluster: &Cluster) {
 async fn the_proxies_serve_with_the_command_lines_of_etcds() {
     let Some(etcd) = reference("etcd") else { return };
     let cluster = Cluster::serving(1);
+    let stray_word_first = "grpc-proxy --debug true start --endpoints=:MEMBER --listen-addr=127.0.0.1:OWN";
+    assert_serves(&server(), stray_word_first, &cluster).await;
     for (name, rows, rounds) in [("grpc-proxy", GRPC_PROXY, 6), ("gateway", GATEWAY, 3)] {
         for round in 0..rounds * differential_rounds() {
             let line =

@@ -30,7 +30,9 @@ impl CommandLine {
         line.commands.extend(rest.next());
         while let Some(argument) = rest.next().filter(|argument| argument != "--") {
             if !is_flag(&argument) {
-                match subcommand(command, &argument).filter(|_| line.words.is_empty()) {
+                // The stray word in `--debug true start` does not end the search for the subcommand.
+                let may_be_command = line.words.iter().all(|word| boolean(Some(word)).is_some());
+                match subcommand(command, &argument).filter(|_| may_be_command) {
                     Some(found) => {
                         command = found;
                         line.commands.push(argument);
