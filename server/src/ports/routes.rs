@@ -48,7 +48,7 @@ impl Router for ClientRoutes {
             return Route::Refused(Status::unimplemented(format!("malformed method name: {path:?}")));
         };
         #[cfg(not(madsim))]
-        if let Some(route) = super::reflection::route(service, headers, client_info) {
+        if let Some(route) = super::reflection::route(&path, client_info) {
             return route;
         }
         // The connection has already enforced the message size limit.

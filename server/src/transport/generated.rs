@@ -45,36 +45,6 @@ pub fn unary(mut server: impl Generated, headers: &Headers, client_info: &Client
     }))
 }
 
-/// Routes a call with a stream of requests. `server` is called only once the call may run.
-pub fn streaming<S: Generated>(
-    server: impl FnOnce() -> S + Send + 'static,
-    headers: &Headers,
-    client_info: &ClientInfo,
-) -> Route {
-    let Some(head) = request_of(headers, client_info) else { return malformed() };
-    let allowance = client_info.call_info.allowance.clone();
-    Route::Stream(Box::new(move |mut requests| {
-        // The service runs in another task, but only the connection's task may poll the requests.
-        let (forward, mut forwarded) = tokio::sync::mpsc::channel(1);
-        let forwarding = async move {
-            while let Some(request) = requests.next().await
-                && forward.send(request).await.is_ok()
-            {}
-            drop(forward);
-            std::future::pending::<()>().await
-        };
-        let work = async move {
-            let mut server = server();
-            call(
-                &mut |request| server.call(request),
-                head,
-                Box::pin(stream::poll_fn(move |cx| forwarded.poll_recv(cx))),
-            )
-        };
-        Box::pin(in_turn(allowance, Box::pin(work.flatten_stream()), false).take_until(forwarding))
-    }))
-}
-
 /// Runs `work` under the concurrency limit for infrequent calls. The permit is held until the last response has been
 /// consumed. A snapshot download has reserved the memory for its messages.
 fn in_turn(allowance: Arc<ResponseAllowance>, work: Work, is_snapshot: bool) -> Work {
