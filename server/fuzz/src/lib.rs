@@ -10,6 +10,7 @@ mod checkpoint;
 mod config;
 mod etcd_wal;
 mod gateway;
+mod http1;
 mod http2;
 mod log;
 pub mod parts;
@@ -35,7 +36,7 @@ pub struct Target {
 pub type Verdict = Result<(), Box<dyn std::error::Error>>;
 
 /// All fuzz targets.
-pub static TARGETS: [Target; 9] = [
+pub static TARGETS: [Target; 10] = [
     Target { name: "log", check: log::check, seeds: log::seeds, has_parts: true },
     Target { name: "checkpoint", check: checkpoint::check, seeds: checkpoint::seeds, has_parts: true },
     Target { name: "etcd-wal", check: etcd_wal::check, seeds: etcd_wal::seeds, has_parts: true },
@@ -44,7 +45,8 @@ pub static TARGETS: [Target; 9] = [
     Target { name: "config", check: config::check, seeds: config::seeds, has_parts: false },
     Target { name: "http2", check: http2::check, seeds: http2::seeds, has_parts: true },
     Target { name: "json", check: gateway::check_json, seeds: gateway::json_seeds, has_parts: false },
-    Target { name: "websocket", check: gateway::check_websocket, seeds: gateway::websocket_seeds, has_parts: false },
+    Target { name: "websocket", check: http1::check_websocket, seeds: http1::websocket_seeds, has_parts: false },
+    Target { name: "http1", check: http1::check, seeds: http1::seeds, has_parts: false },
 ];
 
 /// Writes a file to an in-memory disk.

@@ -237,6 +237,11 @@ impl Budget {
         self.free() < self.fair_share()
     }
 
+    /// Whether so little is free that a large message without a reservation may be rejected.
+    pub(crate) fn is_low(&self) -> bool {
+        self.free() < self.request_bytes() / 4
+    }
+
     /// The last eighth of the budget is divided equally.
     fn fair_share(&self) -> usize {
         SHARE_MIN.max(self.request_bytes() / 8 / self.accounts.load(Relaxed).max(1))

@@ -23,7 +23,7 @@ use crate::member::Context;
 use crate::member::budget::Budget;
 use crate::service::Services;
 use crate::service::inspect::Inspect;
-use crate::transport::connection::{HttpHandler, HttpReply, ListenerConfig};
+use crate::transport::connection::{HttpHandler, HttpReply, ListenerConfig, redirect};
 use crate::transport::listen;
 use crate::transport::listen::Traffic;
 use crate::transport::socket::Port;
@@ -149,13 +149,20 @@ impl HttpHandler for Web {
 
     fn reply(&self, request: Request<()>) -> HttpReply {
         let is_call = request.method() != Method::OPTIONS && gateway::route_of(request.uri().path()).is_some();
-        match (self.browsers.admit(&request), &self.gateway) {
-            (Err(why), _) => HttpReply::text(StatusCode::MISDIRECTED_REQUEST.as_u16(), why),
-            (Ok(_), Some(_)) if is_call && self.context.lifecycle.is_starting() => {
+        let browser = match self.browsers.admit(&request) {
+            Ok(browser) => browser,
+            Err(why) => return HttpReply::text(StatusCode::MISDIRECTED_REQUEST.as_u16(), why),
+        };
+        match (redirect(&request), &self.gateway) {
+            (Some(mut response), _) if request.method() != Method::OPTIONS => {
+                response.headers_mut().extend(browser.headers);
+                HttpReply::now(response)
+            }
+            (_, Some(_)) if is_call && self.context.lifecycle.is_starting() => {
                 HttpReply::text(StatusCode::SERVICE_UNAVAILABLE.as_u16(), "the member is starting\n")
             }
-            (Ok(browser), Some(gateway)) if is_call => gateway.serve(request, browser),
-            (Ok(browser), _) => HttpReply::Page(Box::pin(self.page(request).map(|mut response| {
+            (_, Some(gateway)) if is_call => gateway.serve(request, browser),
+            _ => HttpReply::Page(Box::pin(self.page(request).map(|mut response| {
                 response.headers_mut().extend(browser.headers);
                 response
             }))),

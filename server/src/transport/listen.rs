@@ -13,21 +13,26 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use bytes::BytesMut;
+use evenkeel_http2::PREFACE;
 use hyper::http::Extensions;
 use prometheus::IntCounter;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::timeout;
 
 use super::Origin;
-use super::connection::{self, ListenerConfig};
+use super::connection::{self, ListenerConfig, Protocol};
 use super::handshake::{Handshake, Handshakes, Transport};
-use super::http1;
+use super::http1::HEADER_TIMEOUT;
 use super::socket::{Port, Stream};
 use crate::env::real::files::{self, ConnectionClass, ConnectionPermit};
 
 /// The pause after a failed accept. Retrying immediately would spin while the process is out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// A first line of this length or more is not an HTTP/2 preface.
+const FIRST_LINE_BYTES_MAX: usize = 1 << 10;
 
 /// The byte counters of a port.
 #[derive(Clone)]
@@ -103,7 +108,7 @@ async fn serve_one(
         let (mut io, origin, transport) = io.await?;
         known.insert(origin);
         known.insert(transport);
-        Some((http1::first_line(&mut io).await?, io))
+        Some((first_line(&mut io).await?, io))
     };
     let begun = tokio::select! {
         biased;
@@ -111,11 +116,11 @@ async fn serve_one(
         begun = begun => begun,
     };
     let Some((input, io)) = begun else { return };
-    if http1::is_http1(&input) {
-        return http1::serve(io, input, known, listener, stop).await;
-    }
+    let protocol = if is_http1(&input) { Protocol::Http1 } else { Protocol::Http2 };
     // A gRPC client regards a member as available once it responds, so a starting member keeps it waiting.
-    if let Some(lifecycle) = listener.context.as_ref().map(|it| &it.lifecycle).filter(|it| it.is_starting()) {
+    if protocol == Protocol::Http2
+        && let Some(lifecycle) = listener.context.as_ref().map(|it| &it.lifecycle).filter(|it| it.is_starting())
+    {
         tokio::select! {
             biased;
             () = lifecycle.draining() => return,
@@ -123,7 +128,28 @@ async fn serve_one(
         }
     }
     // The connection yields on its own. Tokio's cooperative budget would needlessly delay hundreds of RPCs.
-    tokio::task::unconstrained(connection::resume(io, input, known, listener, stop)).await;
+    tokio::task::unconstrained(connection::resume(io, protocol, input, known, listener, stop)).await;
+}
+
+/// Reads the first line, and possibly more. Returns `None` on timeout or if the connection closes.
+async fn first_line(io: &mut Stream) -> Option<BytesMut> {
+    let mut input = BytesMut::with_capacity(FIRST_LINE_BYTES_MAX);
+    let reading = async {
+        while input.len() < FIRST_LINE_BYTES_MAX && !input.iter().any(u8::is_ascii_control) {
+            io.read_buf(&mut input).await.ok().filter(|bytes| 0 < *bytes)?;
+        }
+        Some(())
+    };
+    timeout(HEADER_TIMEOUT, reading).await.ok()??;
+    Some(input)
+}
+
+/// Returns whether a connection that starts with `input` should be served as HTTP/1. A line of text without an HTTP
+/// version is treated as an invalid HTTP/2 preface.
+fn is_http1(input: &[u8]) -> bool {
+    let line = input.split(u8::is_ascii_control).next().unwrap_or_default();
+    let names_version = line.windows(5).any(|word| word == b"HTTP/") && !PREFACE.starts_with(line);
+    names_version || line.is_empty() || FIRST_LINE_BYTES_MAX <= line.len()
 }
 
 /// Records whether a connection on the peer port has identified itself as a member. Attached to each request.

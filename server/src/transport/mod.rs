@@ -2,7 +2,7 @@
 //! [`connection::Router`], and the handler responds through the types in [`call`].
 //!
 //! An incoming connection passes through `socket`, `handshake` (with `tls`) and `listen`, and is then served by
-//! [`connection`] (HTTP/2) or `http1` (with `websocket`). `dial` opens outgoing connections, and `dns` looks up
+//! [`connection`], whether it speaks HTTP/2 or [`http1`]. `dial` opens outgoing connections, and `dns` looks up
 //! the records that the C library does not offer. Simulator builds use only [`connection`], over
 //! simulated byte streams.
 
@@ -16,8 +16,7 @@ pub mod dns;
 pub mod generated;
 #[cfg(not(madsim))]
 pub(crate) mod handshake;
-#[cfg(not(madsim))]
-mod http1;
+pub mod http1;
 #[cfg(not(madsim))]
 pub mod http_client;
 #[cfg(not(madsim))]
@@ -27,8 +26,6 @@ mod response_allowance;
 pub mod socket;
 #[cfg(not(madsim))]
 pub mod tls;
-#[cfg(not(madsim))]
-pub mod websocket;
 
 pub(crate) use call_info::ClientName;
 pub use call_info::{CallInfo, Origin};

@@ -4,10 +4,12 @@
 //! Authorization, limits and metrics therefore apply exactly once, and a client certificate names its user.
 //!
 //! This file decides how an HTTP request is served. `schema` lists the routes, `values` splits a body into JSON values,
-//! `json` converts messages, and `call` runs a call and writes its response.
+//! and `json` and `incremental` convert messages. `requests` and `responses` are the two directions of a call.
 
-mod call;
+mod incremental;
 mod json;
+mod requests;
+mod responses;
 mod schema;
 mod values;
 
@@ -24,15 +26,20 @@ use super::browsers::Admitted;
 use crate::config::REQUEST_OVERHEAD_BYTES;
 use crate::member::Context;
 use crate::release::Release;
-use crate::transport::connection::{ClientInfo, HttpReply, Router};
-use crate::transport::{CallInfo, websocket};
-use call::Call;
+use crate::transport::CallInfo;
+use crate::transport::call::Route;
+use crate::transport::connection::{ClientInfo, HttpCall, HttpReply, Router};
+use crate::transport::http1::websocket;
+use requests::Reader;
+use responses::{Format, Writer};
 
 #[doc(hidden)]
 pub use values::fuzz_requests;
 
 /// A JSON request may be this many times as large as a gRPC message, which allows for base64 and field names.
 const JSON_SIZE_FACTOR: usize = 2;
+/// Converting more than this takes a millisecond or longer.
+const QUICKLY_CONVERTED_BYTES: usize = 256 << 10;
 /// The prefix of the HTTP headers that become gRPC metadata.
 const METADATA_PREFIX: &str = "grpc-metadata-";
 
@@ -66,7 +73,8 @@ impl Gateway {
     pub(super) fn serve(self: &Arc<Self>, request: Request<()>, browser: Admitted) -> HttpReply {
         let is_websocket = websocket::is_upgrade(&request);
         let release = self.context.config.release;
-        let error_page = |status: Status| call::error_page(&status, browser.headers.clone(), release);
+        let format = Format { release, is_stream: false, is_websocket: false };
+        let error_page = |status: Status| format.error_page(&status, browser.headers.clone());
         let reject = |status| HttpReply::now(error_page(status));
         if browser.is_forbidden {
             return reject(Status::permission_denied("evenkeel: this origin is not listed in --cors"));
@@ -95,22 +103,31 @@ impl Gateway {
         let mut call_info: CallInfo = head.extensions.remove().expect("the connection describes its client");
         let deadline = timeout.map(|timeout| self.context.now().saturating_add(timeout));
         call_info.hear(CallInfo::METADATA.map(|name| metadata.get(name)), deadline);
-        // Every response must pass through this module, as a complete message.
-        (call_info.call, call_info.takes_parts) = (None, false);
+        // Every response must pass through this module, so watch events cannot take the fast path.
+        call_info.call = None;
+        let reader = Reader::new(self.clone(), rpc, call_info.allowance.account.clone(), len.filter(|_| !is_websocket));
+        let format = Format { release, is_stream: rpc.method.is_server_streaming(), is_websocket };
+        let writer = Writer::new(self.context.clone(), rpc, format, browser.headers.clone(), &call_info);
         let client = ClientInfo { known: head.extensions, call_info };
-        let call =
-            Call { gateway: self.clone(), rpc, metadata, client, timeout, headers: browser.headers, is_websocket };
-        match len {
-            _ if is_websocket => HttpReply::WebSocket {
-                protocol: protocol_token(&head.headers).map(|_| HeaderValue::from_static("Bearer")),
-                message_bytes_max: self.json_bytes_max(),
-                begin: Box::new(|chunks| call.run(chunks)),
-            },
-            Some(len) if !rpc.may_wait() => {
-                HttpReply::Whole { len, begin: Box::new(|body| call.run(Box::pin(stream::iter([Ok(body)])))) }
+        let route = match self.router.route(rpc.path.as_bytes(), &metadata, &client) {
+            Route::Unary(begin) => Route::Unary(Box::new(|request| writer.run(begin(request)))),
+            Route::Stream(begin) if rpc.method.is_client_streaming() => {
+                Route::Stream(Box::new(|requests| writer.run(begin(requests))))
             }
-            _ => HttpReply::Chunks(Box::new(|chunks| call.run(chunks))),
-        }
+            Route::Stream(begin) => {
+                Route::Unary(Box::new(|request| writer.run(begin(Box::pin(stream::iter([Ok(request)]))))))
+            }
+            refused @ Route::Refused(_) => refused,
+        };
+        HttpReply::Call(HttpCall {
+            route,
+            decoder: Box::new(reader),
+            weigh: self.router.weigher(rpc.path.as_bytes()),
+            error_page: Box::new(move |status| format.error_page(status, browser.headers)),
+            may_wait: rpc.may_wait(),
+            is_websocket,
+            subprotocol: protocol_token(&head.headers).map(|_| "Bearer"),
+        })
     }
 }
 

@@ -21,6 +21,8 @@ pub(super) struct Value {
 pub(super) struct Values {
     bytes_max: usize,
     buffer: BytesMut,
+    /// The bytes that have been written to the allocation of `buffer`, including those that were consumed.
+    allocated: usize,
     /// How much of `buffer` belongs to the current object.
     scanned: usize,
     depth: usize,
@@ -39,6 +41,7 @@ impl Values {
 
     pub fn push(&mut self, chunk: &[u8]) {
         self.buffer.extend_from_slice(chunk);
+        self.allocated += chunk.len();
     }
 
     /// The bytes of an incomplete object, once [`Values::next`] has returned `None`.
@@ -48,16 +51,21 @@ impl Values {
 
     /// Returns the next object, or `None` if more bytes are needed.
     pub fn next(&mut self) -> Result<Option<Value>, Status> {
+        let value = self.split();
+        // A small rest must not keep a large allocation alive, because a stream may stay idle for a long time.
+        if 2 * self.buffer.len() < self.allocated {
+            (self.allocated, self.buffer) = (self.buffer.len(), self.buffer[..].into());
+        }
+        value
+    }
+
+    fn split(&mut self) -> Result<Option<Value>, Status> {
         if self.scanned == 0 {
             self.buffer.advance(self.buffer.len() - self.buffer.trim_ascii_start().len());
             match self.buffer.first() {
                 Some(b'{') => {}
                 Some(_) => return Err(Status::invalid_argument("proto: syntax error: expected a JSON object")),
-                None => {
-                    // Free the buffer, because a stream may stay idle for a long time.
-                    self.buffer = BytesMut::new();
-                    return Ok(None);
-                }
+                None => return Ok(None),
             }
         }
         let is_complete = self.scan()?;
@@ -142,6 +150,14 @@ mod tests {
         for separator in ["", " \r\n"] {
             assert_eq!(split(&objects.join(separator), 100), (objects.map(String::from).into(), None));
         }
+    }
+
+    #[test]
+    fn the_start_of_the_next_object_does_not_keep_a_large_buffer_alive() {
+        let mut values = Values::new(1_000);
+        values.push(br#"{"a":"a long text"}{"#);
+        assert!(values.next().unwrap().unwrap().text.is_unique());
+        assert_eq!(values.buffered(), 1);
     }
 
     #[test]

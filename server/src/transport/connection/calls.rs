@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use evenkeel_http2::{Connection, Error, StreamId};
+use evenkeel_http2::{Error, StreamId};
 use futures_core::future::BoxFuture;
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
@@ -19,6 +19,7 @@ use super::ready::Ready;
 use super::requests::RequestState;
 use super::responses::ResponseState;
 use super::stalls::{Progress, Review};
+use super::wire::{Protocol, Wire};
 use super::{ClientInfo, ListenerConfig};
 use crate::error::RequestError;
 use crate::member::budget::{Reservation, SMALL_BYTES};
@@ -58,7 +59,7 @@ pub(super) struct Call {
 }
 
 pub(super) struct Calls {
-    pub(super) http2: Connection,
+    pub(super) wire: Wire,
     pub(super) listener: Arc<ListenerConfig>,
     pub(super) client_info: ClientInfo,
     pub(super) in_flight: InFlight,
@@ -70,6 +71,8 @@ pub(super) struct Calls {
     pub(super) reserving: Option<(StreamId, BoxFuture<'static, Reservation>)>,
     /// Requests that have been granted a flow-control window and are still incomplete.
     pub(super) uploads: BTreeMap<StreamId, Progress>,
+    /// Incomplete requests that hold memory without a reservation.
+    pub(super) partial: BTreeMap<StreamId, Progress>,
     /// Complete requests whose handlers have not started.
     pub(super) waiting: BTreeSet<StreamId>,
     pub(super) deadlines: BTreeSet<(Duration, StreamId)>,
@@ -95,11 +98,11 @@ pub(super) struct Calls {
 }
 
 impl Calls {
-    pub(super) fn new(listener: &Arc<ListenerConfig>, mut client_info: ClientInfo) -> Calls {
+    pub(super) fn new(listener: &Arc<ListenerConfig>, protocol: Protocol, mut client_info: ClientInfo) -> Calls {
         client_info.call_info.takes_parts = true;
         client_info.call_info.allowance = listener.allowance();
         Calls {
-            http2: Connection::server(listener.limits.clone(), listener.clock.monotonic()),
+            wire: Wire::new(protocol, listener),
             listener: listener.clone(),
             in_flight: InFlight::new(listener, &client_info.call_info.allowance),
             client_info,
@@ -108,6 +111,7 @@ impl Calls {
             large: BTreeSet::new(),
             reserving: None,
             uploads: BTreeMap::new(),
+            partial: BTreeMap::new(),
             waiting: BTreeSet::new(),
             deadlines: BTreeSet::new(),
             unclog_at: None,
@@ -134,7 +138,7 @@ impl Calls {
 
     /// While memory is short, a client that does not read is not read either: its requests would only add to the output.
     pub(super) fn wants_input(&self) -> bool {
-        self.http2.wants_input() && !(self.review.is_blocked && self.listener.budget.is_crowded())
+        self.wire.wants_input() && !(self.review.is_blocked && self.listener.budget.is_crowded())
     }
 
     /// Makes a busy connection wait for a permit before it enters the runtime's run queue. Heartbeats share that queue,
@@ -155,7 +159,7 @@ impl Calls {
     }
 
     pub(super) fn next_tick(&self) -> Option<Duration> {
-        [self.deadlines.first().map(|(at, _)| *at), self.unclog_at, self.review.due, self.http2.next_tick()]
+        [self.deadlines.first().map(|(at, _)| *at), self.unclog_at, self.review.next_tick(), self.wire.next_tick()]
             .into_iter()
             .flatten()
             .min()
@@ -174,12 +178,12 @@ impl Calls {
                 self.end_unread_stream(stream);
             }
         }
-        if !self.in_flight.takes_one(self.http2.unfinished_header_bytes()) {
+        if !self.in_flight.takes_one(self.wire.unfinished_header_bytes()) {
             self.in_flight.bytes_reached();
-            return Err(self.http2.abort(Error::HeadersTooLarge));
+            return Err(self.wire.abort(Error::HeadersTooLarge));
         }
         self.review_if_due(now)?;
-        self.http2.tick(now)
+        self.wire.tick(now)
     }
 
     /// Resumes woken calls and starts new ones.
@@ -263,15 +267,15 @@ impl Calls {
     /// memory that the connection's loop holds. After the last write of a turn, the output refers to no response's buffer,
     /// because the reservations of those buffers may have ended.
     pub(super) fn sent(&mut self, bytes: usize, input_bytes: usize, is_last: bool) -> bool {
-        self.http2.sent(bytes);
-        let is_all = (is_last || self.http2.vectored_output().is_none()) && self.http2.output().is_empty();
+        self.wire.sent(bytes);
+        let is_all = (is_last || self.wire.vectored_output().is_none()) && self.wire.output().is_empty();
         self.pulled_bytes = if is_all { 0 } else { self.pulled_bytes.saturating_sub(bytes) };
-        while let Some(stream) = self.http2.next_drained() {
+        while let Some(stream) = self.wire.next_drained() {
             self.forget_unsent(stream);
             self.wake(stream);
         }
-        self.http2.release_buffers(self.listener.budget.is_crowded());
-        self.in_flight.buffer_bytes = input_bytes + self.http2.buffer_bytes() + self.scratch_bytes();
+        self.wire.release_buffers(self.listener.budget.is_crowded());
+        self.in_flight.buffer_bytes = input_bytes + self.wire.buffer_bytes() + self.scratch_bytes();
         self.in_flight.settle();
         (self.review.written, self.review.is_blocked) = (self.review.written.saturating_add(bytes), !is_all);
         self.plan_review();
@@ -300,9 +304,9 @@ impl Calls {
     fn poll(&mut self, stream: StreamId) {
         let Some(call) = self.open.get_mut(&stream) else { return };
         let Call { work, waker, answering, asking, is_listed, running_bytes, is_pulled, .. } = &mut **call;
-        let (http2, gathered, clock) = (&mut self.http2, &mut self.gathered, &*self.listener.clock);
+        let (wire, gathered, clock) = (&mut self.wire, &mut self.gathered, &*self.listener.clock);
         *is_listed = false;
-        let Some(work) = work.as_mut().filter(|_| http2.total_queued() == 0 || http2.queued(stream) == 0) else {
+        let Some(work) = work.as_mut().filter(|_| wire.total_queued() == 0 || wire.queued(stream) == 0) else {
             return;
         };
         // Trailers could not tell the client of a plain HTTP request that the response was cut short.
@@ -315,42 +319,42 @@ impl Calls {
             match piece {
                 Some(Piece::Opened { is_bulk }) => {
                     *is_pulled = is_bulk;
-                    answering.begin(http2);
+                    answering.begin(wire);
                     asking.opened(is_bulk, &mut self.in_flight);
                 }
                 Some(Piece::Message(message)) => {
-                    let (len, memory) = answering.message(http2, gathered, lengths, message, clock);
+                    let (len, memory) = answering.message(wire, gathered, lengths, message, clock);
                     given += len;
                     keep(memory);
                 }
                 Some(Piece::Last(message)) => {
-                    keep(answering.message(http2, gathered, lengths, message, clock).1);
-                    answering.end(http2, gathered, None);
+                    keep(answering.message(wire, gathered, lengths, message, clock).1);
+                    answering.end(wire, gathered, None);
                     break true;
                 }
-                Some(Piece::Begins { len }) => lengths.push(answering.begin_message(http2, len)),
+                Some(Piece::Begins { len }) => lengths.push(answering.begin_message(wire, len)),
                 Some(Piece::Part(part, memory)) => {
                     keep(memory);
                     given += part.len();
                     lengths.last_mut().into_iter().for_each(|len| *len += part.len());
-                    http2.send_data(stream, part, false);
+                    answering.part(wire, part);
                 }
                 Some(Piece::Then(next)) => *work = next,
                 Some(Piece::Page(page)) => {
-                    answering.page(http2, *page);
+                    answering.page(wire, *page);
                     break true;
                 }
                 Some(Piece::Head(head)) => {
                     *is_pulled = !head.headers().contains_key("content-length");
-                    answering.head(http2, &head, false);
+                    answering.head(wire, &head, false);
                     asking.opened(false, &mut self.in_flight);
                 }
                 Some(Piece::Failed(status)) => {
-                    answering.end(http2, gathered, Some(&status));
+                    answering.end(wire, gathered, Some(&status));
                     break true;
                 }
                 None => {
-                    answering.end(http2, gathered, None);
+                    answering.end(wire, gathered, None);
                     break true;
                 }
             }
@@ -365,25 +369,38 @@ impl Calls {
             self.close(stream);
             return self.note_unsent(stream, is_stream);
         }
-        answering.flush(http2, gathered);
-        asking.renew_window(http2, stream, &mut self.in_flight, &self.listener);
+        answering.flush(wire, gathered);
+        asking.renew_window(wire, stream, &mut self.in_flight, &self.listener);
+        if asking.is_inside_message() {
+            self.partial.entry(stream).or_default();
+        } else {
+            self.partial.remove(&stream);
+        }
         self.note_unsent(stream, is_stream);
     }
 
     /// Ends a call that its handler has not ended.
     pub(super) fn refuse(&mut self, stream: StreamId, status: &Status) {
         let mut call = self.close(stream).expect("only an open call is refused");
-        call.answering.end(&mut self.http2, &mut self.gathered, Some(status));
-        self.note_unsent(stream, call.asking.is_stream());
+        call.answering.end(&mut self.wire, &mut self.gathered, Some(status));
+        self.note_unsent(stream, call.asking.is_stream() || call.answering.is_plain());
+    }
+
+    /// Ends the plain HTTP calls whose client has not begun to send its request, so that they do not delay a shutdown.
+    pub(super) fn refuse_silent_calls(&mut self) {
+        let silent = self.open.iter().filter(|(_, call)| call.answering.is_plain() && call.asking.is_silent());
+        for stream in Vec::from_iter(silent.map(|(stream, _)| *stream)) {
+            self.refuse(stream, &RequestError::Stopped.into());
+        }
     }
 
     /// Counts what is queued for a call, and keeps its reservations until that is sent. What a stream leaves unsent is counted
     /// apart, so that watches and other calls do not wait for each other.
     fn note_unsent(&mut self, stream: StreamId, is_stream: bool) {
         let reservations = self.given.drain(..);
-        if 0 < self.http2.total_queued() {
+        if 0 < self.wire.total_queued() {
             let unsent = if is_stream { &mut self.in_flight.responses } else { &mut self.in_flight.answers };
-            unsent.set(stream, self.http2.queued(stream), &self.lengths, reservations);
+            unsent.set(stream, self.wire.queued(stream), &self.lengths, reservations);
         }
         self.lengths.clear();
     }
@@ -404,6 +421,7 @@ impl Calls {
             "requests are counted without an open call"
         );
         call.deadline.into_iter().for_each(|at| _ = self.deadlines.remove(&(at, stream)));
+        self.partial.remove(&stream);
         if call.work.is_none() {
             self.waiting.remove(&stream);
             self.forget_upload(stream);

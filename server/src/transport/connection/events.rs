@@ -16,7 +16,7 @@ struct Gatherer<'a> {
 
 impl MessageSink for Gatherer<'_> {
     fn is_free(&self, call: u32) -> bool {
-        self.calls.http2.total_queued() == 0 || self.calls.http2.queued(StreamId(call)) == 0
+        self.calls.wire.total_queued() == 0 || self.calls.wire.queued(StreamId(call)) == 0
     }
 
     fn send(&mut self, call: u32, head: &[u8], body: &[u8]) {
@@ -46,11 +46,11 @@ impl Calls {
     }
 
     fn send_gathered(&mut self, stream: StreamId) {
-        self.http2.send_slice(stream, &self.gathered);
+        self.wire.send_slice(stream, &self.gathered);
         self.pulled_bytes += self.gathered.len();
         self.gathered.clear();
-        if 0 < self.http2.total_queued() {
-            self.in_flight.responses.set(stream, self.http2.queued(stream), &self.lengths, std::iter::empty());
+        if 0 < self.wire.total_queued() {
+            self.in_flight.responses.set(stream, self.wire.queued(stream), &self.lengths, std::iter::empty());
         }
         self.lengths.clear();
     }

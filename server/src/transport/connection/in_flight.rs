@@ -27,7 +27,7 @@ const ONE_CALL_BYTES: usize = 128 << 10;
 const UNSENT_ANSWERS_MIN: usize = 64;
 
 /// The status of a request that was rejected before anything was done.
-pub(super) fn too_many_bytes() -> Status {
+pub fn too_many_bytes() -> Status {
     Status::resource_exhausted("evenkeel: too many bytes in flight on this connection")
 }
 

@@ -5,19 +5,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
 use evenkeel_http2::{Error, Headers, Limits};
-use futures_core::future::BoxFuture;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::codegen::http::header::HOST;
-use tonic::codegen::http::{Extensions, HeaderName, HeaderValue, Method, Request, Response, Uri};
+use tonic::codegen::http::{Extensions, HeaderName, HeaderValue, Method, Request, Uri};
 
+use super::{HttpHandler, HttpReply};
 use crate::config::capacity::Capacity;
 use crate::config::{Config, REQUEST_OVERHEAD_BYTES};
 use crate::env::Clock;
 use crate::member::Context;
 use crate::member::budget::Budget;
-use crate::transport::call::{Requests, Route, Weigh, Work};
+use crate::transport::call::{Route, Weigh};
 use crate::transport::{CallInfo, ResponseAllowance};
 
 /// The maximum number of concurrent streams on a client connection, unless `--max-concurrent-streams` sets one.
@@ -46,55 +45,6 @@ pub trait Router: Send + Sync {
     }
 }
 
-/// Handles requests that are not gRPC calls, over HTTP/1 or HTTP/2.
-pub trait HttpHandler: Send + Sync {
-    /// Returns the response to a request.
-    fn page(&self, request: Request<()>) -> BoxFuture<'static, Response<String>>;
-
-    /// Decides how a request is served. By default, its body is ignored and [`HttpHandler::page`] responds.
-    fn reply(&self, request: Request<()>) -> HttpReply {
-        HttpReply::Page(self.page(request))
-    }
-}
-
-/// How a request that is not a gRPC call is served. Any [`Work`] here yields a [`Piece::Head`](crate::transport::call::Piece)
-/// and then the parts of the body.
-pub enum HttpReply {
-    /// The request body is ignored.
-    Page(BoxFuture<'static, Response<String>>),
-    /// The call starts when the whole request body has arrived.
-    Whole {
-        /// The length of the body, which the handler has accepted.
-        len: usize,
-        /// Starts the call.
-        begin: Box<dyn FnOnce(Bytes) -> Work + Send>,
-    },
-    /// The call starts immediately, reads the body as it arrives, and is canceled if the client disconnects.
-    Chunks(Box<dyn FnOnce(Requests) -> Work + Send>),
-    /// The connection becomes a WebSocket, whose messages are the chunks of both bodies. Only HTTP/1.1 supports this.
-    WebSocket {
-        /// The subprotocol to confirm.
-        protocol: Option<HeaderValue>,
-        /// The maximum size of a client's message.
-        message_bytes_max: usize,
-        /// Starts the call.
-        begin: Box<dyn FnOnce(Requests) -> Work + Send>,
-    },
-}
-
-impl HttpReply {
-    /// Replies with a response that is already known.
-    pub fn now(response: Response<String>) -> HttpReply {
-        HttpReply::Page(Box::pin(std::future::ready(response)))
-    }
-
-    /// Replies with a plain text.
-    pub fn text(status: u16, text: impl Into<String>) -> HttpReply {
-        let response = Response::builder().status(status).header("content-type", "text/plain; charset=utf-8");
-        HttpReply::now(response.body(text.into()).expect("a valid status and header"))
-    }
-}
-
 /// The services and limits of a listener.
 pub struct ListenerConfig {
     /// The gRPC router, or `None` if the listener does not serve gRPC.
@@ -114,6 +64,8 @@ pub struct ListenerConfig {
     pub(super) full_turns: Arc<Semaphore>,
     /// The number of connections that wait for a permit from `full_turns`.
     pub(super) queued: AtomicUsize,
+    /// The second until which uploads are suspected of stalling, because one has.
+    pub(super) suspects_uploads_until: AtomicU64,
     /// The second in which the end of a connection was last logged.
     logged_at: AtomicU64,
 }
@@ -138,6 +90,7 @@ impl ListenerConfig {
             context: None,
             full_turns: Arc::new(Semaphore::new(FULL_TURNS_MAX)),
             queued: AtomicUsize::new(0),
+            suspects_uploads_until: AtomicU64::new(0),
             logged_at: AtomicU64::new(u64::MAX),
         }
     }
@@ -235,7 +188,7 @@ impl ClientInfo {
     }
 }
 
-/// Converts HTTP/2 headers to an `http::Request`, omitting fields that this type cannot represent. Returns `None` if
+/// Converts headers to an `http::Request`, omitting fields that this type cannot represent. Returns `None` if
 /// the method or the path is missing or malformed.
 pub fn request_of(headers: &Headers, client_info: &ClientInfo) -> Option<Request<()>> {
     let mut request = Request::new(());

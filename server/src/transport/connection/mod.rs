@@ -1,4 +1,5 @@
-//! The event loop of one HTTP/2 connection, over either a socket or a simulated byte stream.
+//! The event loop of one connection, over either a socket or a simulated byte stream. gRPC, plain HTTP and WebSocket all use it, so
+//! they share one memory budget and one policy for stalled clients.
 //!
 //! One task serves all calls of a connection. In each iteration, called a *turn*, it reads the available input, polls
 //! the calls that can make progress, and writes all their responses at once. The driver therefore receives the requests
@@ -6,13 +7,14 @@
 //!
 //! [`ListenerConfig`] configures a listener. `calls` manages the lifecycle of a call, `requests` and
 //! `responses` handle its two directions, `events` sends watch events from the fast path, `in_flight` enforces the
-//! limits, `window` sizes the flow-control windows, and `stalls` handles clients that hold memory without making progress. [`evenkeel_http2`] implements the
-//! protocol.
+//! limits, `window` sizes the flow-control windows, and `stalls` handles clients that hold memory without making progress.
+//! `wire` hides the protocol, and `plain` is the interface for requests other than gRPC.
 
 mod calls;
 mod events;
 mod in_flight;
 mod listener_config;
+mod plain;
 mod ready;
 mod requests;
 mod responses;
@@ -21,6 +23,7 @@ mod stalls;
 mod tests;
 mod unsent;
 mod window;
+mod wire;
 
 use std::future::poll_fn;
 use std::io::IoSlice;
@@ -39,7 +42,10 @@ use super::Origin;
 use crate::util::poll_on_wake::PollOnWake;
 use calls::Calls;
 
-pub use listener_config::{ClientInfo, HttpHandler, HttpReply, ListenerConfig, Router, client_limits, request_of};
+pub use in_flight::too_many_bytes;
+pub use listener_config::{ClientInfo, ListenerConfig, Router, client_limits, request_of};
+pub use plain::{Decoder, ErrorPage, HttpCall, HttpHandler, HttpReply, redirect};
+pub use wire::Protocol;
 
 /// The time after a shutdown's GOAWAY at which a connection is closed forcibly.
 pub const GRACE: Duration = Duration::from_secs(5);
@@ -59,7 +65,7 @@ const SHRINK_AFTER: Duration = Duration::from_secs(5);
 /// The estimated memory of a connection, excluding its buffers: its task, header tables and TLS session.
 const CONNECTION_BYTES: usize = 16 << 10;
 
-/// Serves a connection until it ends. A graceful shutdown begins when `stop` becomes true or its sender is dropped.
+/// Serves an HTTP/2 connection until it ends. A graceful shutdown begins when `stop` becomes true or its sender is dropped.
 pub async fn serve(
     io: impl AsyncRead + AsyncWrite + Send + Unpin,
     origin: Origin,
@@ -68,19 +74,20 @@ pub async fn serve(
 ) {
     let mut known = Extensions::new();
     known.insert(origin);
-    resume(io, BytesMut::new(), known, listener, stop).await;
+    resume(io, Protocol::Http2, BytesMut::new(), known, listener, stop).await;
 }
 
-/// Like [`serve`], for a connection from which `input` has already been read. The extensions in `known` are attached to
+/// Like [`serve`], for a connection of any protocol from which `input` has already been read. The extensions in `known` are attached to
 /// each request.
 pub async fn resume(
     io: impl AsyncRead + AsyncWrite + Send + Unpin,
+    protocol: Protocol,
     input: BytesMut,
     known: Extensions,
     listener: Arc<ListenerConfig>,
     mut stop: watch::Receiver<bool>,
 ) {
-    let calls = Calls::new(&listener, ClientInfo::new(known));
+    let calls = Calls::new(&listener, protocol, ClientInfo::new(known));
     let stop = PollOnWake::new(async move { _ = stop.wait_for(|stop| *stop).await });
     let mut serving = Serving {
         io,
@@ -146,7 +153,8 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> Serving<Io> {
         let now = self.listener.clock.monotonic();
         if self.cut_at.is_none() && Pin::new(&mut self.stop).poll(cx).is_ready() {
             self.cut_at = Some(now + GRACE);
-            self.calls.http2.go_away(now);
+            self.calls.wire.go_away(now);
+            self.calls.refuse_silent_calls();
         }
         // Read before checking timers: after a pause of this process, a ping acknowledgement may be waiting.
         let may_read = self.read(cx, now)?;
@@ -159,10 +167,10 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> Serving<Io> {
             self.shrink_at.get_or_insert(now + SHRINK_AFTER);
         }
         let may_write = self.write_all_possible(cx)?;
-        if self.calls.http2.is_done() {
+        if self.calls.wire.is_done() && !self.is_flushing(cx) {
             return Poll::Ready(Err(End::Done));
         }
-        let has_more = may_write || may_read && self.calls.wants_input();
+        let has_more = may_write || self.calls.wire.can_resume() || may_read && self.calls.wants_input();
         if has_more || self.poll_timer(cx, now).is_ready() || self.calls.can_advance(cx.waker()) {
             self.calls.streak += self.listener.clock.monotonic().saturating_sub(now);
             return Poll::Ready(Ok(()));
@@ -171,11 +179,17 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> Serving<Io> {
         Poll::Pending
     }
 
+    /// Returns whether TLS still holds the end of the last HTTP/1 response, which a slow client would lose after [`LINGER`].
+    fn is_flushing(&mut self, cx: &mut Context<'_>) -> bool {
+        self.calls.wire.http1().is_some_and(|wire| wire.has_responded())
+            && Pin::new(&mut self.io).poll_flush(cx).is_pending()
+    }
+
     /// Reads and processes input. Returns false if no input remains and the next bytes will wake this task.
     fn read(&mut self, cx: &mut Context<'_>, now: Duration) -> Result<bool, End> {
         let (mut read, has_rest) = (0, self.calls.has_inflated_enough());
         (self.calls.read_bytes, self.calls.inflated_bytes) = (0, 0);
-        if has_rest {
+        if has_rest || self.calls.wire.can_resume() {
             self.calls.receive(&mut self.input, now).map_err(End::Failed)?;
         }
         if self.shrink_at.take_if(|at| *at <= now).is_some() {
@@ -184,6 +198,7 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> Serving<Io> {
         }
         let most = if self.listener.is_overloaded() { SHORT_READ_BYTES } else { READ_BYTES.1 };
         while read < most && self.calls.wants_input() && !self.calls.has_inflated_enough() {
+            let most = self.calls.wire.http1().map_or(most, |wire| most.min(wire.input_room()));
             if self.input.capacity() - self.input.len() < self.read_bytes / 2 {
                 self.input.reserve(self.read_bytes);
             }
@@ -192,7 +207,9 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> Serving<Io> {
             self.calls.receive(&mut self.input, now).map_err(End::Failed)?;
             match outcome {
                 Poll::Pending => return Ok(self.calls.has_inflated_enough()),
-                Poll::Ready(Ok(0) | Err(_)) => return Err(End::Lost),
+                // An HTTP/1 client may close its direction and still wait for the response.
+                Poll::Ready(Ok(0)) => self.calls.wire.http1().ok_or(End::Lost)?.end_input(),
+                Poll::Ready(Err(_)) => return Err(End::Lost),
                 Poll::Ready(Ok(bytes)) => {
                     read += bytes.max(READ_BYTES.0);
                     self.calls.read_bytes += bytes;
@@ -225,11 +242,11 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> Serving<Io> {
 
     /// Writes once, and returns the number of bytes that the socket has accepted.
     fn write(&mut self, cx: &mut Context<'_>) -> Result<usize, End> {
-        let (http2, io) = (&mut self.calls.http2, Pin::new(&mut self.io));
-        let slices = http2.vectored_output().filter(|_| io.is_write_vectored());
+        let (wire, io) = (&mut self.calls.wire, Pin::new(&mut self.io));
+        let slices = wire.vectored_output().filter(|_| io.is_write_vectored());
         let outcome = match slices.map(|slices| Vec::from_iter(slices.map(IoSlice::new))) {
             Some(slices) => io.poll_write_vectored(cx, &slices),
-            None => match http2.output() {
+            None => match wire.output() {
                 [] => return Ok(0),
                 output => io.poll_write(cx, output),
             },
@@ -252,12 +269,13 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> Serving<Io> {
 
     async fn close(self) {
         let Serving { mut io, mut calls, listener, .. } = self;
-        let last_words = calls.http2.output().to_vec();
+        let last_words = calls.wire.output().to_vec();
+        let linger_bytes = if calls.wire.http1().is_none_or(|wire| wire.expects_input()) { LINGER_BYTES } else { 0 };
         drop(calls);
         let said = async {
             io.write_all(&last_words).await?;
             io.shutdown().await?;
-            tokio::io::copy(&mut io.take(LINGER_BYTES), &mut tokio::io::sink()).await
+            tokio::io::copy(&mut io.take(linger_bytes), &mut tokio::io::sink()).await
         };
         tokio::select! {
             biased;

@@ -10,20 +10,25 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use evenkeel_http2::grpc::{self, Deframer, MessageError};
-use evenkeel_http2::{Connection, Error, Event, Headers, StreamId};
+use evenkeel_http2::{Error, Event, Headers, StreamId};
 use futures_util::{FutureExt, stream};
 use tonic::Status;
 
 use super::calls::{Call, Calls};
 use super::in_flight::{InFlight, too_many_bytes};
 use super::responses::ResponseState;
-use super::{HttpReply, ListenerConfig, request_of};
+use super::wire::Wire;
+use super::{Decoder, ErrorPage, HttpCall, HttpReply, ListenerConfig, request_of};
 use crate::member::budget::{Pool, Reservation, SMALL_BYTES};
 use crate::transport::CallInfo;
 use crate::transport::call::{Piece, Requests, Route, Weigh, Work};
 
 /// The estimated memory of a call, excluding its headers and its request.
 const CALL_BYTES: usize = 512;
+/// The estimated additional memory of a plain HTTP call: its header maps and the state of its conversions.
+const PLAIN_CALL_BYTES: usize = 4 << 10;
+/// A plain HTTP request is admitted only when so little of its window is left, because it may be far shorter than its limit.
+const PLAIN_WINDOW_LEFT: isize = 8 << 10;
 /// This many header bytes of a watch stream are not charged, because the stream's fixed cost stands for them.
 const OPEN_STREAM_BYTES: usize = 8 << 10;
 /// The estimated additional memory of any other stream once it is open.
@@ -45,26 +50,28 @@ pub(super) struct RequestState {
     head_bytes: usize,
     body_bytes: usize,
     large_bytes: usize,
+    /// All bytes of the body that have arrived.
+    pub(super) received_bytes: usize,
     /// The reservation of a large request, from the time it is admitted.
     memory: Reservation,
 }
 
 enum Body {
     Unary {
-        frames: Deframer,
+        frames: Frames,
         message: Option<Bytes>,
         begin: Box<dyn FnOnce(Bytes) -> Work + Send>,
         weigh: Weigh,
     },
     Stream(Arc<Mutex<Inbox>>),
-    /// The body is discarded, and the response is sent after the body has ended.
+    /// The body is discarded, and over HTTP/2 the response is sent after the body has ended.
     Ignored(Work),
     Taken,
 }
 
 /// What a stream's handler has not taken yet. It needs no waker: the connection wakes the call when it adds to it.
 struct Inbox {
-    frames: Deframer,
+    frames: Frames,
     has_ended: bool,
     /// The handler waits for the rest of a message.
     is_starved: bool,
@@ -73,33 +80,77 @@ struct Inbox {
 }
 
 impl Inbox {
-    fn new(frames: Deframer) -> Arc<Mutex<Inbox>> {
+    fn new(frames: Frames) -> Arc<Mutex<Inbox>> {
         Arc::new(Mutex::new(Inbox { frames, has_ended: false, is_starved: false, taken_bytes: 0 }))
     }
 }
 
-/// Returns the gRPC prefix for `len` bytes of a plain HTTP body. With it, the body is received, limited and counted like
-/// a gRPC message.
-fn prefix(len: usize) -> Bytes {
-    Bytes::copy_from_slice(&grpc::prefix(len, false))
+/// Splits a body into requests.
+enum Frames {
+    Grpc(Deframer),
+    Plain(Box<dyn Decoder>),
 }
 
-/// Returns how the body of a plain HTTP request is received, and its call if that starts immediately.
-fn plain_body(reply: HttpReply) -> (Body, Option<Work>) {
-    let mut frames = Deframer::new(u32::MAX as usize, false);
-    match reply {
-        HttpReply::Page(page) => {
-            (Body::Ignored(Box::pin(page.map(|page| Piece::Page(Box::new(page))).into_stream())), None)
+impl Frames {
+    fn push(&mut self, data: Bytes) {
+        match self {
+            Frames::Grpc(frames) => frames.push(data),
+            Frames::Plain(decoder) => decoder.push(&data),
         }
-        HttpReply::Whole { len, begin } => {
-            frames.push(prefix(len));
-            (Body::Unary { frames, message: None, begin, weigh: |_| 0 }, None)
+    }
+
+    fn next_message(&mut self, has_ended: bool) -> Result<Option<Bytes>, Status> {
+        match self {
+            Frames::Grpc(frames) => frames.next_message().map_err(refused),
+            Frames::Plain(decoder) => decoder.next_message(has_ended),
         }
-        HttpReply::Chunks(begin) => {
+    }
+
+    fn buffered(&self) -> usize {
+        match self {
+            Frames::Grpc(frames) => frames.buffered(),
+            Frames::Plain(decoder) => decoder.buffered(),
+        }
+    }
+
+    fn missing(&self) -> usize {
+        match self {
+            Frames::Grpc(frames) => frames.missing(),
+            Frames::Plain(decoder) => decoder.missing(),
+        }
+    }
+}
+
+/// Returns how the body of a call is received, and its work if that starts immediately.
+fn body_of(route: Route, frames: Frames, weigh: Weigh) -> Result<(Body, Option<Work>), Status> {
+    match route {
+        Route::Unary(begin) => Ok((Body::Unary { frames, message: None, begin, weigh }, None)),
+        Route::Stream(begin) => {
             let inbox = Inbox::new(frames);
-            (Body::Stream(inbox.clone()), Some(begin(requests(inbox))))
+            Ok((Body::Stream(inbox.clone()), Some(begin(requests(inbox)))))
         }
-        HttpReply::WebSocket { .. } => plain_body(HttpReply::text(400, "a WebSocket needs HTTP/1.1\n")),
+        Route::Refused(status) => Err(status),
+    }
+}
+
+/// Like [`body_of`], for a plain HTTP request.
+fn plain_body(reply: HttpReply, wire: &mut Wire) -> (Body, Option<Work>, Option<ErrorPage>) {
+    let HttpCall { route, decoder, weigh, error_page, may_wait, is_websocket, subprotocol } = match reply {
+        HttpReply::Page(page) => {
+            return (Body::Ignored(Box::pin(page.map(|page| Piece::Page(Box::new(page))).into_stream())), None, None);
+        }
+        HttpReply::Call(call) => call,
+    };
+    match (wire.http1(), is_websocket) {
+        _ if matches!(route, Route::Refused(_)) => {}
+        (Some(wire), true) => wire.upgrade(subprotocol),
+        (Some(wire), false) => wire.accept(may_wait),
+        (None, true) => return plain_body(HttpReply::text(400, "a WebSocket needs HTTP/1.1\n"), wire),
+        (None, false) => {}
+    }
+    match body_of(route, Frames::Plain(decoder), weigh) {
+        Ok((body, work)) => (body, work, Some(error_page)),
+        Err(status) => plain_body(HttpReply::now(error_page(&status)), wire),
     }
 }
 
@@ -111,6 +162,27 @@ impl RequestState {
     /// The bytes that a unary request still lacks.
     pub(super) fn missing(&self) -> usize {
         if let Body::Unary { frames, .. } = &self.body { frames.missing() } else { 0 }
+    }
+
+    pub(super) fn is_admitted(&self) -> bool {
+        0 < self.large_bytes
+    }
+
+    /// Whether nothing of a unary request has arrived.
+    pub(super) fn is_silent(&self) -> bool {
+        self.received_bytes == 0 && matches!(self.body, Body::Unary { message: None, .. })
+    }
+
+    /// Whether a stream holds a sizable part of a message, and its handler waits for the rest.
+    pub(super) fn is_inside_message(&self) -> bool {
+        OPEN_STREAM_BYTES < self.body_bytes
+            && matches!(&self.body, Body::Stream(inbox) if inbox.lock().expect("not poisoned").is_starved)
+    }
+
+    /// Gives up the reservation of a large request. What it holds is then limited by the connection's share.
+    pub(super) fn unreserve(&mut self, in_flight: &mut InFlight) {
+        in_flight.large_bytes -= std::mem::take(&mut self.large_bytes);
+        self.memory = Reservation::default();
     }
 
     /// How much more memory a whole request takes once it is decoded.
@@ -133,8 +205,7 @@ impl RequestState {
         let head_bytes =
             if is_watch { self.head_bytes.saturating_sub(OPEN_STREAM_BYTES) } else { self.head_bytes + STREAM_BYTES };
         in_flight.held_bytes = in_flight.held_bytes - std::mem::replace(&mut self.head_bytes, head_bytes) + head_bytes;
-        in_flight.large_bytes -= std::mem::take(&mut self.large_bytes);
-        self.memory = Reservation::default();
+        self.unreserve(in_flight);
     }
 
     pub(super) fn release(&mut self, in_flight: &mut InFlight) {
@@ -149,7 +220,7 @@ impl RequestState {
     /// Replenishes a stream's flow-control window as its handler consumes requests.
     pub(super) fn renew_window(
         &mut self,
-        http2: &mut Connection,
+        wire: &mut Wire,
         stream: StreamId,
         in_flight: &mut InFlight,
         listener: &ListenerConfig,
@@ -163,15 +234,15 @@ impl RequestState {
         self.holds(buffered, in_flight);
         let room = usual.max(AHEAD_BYTES).saturating_sub(buffered).max(missing) as isize;
         if self.window < usual as isize / 2 && self.window < room {
-            http2.grant(stream, (room - std::mem::replace(&mut self.window, room)) as usize);
+            wire.grant(stream, (room - std::mem::replace(&mut self.window, room)) as usize);
         }
     }
 
     /// Applies a change of the initial window. Returns whether the request must now be admitted as a large one.
-    pub(super) fn resize_window(&mut self, http2: &mut Connection, stream: StreamId, change: isize) -> bool {
+    pub(super) fn resize_window(&mut self, wire: &mut Wire, stream: StreamId, change: isize) -> bool {
         let is_unadmitted = matches!(self.body, Body::Unary { message: None, .. }) && self.large_bytes == 0;
         if change < 0 && !is_unadmitted {
-            http2.grant(stream, change.unsigned_abs());
+            wire.grant(stream, change.unsigned_abs());
             return false;
         }
         self.window += change;
@@ -188,12 +259,12 @@ impl Calls {
     /// Takes the whole frames out of `input`, until it [has inflated enough](Calls::has_inflated_enough).
     pub(super) fn receive(&mut self, input: &mut BytesMut, now: Duration) -> Result<(), Error> {
         while !self.has_inflated_enough()
-            && let Some(event) = self.http2.receive(input, now)?
+            && let Some(event) = self.wire.receive(input, now)?
         {
             let (stream, data, end) = match event {
                 Event::Headers { stream, end } => {
                     // Trailers have no method.
-                    if self.http2.headers().get(":method").is_some() {
+                    if self.wire.headers().get(":method").is_some() {
                         self.open(stream, now);
                     }
                     (stream, Bytes::new(), end)
@@ -213,20 +284,22 @@ impl Calls {
     }
 
     fn open(&mut self, stream: StreamId, now: Duration) {
-        let (headers, listener) = (self.http2.headers(), &self.listener);
+        let (headers, listener) = (self.wire.headers(), &self.listener);
         let subtype = headers.get("content-type").and_then(|kind| kind.strip_prefix(b"application/grpc"));
         let is_grpc = matches!(subtype, Some([] | [b'+' | b';', ..]));
-        let router = listener.router.as_ref().filter(|_| is_grpc);
-        let (terms, body, work) = match router {
+        let router = listener.router.as_ref().filter(|_| is_grpc && matches!(self.wire, Wire::Http2(_)));
+        let head_bytes = CALL_BYTES + headers.size() + if router.is_none() { PLAIN_CALL_BYTES } else { 0 };
+        let (deadline, body, work, answering) = match router {
             None => {
-                let (body, work) = plain_body(listener.reply(request_of(headers, &self.client_info)));
-                (Terms::default(), body, work)
+                let reply = listener.reply(request_of(headers, &self.client_info));
+                let (body, work, error_page) = plain_body(reply, &mut self.wire);
+                (None, body, work, ResponseState::plain(stream, error_page))
             }
             Some(router) => {
                 let terms = match Terms::of(headers, now) {
                     Ok(terms) => terms,
                     Err((http, status)) => {
-                        return ResponseState::new(stream, false).reject(&mut self.http2, http, &status);
+                        return ResponseState::new(stream, false).reject(&mut self.wire, http, &status);
                     }
                 };
                 let frames = Deframer::new(listener.message_bytes_max, terms.is_gzip);
@@ -238,34 +311,27 @@ impl Calls {
                     // Clear large metadata, so that it does not outlive the call that is charged for it.
                     self.client_info.call_info.hear(Default::default(), None);
                 }
-                match route {
-                    Route::Unary(begin) => {
-                        (terms, Body::Unary { frames, message: None, begin, weigh: router.weigher(path) }, None)
-                    }
-                    Route::Stream(begin) => {
-                        let inbox = Inbox::new(frames);
-                        (terms, Body::Stream(inbox.clone()), Some(begin(requests(inbox))))
-                    }
-                    Route::Refused(status) => {
-                        return ResponseState::new(stream, false).reject(&mut self.http2, "200", &status);
+                match body_of(route, Frames::Grpc(frames), router.weigher(path)) {
+                    Ok((body, work)) => (terms.deadline, body, work, ResponseState::new(stream, terms.is_gzip)),
+                    Err(status) => {
+                        return ResponseState::new(stream, false).reject(&mut self.wire, "200", &status);
                     }
                 }
             }
         };
-        let head_bytes = CALL_BYTES + headers.size();
         self.in_flight.held_bytes += head_bytes;
-        let deadline = terms.deadline;
         self.deadlines.extend(deadline.map(|at| (at, stream)));
         let call = Call {
             asking: RequestState {
                 body,
-                window: self.http2.stream_window() as isize,
+                window: self.wire.stream_window() as isize,
                 head_bytes,
                 body_bytes: 0,
                 large_bytes: 0,
+                received_bytes: 0,
                 memory: Reservation::default(),
             },
-            answering: router.map_or(ResponseState::plain(stream), |_| ResponseState::new(stream, terms.is_gzip)),
+            answering,
             work,
             waker: self.ready.waker(stream),
             deadline,
@@ -280,7 +346,7 @@ impl Calls {
         let Some(call) = self.open.get_mut(&stream) else { return Ok(()) };
         let (asking, in_flight) = (&mut call.asking, &mut self.in_flight);
         // Never reject an admitted request, or a stream whose handler keeps up with its requests.
-        let is_in = 0 < asking.large_bytes
+        let is_in = asking.is_admitted()
             || matches!(asking.body, Body::Taken)
             || call.answering.has_begun() && asking.body_bytes + data.len() < OPEN_STREAM_BYTES;
         if !is_in && in_flight.is_full_beside(asking.head_bytes + asking.body_bytes) {
@@ -288,25 +354,23 @@ impl Calls {
             return Err(too_many_bytes());
         }
         asking.window -= data.len() as isize;
+        asking.received_bytes = asking.received_bytes.wrapping_add(data.len());
         let must_wait = !in_flight.takes_call(self.waiting.len());
         let mut is_whole = end;
         match &mut asking.body {
             Body::Taken => return Ok(()),
             Body::Ignored(_) => {
                 asking.window += data.len() as isize;
-                self.http2.grant(stream, data.len());
+                self.wire.grant(stream, data.len());
             }
             Body::Stream(inbox) => {
                 let mut inbox = inbox.lock().expect("not poisoned");
                 let held = asking.body_bytes + data.len();
-                if call.answering.is_plain() && !data.is_empty() {
-                    inbox.frames.push(prefix(data.len()));
-                }
                 inbox.frames.push(data);
                 (inbox.has_ended, inbox.is_starved) = (end, false);
                 drop(inbox);
                 asking.holds(held, in_flight);
-                asking.renew_window(&mut self.http2, stream, in_flight, &self.listener);
+                asking.renew_window(&mut self.wire, stream, in_flight, &self.listener);
                 self.wake(stream);
                 return Ok(());
             }
@@ -316,15 +380,15 @@ impl Calls {
                 frames.push(data);
                 // Copy a message that may be held for long, because a slice would keep the read buffer alive.
                 let stays = (must_wait || in_flight.is_backed_up()) && asking.large_bytes == 0;
-                *message = frames
-                    .next_message()
-                    .map_err(refused)?
-                    .map(|whole| if stays { Bytes::copy_from_slice(&whole) } else { whole });
+                *message =
+                    frames.next_message(end)?.map(|whole| if stays { Bytes::copy_from_slice(&whole) } else { whole });
                 let missing = if message.is_some() { 0 } else { frames.missing() };
                 if end && message.is_none() {
                     return Err(Status::unknown(if missing == 0 { "EOF" } else { "unexpected EOF" }));
                 }
+                let is_plain = call.answering.is_plain();
                 if asking.window.max(0) < missing as isize
+                    && (!is_plain || asking.window <= PLAIN_WINDOW_LEFT)
                     && self.large.insert(stream)
                     && !in_flight.takes_large(missing)
                 {
@@ -333,6 +397,12 @@ impl Calls {
                 is_whole = message.is_some();
                 let held = frames.buffered() + message.as_ref().map_or(0, Bytes::len);
                 asking.holds(held, in_flight);
+                if is_plain && is_whole {
+                    asking.memory.resize(REQUEST_COPIES * held);
+                    self.wire.http1().into_iter().for_each(|wire| wire.discard_body());
+                } else if is_plain && OPEN_STREAM_BYTES < held {
+                    self.partial.entry(stream).or_default();
+                }
                 // Only a compressed message is this much larger than its window.
                 let inflated = held.saturating_sub(asking.large_bytes);
                 if is_whole && SMALL_BYTES < inflated {
@@ -357,6 +427,7 @@ impl Calls {
     pub(super) fn forget_upload(&mut self, stream: StreamId) {
         self.large.remove(&stream);
         self.uploads.remove(&stream);
+        self.partial.remove(&stream);
         self.reserving.take_if(|(reserving, _)| *reserving == stream);
     }
 
@@ -379,7 +450,7 @@ impl Calls {
             self.in_flight.large_bytes += bytes;
             (asking.large_bytes, asking.window, asking.memory) =
                 (asking.large_bytes + bytes, asking.window + bytes as isize, memory);
-            self.http2.grant(stream, bytes);
+            self.wire.grant(stream, bytes);
             self.grow_window(bytes);
         }
     }
@@ -429,11 +500,12 @@ fn requests(inbox: Arc<Mutex<Inbox>>) -> Requests {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
-        let next = inbox.frames.next_message().map_err(refused).transpose();
+        let has_ended = inbox.has_ended;
+        let next = inbox.frames.next_message(has_ended).transpose();
         inbox.is_starved = next.is_none();
         inbox.taken_bytes += next.iter().flatten().map(|message| CALL_BYTES + message.len()).sum::<usize>();
         match next {
-            None if !inbox.has_ended => Poll::Pending,
+            None if !has_ended => Poll::Pending,
             None if 0 < inbox.frames.missing() => Poll::Ready(Some(Err(Status::internal("unexpected EOF")))),
             next => Poll::Ready(next),
         }

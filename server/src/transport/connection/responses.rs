@@ -5,10 +5,13 @@
 //! uncompressed, which gRPC allows per message.
 
 use bytes::Bytes;
-use evenkeel_http2::{Connection, ErrorCode, StreamId, grpc};
+use evenkeel_http2::{ErrorCode, StreamId, grpc};
 use tonic::Status;
 use tonic::codegen::http::Response;
+use tonic::codegen::http::header::CONTENT_LENGTH;
 
+use super::ErrorPage;
+use super::wire::Wire;
 use crate::env::{Clock, block_in_place};
 use crate::member::budget::Reservation;
 use crate::transport::call::Encoded;
@@ -27,9 +30,9 @@ const GRPC: Field = (b"content-type", b"application/grpc");
 const GZIP: Field = (b"grpc-encoding", b"gzip");
 
 /// Ends a call whose response has begun, without the bytes that are still queued.
-pub(super) fn cut(http2: &mut Connection, stream: StreamId, status: &Status) {
+pub(super) fn cut(wire: &mut Wire, stream: StreamId, status: &Status) {
     let (code, text) = ((status.code() as i32).to_string(), grpc::encode_text(status.message()));
-    http2.end_with_trailers(stream, &[(b"grpc-status", code.as_bytes()), (b"grpc-message", text.as_bytes())]);
+    wire.end_with_trailers(stream, &[(b"grpc-status", code.as_bytes()), (b"grpc-message", text.as_bytes())]);
 }
 
 /// The server's half of a call.
@@ -40,15 +43,26 @@ pub(super) struct ResponseState {
     is_plain: bool,
     has_begun: bool,
     is_in_parts: bool,
+    /// Whether the plain response so far ends with a complete line, so that an error can follow.
+    is_after_line: bool,
+    error_page: Option<ErrorPage>,
 }
 
 impl ResponseState {
     pub(super) fn new(stream: StreamId, is_gzip: bool) -> ResponseState {
-        ResponseState { stream, is_gzip, is_plain: false, has_begun: false, is_in_parts: false }
+        ResponseState {
+            stream,
+            is_gzip,
+            is_plain: false,
+            has_begun: false,
+            is_in_parts: false,
+            is_after_line: false,
+            error_page: None,
+        }
     }
 
-    pub(super) fn plain(stream: StreamId) -> ResponseState {
-        ResponseState { is_plain: true, ..ResponseState::new(stream, false) }
+    pub(super) fn plain(stream: StreamId, error_page: Option<ErrorPage>) -> ResponseState {
+        ResponseState { is_plain: true, error_page, ..ResponseState::new(stream, false) }
     }
 
     pub(super) fn is_plain(&self) -> bool {
@@ -64,9 +78,9 @@ impl ResponseState {
         self.is_in_parts
     }
 
-    pub(super) fn begin(&mut self, http2: &mut Connection) {
+    pub(super) fn begin(&mut self, wire: &mut Wire) {
         if !std::mem::replace(&mut self.has_begun, true) {
-            http2.send_headers(self.stream, if self.is_gzip { &[OK, GRPC, GZIP] } else { &[OK, GRPC] }, false);
+            wire.send_headers(self.stream, if self.is_gzip { &[OK, GRPC, GZIP] } else { &[OK, GRPC] }, false);
         }
     }
 
@@ -74,13 +88,13 @@ impl ResponseState {
     /// uncompressed length, and its reservation reduced to the memory that is still in use.
     pub(super) fn message(
         &mut self,
-        http2: &mut Connection,
+        wire: &mut Wire,
         gathered: &mut Vec<u8>,
         lengths: &mut Vec<usize>,
         message: Encoded,
         clock: &dyn Clock,
     ) -> (usize, Reservation) {
-        self.begin(http2);
+        self.begin(wire);
         let Encoded { mut own, mut shared, mut memory } = message;
         let unpacked = own.len() + shared.len();
         let is_packed = self.is_gzip && unpacked <= COMPRESSED_BYTES_MAX;
@@ -103,9 +117,9 @@ impl ResponseState {
             gathered.extend_from_slice(&own);
             gathered.extend_from_slice(&shared);
         } else {
-            self.flush(http2, gathered);
+            self.flush(wire, gathered);
             for part in [Bytes::from(own), shared].into_iter().filter(|part| !part.is_empty()) {
-                http2.send_data(self.stream, part, false);
+                wire.send_data(self.stream, part, false);
             }
         }
         (prefix.len() + unpacked, memory)
@@ -113,41 +127,50 @@ impl ResponseState {
 
     /// Starts a message of `len` bytes, whose uncompressed parts the caller sends afterwards. Returns the length of
     /// its prefix.
-    pub(super) fn begin_message(&mut self, http2: &mut Connection, len: usize) -> usize {
+    pub(super) fn begin_message(&mut self, wire: &mut Wire, len: usize) -> usize {
         self.is_in_parts = true;
-        self.begin(http2);
+        self.begin(wire);
         let prefix = grpc::prefix(len, false);
-        http2.send_slice(self.stream, &prefix);
+        wire.send_slice(self.stream, &prefix);
         prefix.len()
     }
 
-    pub(super) fn flush(&self, http2: &mut Connection, gathered: &mut Vec<u8>) {
+    pub(super) fn part(&mut self, wire: &mut Wire, part: Bytes) {
+        self.is_after_line = part.ends_with(b"\n");
+        wire.send_data(self.stream, part, false);
+    }
+
+    pub(super) fn flush(&self, wire: &mut Wire, gathered: &mut Vec<u8>) {
         if !gathered.is_empty() {
-            http2.send_slice(self.stream, gathered);
+            wire.send_slice(self.stream, gathered);
             gathered.clear();
         }
     }
 
     /// Ends the call with the status in `failed`, or with OK if there is none.
-    pub(super) fn end(&mut self, http2: &mut Connection, gathered: &mut Vec<u8>, failed: Option<&Status>) {
-        self.flush(http2, gathered);
+    pub(super) fn end(&mut self, wire: &mut Wire, gathered: &mut Vec<u8>, failed: Option<&Status>) {
+        self.flush(wire, gathered);
         match failed {
-            None if self.is_plain => http2.send_data(self.stream, Bytes::new(), true),
-            Some(_) if self.is_plain && self.has_begun => http2.reset(self.stream, ErrorCode::InternalError),
-            // The connection rejects a plain request only for lack of memory.
-            Some(status) if self.is_plain => {
-                let page = Response::builder().status(429).body(format!("{}\n", status.message()));
-                self.page(http2, page.expect("a valid status"));
-            }
-            Some(status) => self.reject(http2, "200", status),
+            None if self.is_plain => wire.send_data(self.stream, Bytes::new(), true),
+            Some(status) if self.is_plain => match self.error_page.take() {
+                Some(page) if self.is_after_line => wire.send_data(self.stream, page(status).into_body().into(), true),
+                _ if self.has_begun => wire.reset(self.stream, ErrorCode::InternalError),
+                Some(page) => self.page(wire, page(status)),
+                // The connection rejects the request for a page only for lack of memory.
+                None => {
+                    let page = Response::builder().status(429).body(format!("{}\n", status.message()));
+                    self.page(wire, page.expect("a valid status"));
+                }
+            },
+            Some(status) => self.reject(wire, "200", status),
             None => {
-                self.begin(http2);
-                http2.send_headers(self.stream, &[(b"grpc-status", b"0")], true);
+                self.begin(wire);
+                wire.send_headers(self.stream, &[(b"grpc-status", b"0")], true);
             }
         }
     }
 
-    pub(super) fn reject(&self, http2: &mut Connection, http_status: &str, status: &Status) {
+    pub(super) fn reject(&self, wire: &mut Wire, http_status: &str, status: &Status) {
         let (code, text) = ((status.code() as i32).to_string(), grpc::encode_text(status.message()));
         let fields = [
             (OK.0, http_status.as_bytes()),
@@ -155,22 +178,25 @@ impl ResponseState {
             (b"grpc-status", code.as_bytes()),
             (b"grpc-message", text.as_bytes()),
         ];
-        http2.send_headers(self.stream, &fields[if self.has_begun { 2 } else { 0 }..], true);
+        wire.send_headers(self.stream, &fields[if self.has_begun { 2 } else { 0 }..], true);
     }
 
-    pub(super) fn head<B>(&mut self, http2: &mut Connection, head: &Response<B>, is_end: bool) {
+    pub(super) fn head<B>(&mut self, wire: &mut Wire, head: &Response<B>, is_end: bool) {
         self.has_begun = true;
         let status = head.status();
         let mut fields = vec![(OK.0, status.as_str().as_bytes())];
         fields.extend(head.headers().iter().map(|(name, value)| (name.as_str().as_bytes(), value.as_bytes())));
-        http2.send_headers(self.stream, &fields, is_end);
+        wire.send_headers(self.stream, &fields, is_end);
     }
 
-    pub(super) fn page(&mut self, http2: &mut Connection, page: Response<String>) {
-        self.head(http2, &page, page.body().is_empty());
+    pub(super) fn page(&mut self, wire: &mut Wire, mut page: Response<String>) {
+        if let len @ 1.. = page.body().len() {
+            page.headers_mut().insert(CONTENT_LENGTH, len.into());
+        }
+        self.head(wire, &page, page.body().is_empty());
         let body = page.into_body();
         if !body.is_empty() {
-            http2.send_data(self.stream, body.into(), true);
+            wire.send_data(self.stream, body.into(), true);
         }
     }
 }

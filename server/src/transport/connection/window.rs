@@ -23,16 +23,17 @@ impl Calls {
     /// Grows the window after a request of this size had to wait for its admission.
     pub(super) fn grow_window(&mut self, request_bytes: usize) {
         let wanted = request_bytes.next_power_of_two().min(WINDOW_BYTES_MAX);
-        let is_far = self.http2.first_round_trip().is_some_and(|time| FAR_ROUND_TRIP <= time);
+        let is_far =
+            self.wire.http2().and_then(|wire| wire.first_round_trip()).is_some_and(|time| FAR_ROUND_TRIP <= time);
         // The margins keep a steady load from changing the window back and forth.
         let is_affordable = self.can_afford(wanted + wanted / 2, 2 * self.in_flight.held_bytes);
-        if is_far && self.http2.stream_window() < wanted && is_affordable {
+        if is_far && self.wire.stream_window() < wanted && is_affordable {
             self.set_window(wanted);
         }
     }
 
     pub(super) fn shrink_window_if_short(&mut self) {
-        let (configured, window) = (self.listener.limits.stream_window as usize, self.http2.stream_window());
+        let (configured, window) = (self.listener.limits.stream_window as usize, self.wire.stream_window());
         if configured < window && !self.can_afford(window, self.in_flight.held_bytes) {
             self.set_window(configured);
         }
@@ -44,10 +45,11 @@ impl Calls {
     }
 
     fn set_window(&mut self, bytes: usize) {
-        let change = bytes as isize - self.http2.stream_window() as isize;
-        self.http2.set_stream_window(bytes as u32);
+        let Some(wire) = self.wire.http2() else { return };
+        let change = bytes as isize - wire.stream_window() as isize;
+        wire.set_stream_window(bytes as u32);
         for (stream, call) in &mut self.open {
-            if call.asking.resize_window(&mut self.http2, *stream, change) {
+            if call.asking.resize_window(&mut self.wire, *stream, change) {
                 self.large.insert(*stream);
             }
         }

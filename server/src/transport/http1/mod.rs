@@ -1,131 +1,455 @@
-//! HTTP/1.0 and HTTP/1.1 for the JSON gateway, probes and metric scrapes, and their detection on a port that also serves
-//! HTTP/2. hyper implements the protocol, `exchange` handles one request, and `socket` enforces the memory budget.
+//! The server side of HTTP/1.0, HTTP/1.1 and WebSocket, as a state machine without I/O, clocks or tasks.
+//!
+//! It has the interface of an HTTP/2 connection with one stream at a time, so the same [connection loop](super::connection) admits its
+//! requests, counts its memory and ends its stalled clients. It never collects a body or a message. Flow control is emulated: input
+//! beyond the stream's window stays in the socket.
+//!
+//! `head` parses the head of a request, `body` and `websocket` decode what follows it, and `output` holds the unsent bytes.
 
-mod exchange;
-mod socket;
+mod body;
+mod head;
+mod output;
+pub mod websocket;
 
-use std::pin::pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
-use bytes::BytesMut;
-use evenkeel_http2::PREFACE;
-use futures_util::FutureExt;
-use hyper::http::Extensions;
-use hyper::server::conn::http1::Builder;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::io::AsyncReadExt;
-use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use bytes::{Bytes, BytesMut};
+use evenkeel_http2::{Error, ErrorCode, Event, Headers, StreamId};
+use tonic::codegen::http::StatusCode;
 
-use super::CallInfo;
-use super::connection::{GRACE, ListenerConfig};
-use super::socket::Stream;
-use crate::util::poll_on_wake::PollOnWake;
-use exchange::Exchanges;
-use socket::Socket;
+use body::{Body, Item};
+use head::{Head, HeadParser};
+use output::Output;
 
-/// The timeout for a client's first line, and again for the rest of the first request's headers.
+/// The timeout for a client's first line, and again for the head of each request.
 pub(super) const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
-/// The timeout for each later request. Scrapers reuse their connection and may send a request only every few minutes.
+/// The timeout between requests. Scrapers reuse their connection and may send a request only every few minutes.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5 * 60);
-/// A first line of this length or more is not an HTTP/2 preface.
-const FIRST_LINE_BYTES_MAX: usize = 1 << 10;
+/// After a response, the rest of its request is read and discarded, because many clients read only once they have sent everything.
+/// The connection is closed if the client pauses for this long,
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
+/// or if it sends more than this.
+const DISCARDED_BYTES_MAX: usize = 256 << 20;
+/// The initial window of a request.
+const WINDOW_BYTES: usize = 32 << 10;
+/// The input that is read before it can be used, in order to notice that the client has disconnected.
+const AHEAD_BYTES: usize = 8 << 10;
 
-/// Reads the first line, and possibly more. Returns `None` on timeout or if the connection closes.
-pub(super) async fn first_line(io: &mut Stream) -> Option<BytesMut> {
-    let mut input = BytesMut::with_capacity(FIRST_LINE_BYTES_MAX);
-    let reading = async {
-        while input.len() < FIRST_LINE_BYTES_MAX && !input.iter().any(u8::is_ascii_control) {
-            io.read_buf(&mut input).await.ok().filter(|bytes| 0 < *bytes)?;
+/// One connection. Its methods have the meaning of those of [`evenkeel_http2::Connection`].
+#[derive(Default)]
+pub struct Connection {
+    parser: HeadParser,
+    headers: Headers,
+    /// The number of the current request.
+    stream: u32,
+    exchange: Option<Exchange>,
+    output: Output,
+    /// The bytes of input that wait for a window or for the end of the response.
+    ahead_bytes: usize,
+    can_resume: bool,
+    has_input_ended: bool,
+    /// No further request is accepted.
+    is_closing: bool,
+    /// The connection ends without completing its exchange.
+    is_broken: bool,
+    now: Duration,
+    /// The wall-clock time at which `now` was zero.
+    epoch: Duration,
+    close_at: Option<Duration>,
+}
+
+/// A request and its response.
+struct Exchange {
+    head: Head,
+    window: usize,
+    /// Whether the call still receives the body.
+    is_receiving: bool,
+    /// Whether the call reads the body at all.
+    is_accepted: bool,
+    /// Whether the end of the input cancels the call. Otherwise the client may have closed only its own direction.
+    may_wait: bool,
+    discarded_bytes: usize,
+    response: Response,
+}
+
+/// The state of a response, and the framing of its body.
+#[derive(Clone, Copy, PartialEq)]
+enum Response {
+    Pending,
+    Unframed,
+    Chunked,
+    Omitted,
+    WebSocket { is_in_message: bool },
+    Ended,
+}
+
+impl Connection {
+    /// Creates a connection at the monotonic time `now`, which is `wall` after the Unix epoch.
+    pub fn new(now: Duration, wall: Duration) -> Connection {
+        Connection {
+            now,
+            epoch: wall.saturating_sub(now),
+            close_at: Some(now + HEADER_TIMEOUT),
+            ..Connection::default()
         }
-        Some(())
-    };
-    timeout(HEADER_TIMEOUT, reading).await.ok()??;
-    Some(input)
-}
-
-/// Returns whether a connection that starts with `input` should be served as HTTP/1. A line of text without an HTTP
-/// version is treated as an invalid HTTP/2 preface.
-pub(super) fn is_http1(input: &[u8]) -> bool {
-    let line = input.split(u8::is_ascii_control).next().unwrap_or_default();
-    let names_version = line.windows(5).any(|word| word == b"HTTP/") && !PREFACE.starts_with(line);
-    names_version || line.is_empty() || FIRST_LINE_BYTES_MAX <= line.len()
-}
-
-/// Serves a connection from which `input` has already been read.
-pub(super) async fn serve(
-    io: Stream,
-    input: BytesMut,
-    known: Extensions,
-    listener: Arc<ListenerConfig>,
-    mut stop: watch::Receiver<bool>,
-) {
-    let mut call_info = CallInfo::new(&known);
-    call_info.allowance = listener.allowance();
-    let socket = Socket::new(io, input, call_info.allowance.account.clone());
-    let exchanges = Exchanges { listener, socket: socket.clone(), known, call_info, upgraded: Default::default() };
-    let has_request = AtomicBool::new(false);
-    let service = hyper::service::service_fn(|request| {
-        has_request.store(true, Ordering::Relaxed);
-        exchanges.respond(request)
-    });
-    let mut builder = Builder::new();
-    // With `writev`, hyper keeps the parts of a response, and their reservations, instead of copying them.
-    builder.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT).half_close(true).writev(true);
-    let mut connection = pin!(builder.serve_connection(TokioIo::new(socket), service).with_upgrades());
-    // The connection is polled several times for each request, and polling the shared stop signal would take a lock.
-    let mut stopped = PollOnWake::new(async move { _ = stop.wait_for(|stop| *stop).await });
-    // An error here means that the client disconnected or used another protocol, which needs no handling.
-    let is_stopping = tokio::select! {
-        biased;
-        _ = connection.as_mut() => false,
-        false = sleep(HEADER_TIMEOUT).map(|()| has_request.load(Ordering::Relaxed)) => return,
-        () = &mut stopped => true,
-    };
-    if is_stopping {
-        connection.as_mut().graceful_shutdown();
-        _ = timeout(GRACE, connection).await;
-        return;
     }
-    let Some(session) = exchanges.upgraded.lock().expect("not poisoned").take() else { return };
-    tokio::select! {
-        biased;
-        () = session => {}
-        () = stopped.then(|()| sleep(GRACE)) => {}
+
+    /// Consumes input up to the next event. Malformed input gets an error response and ends the connection.
+    pub fn receive(&mut self, input: &mut BytesMut, now: Duration) -> Option<Event> {
+        (self.now, self.ahead_bytes) = (now, 0);
+        let event = self.next_event(input).unwrap_or_else(|status| {
+            if self.exchange.as_ref().is_none_or(|it| it.response == Response::Pending) {
+                let fields = format!("connection: close\r\ncontent-length: {}", status.to_string().len());
+                self.output.push(format!("HTTP/1.1 {status}\r\n{fields}\r\n\r\n{status}").into());
+            }
+            self.break_off(websocket::PROTOCOL_ERROR);
+            None
+        });
+        self.can_resume = event.is_some();
+        event
+    }
+
+    fn next_event(&mut self, input: &mut BytesMut) -> Result<Option<Event>, StatusCode> {
+        let stream = StreamId(self.stream);
+        while !self.is_broken {
+            let Some(exchange) = &mut self.exchange else { return self.next_request(input) };
+            let is_complete = matches!(exchange.head.body, Body::Complete);
+            if exchange.is_receiving && (is_complete || !exchange.is_accepted) {
+                exchange.is_receiving = false;
+                return Ok(Some(Event::Data { stream, data: Bytes::new(), end: true }));
+            }
+            let room = if exchange.is_receiving { exchange.window } else { usize::MAX };
+            let item = match exchange.head.body.next(input, room) {
+                Ok(Item::Incomplete) if self.has_input_ended => Err(StatusCode::BAD_REQUEST),
+                item => item,
+            };
+            if item.is_err() && !exchange.is_receiving {
+                // The call has its request and may have had an effect, so it still responds.
+                (exchange.head.body, self.is_closing) = (Body::Complete, true);
+                self.finish_exchange();
+                continue;
+            }
+            match item? {
+                Item::Data(data) if exchange.is_receiving => {
+                    exchange.window -= data.len();
+                    return Ok(Some(Event::Data { stream, data, end: false }));
+                }
+                Item::Data(data) => {
+                    exchange.discarded_bytes += data.len();
+                    self.is_broken = DISCARDED_BYTES_MAX < exchange.discarded_bytes;
+                    self.finish_exchange();
+                }
+                Item::Framing => self.finish_exchange(),
+                Item::Ping(payload) => self.output.set_pong(websocket::pong(&payload)),
+                Item::Close => self.break_off(websocket::NORMAL_CLOSURE),
+                Item::Blocked => {
+                    self.ahead_bytes = input.len();
+                    break;
+                }
+                Item::Incomplete => break,
+            }
+        }
+        Ok(None)
+    }
+
+    fn next_request(&mut self, input: &mut BytesMut) -> Result<Option<Event>, StatusCode> {
+        if self.is_closing {
+            self.ahead_bytes = input.len();
+            return Ok(None);
+        }
+        let Some((head, headers)) = self.parser.next(input)? else {
+            self.is_closing = self.has_input_ended;
+            if !input.is_empty() {
+                self.close_at = self.close_at.min(Some(self.now + HEADER_TIMEOUT));
+            }
+            return Ok(None);
+        };
+        (self.headers, self.stream) = (headers, self.stream.wrapping_add(1));
+        (self.is_closing, self.close_at) = (!head.keeps_alive, None);
+        self.exchange = Some(Exchange {
+            head,
+            window: WINDOW_BYTES,
+            is_receiving: true,
+            is_accepted: false,
+            may_wait: false,
+            discarded_bytes: 0,
+            response: Response::Pending,
+        });
+        Ok(Some(Event::Headers { stream: StreamId(self.stream), end: false }))
+    }
+
+    /// Moves on to the next request if the current one and its response are complete.
+    fn finish_exchange(&mut self) {
+        let Some(exchange) = self.exchange.as_ref().filter(|it| it.response == Response::Ended) else { return };
+        self.can_resume |= 0 < self.ahead_bytes || self.has_input_ended;
+        if 0 < self.output.queued() {
+            return;
+        }
+        match exchange.head.body {
+            Body::Complete => (self.exchange, self.close_at) = (None, Some(self.now + IDLE_TIMEOUT)),
+            Body::WebSocket(_) => _ = self.close_at.get_or_insert(self.now + IDLE_TIMEOUT),
+            _ => self.close_at = Some(self.now + DISCARD_TIMEOUT),
+        }
+    }
+
+    /// Discards the rest of the body, because the call has its request.
+    pub(super) fn discard_body(&mut self) {
+        self.exchange.iter_mut().for_each(|exchange| exchange.is_receiving = false);
+    }
+
+    /// Asks for the body of the request whose head was just received. Otherwise the body is discarded. A call that `may_wait` is
+    /// canceled when the input ends.
+    pub fn accept(&mut self, may_wait: bool) {
+        let Some(exchange) = &mut self.exchange else { return };
+        (exchange.is_accepted, exchange.may_wait) = (true, may_wait);
+        if std::mem::take(&mut exchange.head.expects_continue) {
+            self.output.push("HTTP/1.1 100 Continue\r\n\r\n".into());
+        }
+    }
+
+    /// Like [`Connection::accept`], but switches to the WebSocket protocol and confirms this subprotocol.
+    pub fn upgrade(&mut self, subprotocol: Option<&str>) {
+        let Some(exchange) = &mut self.exchange else { return };
+        (exchange.is_accepted, exchange.may_wait, self.is_closing) = (true, true, true);
+        exchange.head.body = Body::WebSocket(Default::default());
+        exchange.response = Response::WebSocket { is_in_message: false };
+        self.output.push(websocket::handshake(self.headers.get("sec-websocket-key").unwrap_or_default(), subprotocol));
+    }
+
+    /// Sends the head of the response. The first field is `:status`. A WebSocket has no place for a head.
+    pub fn send_headers(&mut self, stream: StreamId, fields: &[(&[u8], &[u8])], end: bool) {
+        if let Some(Exchange { head, response: response @ Response::Pending, .. }) = &mut self.exchange {
+            let has_length = fields.iter().any(|(name, _)| *name == b"content-length");
+            let (framing, framing_field) = match () {
+                () if head.omits_response_body => (Response::Omitted, ""),
+                () if has_length => (Response::Unframed, ""),
+                () if end => (Response::Unframed, "content-length: 0\r\n"),
+                () if head.minor_version == 0 => {
+                    self.is_closing = true;
+                    (Response::Unframed, "")
+                }
+                () => (Response::Chunked, "transfer-encoding: chunked\r\n"),
+            };
+            *response = framing;
+            // A client that was not asked for its body may or may not send it.
+            self.is_closing |= head.expects_continue;
+            let connection = match (self.is_closing, head.minor_version) {
+                (true, 1) => "connection: close\r\n",
+                (false, 0) => "connection: keep-alive\r\n",
+                _ => "",
+            };
+            let status = StatusCode::from_bytes(fields[0].1).expect("the first field is the status");
+            let (reason, date) = (
+                status.canonical_reason().unwrap_or_default(),
+                httpdate::HttpDate::from(UNIX_EPOCH + self.epoch + self.now),
+            );
+            let (minor, code) = (head.minor_version, status.as_str());
+            self.output
+                .push(format!("HTTP/1.{minor} {code} {reason}\r\ndate: {date}\r\n{connection}{framing_field}").into());
+            for (name, value) in &fields[1..] {
+                [name, &b": "[..], value, b"\r\n"].into_iter().for_each(|part| self.output.push_slice(part));
+            }
+            self.output.push_slice(b"\r\n");
+        }
+        self.send_data(stream, Bytes::new(), end);
+    }
+
+    /// Sends a part of the response body. On a WebSocket, a part that ends with a line break ends a message.
+    pub fn send_data(&mut self, _: StreamId, mut data: Bytes, end: bool) {
+        let Some(exchange) = self.exchange.as_mut().filter(|_| !self.is_broken) else { return };
+        match &mut exchange.response {
+            _ if data.is_empty() => {}
+            Response::Unframed => self.output.push(data),
+            Response::Chunked => {
+                self.output.push(format!("{:X}\r\n", data.len()).into());
+                self.output.push(data);
+                self.output.push_slice(b"\r\n");
+            }
+            Response::WebSocket { is_in_message } => {
+                let ends_line = data.ends_with(b"\n");
+                data.truncate(data.len() - usize::from(ends_line));
+                let is_first = !std::mem::replace(is_in_message, !ends_line && !end);
+                self.output.push(websocket::text_header(data.len(), is_first, !*is_in_message));
+                self.output.push(data);
+            }
+            Response::Pending | Response::Omitted | Response::Ended => {}
+        }
+        if end {
+            match std::mem::replace(&mut exchange.response, Response::Ended) {
+                Response::Chunked => self.output.push_slice(b"0\r\n\r\n"),
+                Response::WebSocket { .. } => self.output.push(websocket::close(websocket::NORMAL_CLOSURE)),
+                _ => {}
+            }
+            exchange.is_receiving = false;
+            self.finish_exchange();
+        }
+    }
+
+    /// Ends the connection, which is the only way to tell the client that a response is incomplete.
+    fn break_off(&mut self, code: u16) {
+        if let Some(exchange) = &mut self.exchange
+            && let Response::WebSocket { .. } = std::mem::replace(&mut exchange.response, Response::Ended)
+        {
+            self.output.push(websocket::close(code));
+        }
+        self.is_broken = true;
+    }
+
+    pub(super) fn reset(&mut self, _: StreamId, _: ErrorCode) {
+        self.break_off(websocket::INTERNAL_ERROR);
+    }
+
+    pub(super) fn abort(&mut self, error: Error) -> Error {
+        self.break_off(websocket::INTERNAL_ERROR);
+        error
+    }
+
+    /// Lets the call receive `bytes` more of the body.
+    pub fn grant(&mut self, _: StreamId, bytes: usize) {
+        self.exchange.iter_mut().for_each(|exchange| exchange.window += bytes);
+        self.can_resume |= 0 < self.ahead_bytes;
+    }
+
+    /// Returns the head of the last request.
+    pub fn headers(&self) -> &Headers {
+        &self.headers
+    }
+
+    pub(super) fn stream_window(&self) -> usize {
+        WINDOW_BYTES
+    }
+
+    pub(super) fn streams(&self) -> usize {
+        self.exchange.iter().len()
+    }
+
+    pub(super) fn wants_input(&self) -> bool {
+        !self.has_input_ended && !self.is_broken && self.ahead_bytes < AHEAD_BYTES
+    }
+
+    /// Returns how much input is worth reading at once.
+    pub(super) fn input_room(&self) -> usize {
+        let room = |exchange: &Exchange| match exchange.head.body {
+            Body::Complete => 0,
+            _ if exchange.is_receiving => exchange.window,
+            _ => usize::MAX,
+        };
+        self.exchange.as_ref().map_or(0, room).max(AHEAD_BYTES)
+    }
+
+    /// Returns whether [`Connection::receive`] can make progress without new input.
+    pub(super) fn can_resume(&self) -> bool {
+        self.can_resume
+    }
+
+    /// Records that the client has closed its direction of the connection.
+    pub(super) fn end_input(&mut self) {
+        (self.has_input_ended, self.can_resume) = (true, true);
+    }
+
+    /// Returns whether the client may still be sending.
+    pub(super) fn expects_input(&self) -> bool {
+        self.is_broken || self.exchange.is_some() || 0 < self.ahead_bytes
+    }
+
+    pub(super) fn unfinished_header_bytes(&self) -> usize {
+        self.parser.scanned_bytes()
+    }
+
+    pub(super) fn total_queued(&self) -> usize {
+        self.output.queued()
+    }
+
+    pub(super) fn queued(&self, _: StreamId) -> usize {
+        self.output.queued()
+    }
+
+    pub(super) fn next_drained(&mut self) -> Option<StreamId> {
+        self.output.take_drained().then(|| {
+            self.finish_exchange();
+            StreamId(self.stream)
+        })
+    }
+
+    /// Returns the bytes to write to the socket.
+    pub fn output(&mut self) -> &[u8] {
+        self.output.fill()
+    }
+
+    /// Reports that the first `bytes` bytes of the output were written.
+    pub fn sent(&mut self, bytes: usize) {
+        self.output.sent(bytes);
+    }
+
+    pub(super) fn buffer_bytes(&self) -> usize {
+        self.output.buffer_bytes()
+    }
+
+    pub(super) fn release_buffers(&mut self, _is_short: bool) {
+        self.headers = Headers::default();
+        self.output.release();
+    }
+
+    pub(super) fn go_away(&mut self, _: Duration) {
+        self.is_closing = true;
+    }
+
+    /// Returns whether the socket can be closed.
+    pub fn is_done(&self) -> bool {
+        match &self.exchange {
+            _ if self.is_broken => true,
+            None => self.is_closing && self.output.is_empty(),
+            Some(Exchange { response: Response::Ended, head, .. }) => {
+                self.output.is_empty() && matches!(&head.body, Body::WebSocket(frames) if frames.is_between_messages())
+            }
+            Some(exchange) => exchange.may_wait && self.has_input_ended,
+        }
+    }
+
+    /// Returns whether the last response is complete, and the timeout for closing the connection has not expired.
+    pub(super) fn has_responded(&self) -> bool {
+        !self.is_broken && self.close_at.is_some()
+    }
+
+    pub(super) fn next_tick(&self) -> Option<Duration> {
+        self.close_at
+    }
+
+    /// Ends the connection if a timeout has expired.
+    pub fn tick(&mut self, now: Duration) -> Result<(), Error> {
+        self.now = now;
+        self.is_broken |= self.close_at.is_some_and(|at| at <= now);
+        Ok(())
     }
 }
 
-#[cfg(all(test, not(madsim)))]
+#[cfg(test)]
 mod tests {
-    use tokio::io::AsyncWriteExt;
-    use tokio::time::Instant;
-
     use super::*;
-    use crate::service::tests::rig::StillClock;
 
     const REQUEST: &[u8] = b"GET /health HTTP/1.1\r\nhost: a\r\n\r\n";
 
-    /// Sends each chunk after a pause of the given number of seconds. Returns the time in seconds at which the
-    /// connection closed, and the number of responses.
-    async fn end_of(said: &[(u64, &[u8])]) -> (u64, usize) {
-        let ((mut client, server), (_running, stop)) = (tokio::io::duplex(1 << 16), watch::channel(false));
-        let (listener, began) = (Arc::new(ListenerConfig::new(Arc::new(StillClock::default()), None)), Instant::now());
-        tokio::spawn(serve(Box::new(server), BytesMut::new(), Extensions::new(), listener, stop));
-        for (pause, bytes) in said {
-            sleep(Duration::from_secs(*pause)).await;
-            client.write_all(bytes).await.expect("it is open");
-        }
-        let mut answers = String::new();
-        client.read_to_string(&mut answers).await.unwrap();
-        (began.elapsed().as_secs(), answers.matches("HTTP/1.1 ").count())
+    /// Sends each chunk at the given second, and responds to each request. Returns the second at which the connection closes.
+    fn end_of(chunks: &[(u64, &[u8])]) -> u64 {
+        let (mut connection, mut input) = (Connection::new(Duration::ZERO, Duration::ZERO), BytesMut::new());
+        let is_closed = |second: &u64| {
+            let now = Duration::from_secs(*second);
+            chunks.iter().filter(|(at, _)| at == second).for_each(|(_, bytes)| input.extend_from_slice(bytes));
+            while let Some(Event::Headers { stream, .. }) = connection.receive(&mut input, now) {
+                connection.send_headers(stream, &[(b":status", b"200")], true);
+            }
+            connection.tick(now).unwrap();
+            connection.is_done()
+        };
+        (0..1_000).find(is_closed).unwrap()
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn the_first_request_has_ten_seconds_and_each_further_one_five_minutes() {
-        assert_eq!(end_of(&[(0, &REQUEST[..25])]).await, (10, 0));
-        assert_eq!(end_of(&[(0, REQUEST)]).await, (300, 1));
-        assert_eq!(end_of(&[(9, REQUEST), (299, REQUEST)]).await, (608, 2));
+    #[test]
+    fn heads_idle_connections_and_discarded_bodies_have_timeouts() {
+        assert_eq!(end_of(&[(0, &REQUEST[..25])]), 10);
+        assert_eq!(end_of(&[(0, REQUEST)]), 300);
+        assert_eq!(end_of(&[(9, REQUEST), (308, REQUEST)]), 608);
+        assert_eq!(end_of(&[(0, REQUEST), (100, b"G"), (105, b"E")]), 110);
+        assert_eq!(end_of(&[(0, b"POST / HTTP/1.1\r\ncontent-length: 9\r\n\r\n"), (4, b"a")]), 9);
     }
 }
