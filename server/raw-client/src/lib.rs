@@ -1,5 +1,6 @@
-//! Builds the bytes that unusual and misbehaving HTTP/2 clients send, for the server's tests and benchmarks. This crate
+//! Builds the bytes that unusual and misbehaving clients send, for the server's tests and benchmarks. This crate
 //! is internal.
 
 pub mod frames;
+pub mod matrix;
 pub mod misbehavior;

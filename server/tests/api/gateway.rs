@@ -166,9 +166,9 @@ async fn http2_carries_unary_calls_large_bodies_and_streams() {
         }
         let (response, mut sending) =
             client.clone().ready().await.unwrap().send_request(request.body(()).unwrap(), false).unwrap();
-        // The member may reject the request and end the stream before this. The response then still arrives.
+        // The member may reject a request by its head and end the stream before this. The response then still arrives.
         let (sent, response) = (sending.send_data(body.into(), true), response.await.unwrap());
-        assert!(sent.is_ok() || response.status().is_client_error(), "{route}: {sent:?}");
+        assert!(sent.is_ok() || response.status() == 404, "{route}: {sent:?}");
         response
     };
     let next = async |body: &mut h2::RecvStream| {

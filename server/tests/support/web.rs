@@ -48,8 +48,7 @@ impl<S: Read> Response<S> {
 pub fn send<S: Read + Write>(mut stream: S, line: &str, headers: &[&str], body: &str) -> Response<S> {
     let headers = String::from_iter(headers.iter().map(|header| format!("{header}\r\n")));
     let request = format!("{line}\r\nHost: localhost\r\n{headers}Content-Length: {}\r\n\r\n{body}", body.len());
-    // A server may respond to an oversized request before it has read all of it.
-    _ = stream.write_all(request.as_bytes());
+    stream.write_all(request.as_bytes()).expect("the server reads even a request that it rejects");
     Response::read(stream)
 }
 

@@ -28,18 +28,18 @@ fn fill(cluster: &Cluster, megabytes: usize) {
 }
 
 /// A member with a small budget, and a store of so many megabytes.
-fn filled(megabytes: usize) -> Cluster {
+pub fn filled(megabytes: usize) -> Cluster {
     let cluster = ours(&format!("--max-bytes-in-flight={BUDGET} --unsafe-no-fsync"));
     fill(&cluster, megabytes);
     cluster
 }
 
-fn metric(cluster: &Cluster, name: &str) -> usize {
+pub fn metric(cluster: &Cluster, name: &str) -> usize {
     let (page, series) = (once(cluster, "GET /metrics HTTP/1.0"), format!("{name}{{limit=\"bytes_in_flight\"}} "));
     page.lines().find_map(|line| line.strip_prefix(&series)?.parse().ok()).expect(name)
 }
 
-fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+pub fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     let began = Instant::now();
     while !is_so() {
         assert!(began.elapsed() < TIMEOUT, "not in time: {what}");

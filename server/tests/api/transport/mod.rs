@@ -7,9 +7,11 @@ mod accounts;
 mod budget;
 mod calls;
 mod connections;
+mod http1;
 mod lifetime;
 mod pages;
 mod pressure;
+mod protocols;
 mod raw;
 
 use std::net::TcpStream;
