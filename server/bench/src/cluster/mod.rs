@@ -145,6 +145,9 @@ impl Cluster {
         let (directory, mut command) = (options.cluster_directory(), Command::new(program));
         command.args(["grpc-proxy", "start", "--endpoints", self.address(0), "--listen-addr", &address]);
         command.arg("--data-dir").arg(directory.join("proxy"));
+        if options.memory_pressure.is_some() {
+            command.arg(format!("--max-bytes-in-flight={}", (options.memory << 20) / 4));
+        }
         let members = vec![Member::spawn(command, address, directory.join("proxy.log"))?];
         let mut proxy = Cluster { members, certificate: None, has_auth: false, token: None };
         proxy.wait_until_serving(0).await?;

@@ -3,6 +3,7 @@
 use clap::ValueEnum;
 use clap::builder::PossibleValuesParser;
 use evenkeel_raw_client::frames::Flood;
+use evenkeel_raw_client::matrix::MATRIX;
 use evenkeel_raw_client::misbehavior::{MISBEHAVIORS, Misbehavior};
 
 #[derive(Clone, Copy, PartialEq, ValueEnum)]
@@ -88,6 +89,9 @@ pub enum PressureKind {
     Flood(Flood),
 }
 
+/// The name that selects every case of [`MATRIX`].
+pub const WHOLE_MATRIX: &str = "matrix";
+
 const FLOODS: [(&str, Flood); 5] = [
     ("resets", Flood::Resets),
     ("continuations", Flood::Continuations),
@@ -106,5 +110,6 @@ pub fn pressure_cases() -> Vec<(&'static str, Vec<PressureKind>)> {
 }
 
 pub fn pressure_case_names() -> PossibleValuesParser {
-    PossibleValuesParser::new(pressure_cases().into_iter().map(|(name, _)| name))
+    let matrix = MATRIX.into_iter().map(|(name, ..)| name).chain([WHOLE_MATRIX]);
+    PossibleValuesParser::new(pressure_cases().into_iter().map(|(name, _)| name).chain(matrix))
 }

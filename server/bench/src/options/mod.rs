@@ -14,7 +14,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use crate::client::workload::{PAGE_KEYS, RANGE_KEYS, Workload};
 use numbers::{gibibytes, positive, seconds};
 
-pub use choices::{FloodKind, Part, Phase, PressureKind, has_default_parts, pressure_cases};
+pub use choices::{FloodKind, Part, Phase, PressureKind, WHOLE_MATRIX, has_default_parts, pressure_cases};
 
 /// Compares Evenkeel with etcd on this machine. Without a mode such as --table, it measures the chosen --operations.
 #[derive(Parser)]
@@ -125,7 +125,7 @@ pub struct Options {
     #[arg(long, group = "mode", action = Set, value_name = "KINDS", value_delimiter = ',', num_args = 0..=1)]
     pub floods: Option<Vec<FloodKind>>,
     /// Load a member with misbehaving connections, and fail if it exceeds --memory or a probe client's p99 latency
-    /// reaches 100 ms [default: all kinds]
+    /// reaches 100 ms. `matrix` loads a member and a proxy over each protocol [default: all kinds]
     #[arg(long, group = "mode", alias = "siege", action = Set, value_name = "KINDS", value_delimiter = ',')]
     #[arg(num_args = 0..=1, value_parser = choices::pressure_case_names())]
     pub memory_pressure: Option<Vec<String>>,
