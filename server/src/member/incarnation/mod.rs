@@ -130,9 +130,9 @@ impl Incarnation {
         Ok(trailer)
     }
 
-    /// Whether a peer ran 0.3.0 or an earlier release when it was last heard.
+    /// Whether a peer may run 0.3.0 or an earlier release: not all have agreed on an incarnation, or one was rolled back.
     pub fn has_earlier_peers(&self) -> bool {
-        !self.current().earlier_peers.is_empty()
+        self.is_unknown() || !self.current().earlier_peers.is_empty()
     }
 
     /// Resolves once a mismatch has been reported.
