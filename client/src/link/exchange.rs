@@ -202,7 +202,7 @@ impl Exchange {
                 if is_balanced { deadline.min(now.saturating_add(options.check_timeout)) } else { deadline },
             );
         }
-        let window_bytes = state.core.stream_window() as usize;
+        let window_bytes = state.core.stream_window();
         let ahead_bytes = if is_unary { LANE_WINDOW_BYTES.1 } else { LANE_WINDOW_BYTES.0 };
         state.flush();
         let deframer = Deframer::new(options.answer_bytes_max, options.gzip);

@@ -229,8 +229,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Joins an empty queue, uses the key and leaves the queue empty again, so that no call ever waits. See
-    /// `lock-rewrites-key`.
+    /// Joins an empty queue, uses the key and leaves the queue empty again, so that no call ever waits.
     async fn queue(&mut self, caller: &str, method: &str, request: &str, fields: &Value) {
         let (name, lease) = (text(&fields["name"]), number(&fields["lease"]));
         let won = self.call_parsed(caller, method, request, fields).await;
