@@ -59,18 +59,6 @@ pub enum Effect {
     WritesOnce,
 }
 
-/// When a call writes a key that already exists, so that the cleanup of another call cannot delete it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Rewrites {
-    /// No cleanup deletes a key that is first.
-    Never,
-    /// The key is written if its last writer had to wait, because [`Store::after_denial`] lets that call delete it.
-    AfterWait,
-    /// Any cleanup may delete a key that is unchanged, as in release 0.3.0.
-    Always,
-}
-
 /// The key-value store that holds a queue. All reads must be linearizable.
 pub trait Store: Clone + Send + Sync + 'static {
     /// Reads a range.
@@ -86,9 +74,9 @@ pub trait Store: Clone + Send + Sync + 'static {
     /// Waits before the next attempt after this many consecutive transient errors. Returns false to give up.
     fn back_off(&self, failures: u32) -> impl Future<Output = bool> + Send;
 
-    /// Returns when a call must write a key that it shares with other calls.
-    fn rewrites(&self) -> Rewrites {
-        Rewrites::Always
+    /// Whether an abandoned call may delete a key that has never had to wait, as in release 0.3.0.
+    fn has_eager_cleanups(&self) -> bool {
+        true
     }
 
     /// If the error means that the caller has lost its permission, returns a store that can still delete its key.
@@ -197,17 +185,17 @@ impl<S: Store> Queues<S> {
             drop(turn);
         });
         let place = entered.await.map_err(|_| Error::cut_off("the runtime is shutting down"))??;
-        let header = self.wait(&place, &AtomicBool::new(false)).await?;
+        let header = self.wait(&place, &AtomicBool::new(false)).await?.header;
         _ = keep.send(());
         Ok((place, header))
     }
 
     /// Waits until `place` is first in the queue. Sets `has_waited` when it finds an older key.
-    async fn wait(&self, place: &LeaderKey, has_waited: &AtomicBool) -> Result<Option<pb::ResponseHeader>> {
+    async fn wait(&self, place: &LeaderKey, has_waited: &AtomicBool) -> Result<pb::TxnResponse> {
         let mut failures = 0;
         loop {
             match self.move_up(place, has_waited).await {
-                Ok(Some(first)) => return Ok(first.header),
+                Ok(Some(first)) => return Ok(first),
                 Ok(None) => failures = 0,
                 Err(error) => self.back_off(error, &mut failures).await?,
             }
@@ -277,7 +265,9 @@ impl<S: Store> Queues<S> {
     /// Returns the response that shows that `place` is first in the queue. Otherwise waits until its key or its
     /// predecessor may have been deleted, and returns `None`.
     async fn move_up(&self, place: &LeaderKey, has_waited: &AtomicBool) -> Result<Option<pb::TxnResponse>> {
-        let success = only(Request::RequestRange(predecessor(place)));
+        // A call that shares its key also needs to know who has written it last.
+        let mut success = if self.turns.is_none() { only(Request::RequestRange(one(&place.key))) } else { Vec::new() };
+        success.extend(only(Request::RequestRange(predecessor(place))));
         let txn = pb::TxnRequest { compare: vec![created_at(&place.key, place.rev)], success, failure: Vec::new() };
         let response = self.store.txn(txn, Effect::Reads).await?;
         if !response.succeeded {

@@ -136,7 +136,7 @@ impl Services {
             health: HealthService::new(&gate),
             peers: Arc::new(PeerService::new(parts, &gate.access.freshness)),
             inspector: Arc::new(Inspector::new(parts)),
-            concurrency: Concurrency::new(parts.context, parts.shared),
+            concurrency: Concurrency::new(parts.context),
             gate,
             relay,
         }

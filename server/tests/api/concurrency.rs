@@ -151,12 +151,10 @@ async fn repeated_calls_with_one_lease_all_succeed_and_change_nothing() {
 
     // The waiters survive the cleanup of the call that created their key.
     let creator = waits(&rpc, &rpc, "Lock/Lock", 2).await;
-    let before = rpc.ok("KV/Range", "key: 'q/2'").await;
     tokio::join!(many("Lock/Lock", "name: 'q' lease: 2"), async {
         until("all calls wait", async || watchers(&cluster) == 2.0 * 41.0).await;
-        assert_eq!(rpc.ok("KV/Range", "key: 'q/2'").await, before);
         creator.abort();
-        until("the cleanup has run", async || rpc.ok("KV/Range", "key: 'q/2'").await != before).await;
+        until("the first call has ended", async || watchers(&cluster) == 2.0 * 40.0).await;
         rpc.ok("Lock/Unlock", "key: 'q/1'").await;
     });
     assert!(has_key(&rpc, "q/2").await);
@@ -191,5 +189,21 @@ async fn a_waiter_that_loses_its_permission_leaves_the_queue_unless_another_call
         next.await.unwrap().unwrap();
         let deleted = root.ok("KV/DeleteRange", "key: 'q/' range_end: 'q0'").await;
         assert!(deleted.contains("deleted:1"), "{loss}: {deleted}");
+    }
+}
+
+#[tokio::test]
+async fn waiters_that_are_canceled_just_before_their_turn_leave_no_key() {
+    let cluster = Cluster::serving(1);
+    let rpc = Rpc::to(&cluster.nodes[0].endpoint);
+    grant(&rpc, 1..=9).await;
+    for _ in 0..10 {
+        rpc.ok("Lock/Lock", "name: 'q' lease: 1").await;
+        let waiters = join_all((2..=9).map(|lease| waits(&rpc, &rpc, "Lock/Lock", lease))).await;
+        waiters.iter().for_each(JoinHandle::abort);
+        join_all(waiters).await;
+        rpc.ok("Lock/Unlock", "key: 'q/1'").await;
+        until("the queue is empty", async || !rpc.ok("KV/Range", "key: 'q/' range_end: 'q0'").await.contains("count"))
+            .await;
     }
 }

@@ -1,11 +1,8 @@
 //! Acquisition by calls that share a key without knowing of each other, because they may run on different members.
 //!
-//! As in etcd, a call that finds its key does not change it. Any call may therefore hold the lock with a key that is
-//! first, so an abandoned call deletes the key only while an older one exists.
-//!
-//! A waiter that has lost its permission is the exception, because it may notice that only at its turn. It deletes the
-//! key even then, provided that it was the last to write it. While that can happen, other calls protect a key that was
-//! last written during a wait by writing it again.
+//! An abandoned call deletes the key if it was the last to write it, and did so behind an older key. It does that even if
+//! the key has become first meanwhile, because the key would otherwise block the queue for as long as its lease lives.
+//! Other calls protect such a key by writing it again. As in etcd, they leave any other key unchanged.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -14,14 +11,13 @@ use bytes::Bytes;
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_proto::mvccpb::KeyValue;
 use evenkeel_proto::v3electionpb::LeaderKey;
-use pb::compare::CompareResult;
 use pb::request_op::Request;
 use tokio::sync::oneshot;
 use tonic::Code;
 
 use super::{
-    Acquired, Effect, KEY_LOST, Queues, Rewrites, Store, WITHDRAWALS_MAX, all_keys, created_at, delete, deletion,
-    events, found, key_lost, one, only, predecessor, revision, unless_changed,
+    Acquired, Effect, KEY_LOST, Queues, Store, WITHDRAWALS_MAX, created_at, delete, found, key_lost, one, only,
+    predecessor, revision, unless_changed,
 };
 use crate::error::{Error, Result};
 
@@ -73,21 +69,18 @@ impl<S: Store> Queues<S> {
             return Ok(None);
         };
         match self.wait(&joined.place, &has_waited).await {
-            Ok(header) => {
-                if has_waited.load(Relaxed)
-                    && self.store.rewrites() != Rewrites::Never
-                    && !self.protect(&joined).await?
+            Ok(mut first) => {
+                let header = first.header.take();
+                first.responses.truncate(1);
+                if let Some(known) = found(first)?
+                    && !self.protect(&joined, &known).await?
                 {
                     return Ok(None);
                 }
                 _ = keep.send(());
                 Ok(Some((joined.place, header)))
             }
-            Err(error) if error.message() == KEY_LOST => {
-                let is_creator = joined.has_written && joined.place.rev == joined.modified;
-                let joins_again = !has_waited.load(Relaxed) || !is_creator && self.was_withdrawn(&joined).await?;
-                if joins_again { Ok(None) } else { Err(error) }
-            }
+            Err(error) if error.message() == KEY_LOST && !has_waited.load(Relaxed) => Ok(None),
             Err(error) => Err(error),
         }
     }
@@ -118,19 +111,13 @@ impl<S: Store> Queues<S> {
 
     /// Whether the call that last wrote the key may delete it even when it is first.
     async fn is_exposed(&self, place: &LeaderKey, known: &KeyValue) -> Result<bool> {
-        Ok(match self.store.rewrites() {
-            Rewrites::Never => false,
-            Rewrites::AfterWait => self.was_behind(place, known.mod_revision).await?.unwrap_or(true),
-            Rewrites::Always => true,
-        })
+        Ok(self.store.has_eager_cleanups() || self.was_behind(place, known.mod_revision).await?.unwrap_or(true))
     }
 
     /// Ensures that no other waiter can delete the key, which is now first. Returns false if it is already gone.
-    async fn protect(&self, Joined { place, modified, has_written }: &Joined) -> Result<bool> {
-        let known = self.store.range(one(&place.key)).await?.kvs.pop();
-        let Some(known) = known.filter(|known| known.create_revision == place.rev) else { return Ok(false) };
+    async fn protect(&self, Joined { place, modified, has_written }: &Joined, known: &KeyValue) -> Result<bool> {
         let is_last_writer = *has_written && known.mod_revision == *modified;
-        Ok(is_last_writer || !self.is_exposed(place, &known).await? || self.rewrite(place, None).await?.is_some())
+        Ok(is_last_writer || !self.is_exposed(place, known).await? || self.rewrite(place, None).await?.is_some())
     }
 
     /// Whether an older key existed at `revision`, or `None` if that revision is compacted.
@@ -141,29 +128,19 @@ impl<S: Store> Queues<S> {
         }
     }
 
-    /// Whether the key, which is gone, was deleted before its turn. A call must not bring back a key that was released.
-    async fn was_withdrawn(&self, Joined { place, modified, .. }: &Joined) -> Result<bool> {
-        let mut deletions = self.store.watch(deletion(&place.key, *modified)).await?;
-        let deleted = events(&mut deletions).await?.and_then(|it| Some(it.events.first()?.kv.as_ref()?.mod_revision));
-        // Revision 0 is the current one, which stands in for a compacted deletion.
-        Ok(self.was_behind(place, deleted.unwrap_or(0)).await?.unwrap_or(false))
+    async fn try_leave(&self, Joined { place, modified, has_written }: &Joined, has_waited: bool) -> Result<()> {
+        if *has_written && (has_waited || self.was_behind(place, *modified).await? == Some(true)) {
+            self.store.txn(unless_changed(&place.key, *modified, delete(&place.key)), Effect::WritesOnce).await?;
+        }
+        Ok(())
     }
 
     /// Deletes the key of an abandoned call, unless another call may hold the lock with it or has written it since.
-    async fn leave(mut self, Joined { place, modified, has_written }: &Joined, has_waited: bool) {
-        let if_unchanged = unless_changed(&place.key, *modified, delete(&place.key));
-        let pb::RangeRequest { key, range_end, .. } = all_keys(&place.name);
-        let is_first =
-            pb::Compare { range_end, result: CompareResult::Greater.into(), ..created_at(&key, place.rev - 1) };
-        let failure = only(Request::RequestTxn(if_unchanged.clone()));
-        let mut txn = pb::TxnRequest { compare: vec![is_first], success: Vec::new(), failure };
+    async fn leave(mut self, joined: &Joined, has_waited: bool) {
         let mut failures = 0;
-        while let Err(error) = self.store.txn(txn.clone(), Effect::WritesOnce).await {
+        while let Err(error) = self.try_leave(joined, has_waited).await {
             if let Some(store) = self.store.after_denial(&error) {
                 self.store = store;
-                if *has_written && has_waited {
-                    txn = if_unchanged.clone();
-                }
             } else if WITHDRAWALS_MAX <= failures || self.back_off(error, &mut failures).await.is_err() {
                 return;
             }

@@ -24,7 +24,6 @@ use super::middleware::fast_path::{decoded, streamed};
 use super::middleware::rpc::{self, Ending, Method, Source};
 use crate::member::Context;
 use crate::state::auth::needs::Needs;
-use crate::state::shared::Shared;
 use crate::transport::CallInfo;
 use crate::transport::call::{Encoded, Route};
 use store::CallerStore;
@@ -38,12 +37,11 @@ const CALLS_MAX: usize = 1 << 17;
 #[derive(Clone)]
 pub(super) struct Concurrency {
     permits: Arc<Semaphore>,
-    shared: Arc<Shared>,
 }
 
 impl Concurrency {
-    pub(super) fn new(context: &Context, shared: &Arc<Shared>) -> Concurrency {
-        Concurrency { permits: context.resources.semaphore("lock_calls", CALLS_MAX), shared: shared.clone() }
+    pub(super) fn new(context: &Context) -> Concurrency {
+        Concurrency { permits: context.resources.semaphore("lock_calls", CALLS_MAX) }
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use evenkeel_auth::Caller;
-use evenkeel_client::raw::queue::{self, Effect, Rewrites, Store};
+use evenkeel_client::raw::queue::{self, Effect, Store};
 use evenkeel_client::{Error, Messages, Result};
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::mutant;
@@ -118,14 +118,8 @@ impl Store for CallerStore {
         Ok(Messages::new(responses.try_filter(|response| future::ready(response.canceled || !response.created))))
     }
 
-    fn rewrites(&self) -> Rewrites {
-        if self.services.context().incarnation.has_earlier_peers() {
-            Rewrites::Always
-        } else if self.services.concurrency.shared.published().auth().is_some_and(|auth| auth.is_enabled()) {
-            Rewrites::AfterWait
-        } else {
-            Rewrites::Never
-        }
+    fn has_eager_cleanups(&self) -> bool {
+        self.services.context().incarnation.has_earlier_peers()
     }
 
     fn after_denial(&self, error: &Error) -> Option<CallerStore> {
