@@ -184,16 +184,15 @@ pub async fn may_bootstrap(config: &Config, env: &Env, ids: Ids) -> Result<Other
         query::ask_either_program(env, url, &question, (BOOTSTRAP_TIMEOUT, MEMBERS_PAGE_TIMEOUT)).await
     };
     // The first member of a cluster that has grown, as under kubeadm, still has flags that name no peer.
-    if others(config).next().is_none() {
-        let callers = env.network.callers().await;
-        mutant!(config.mutants, BootstrapIgnoresCallers, differs !callers.is_empty() => return Ok(Others::Silent));
-        for answer in join_all(callers.iter().map(ask)).await {
-            check_never_served(
-                config,
-                ids,
-                &answer.unwrap_or_else(|members| QueryAnswer { members, ..Default::default() }),
-            )?;
-        }
+    if others(config).next().is_none() && env.network.is_contacted().await {
+        mutant!(config.mutants, BootstrapIgnoresCallers => return Ok(Others::Silent));
+        return Err(ServeError::Refused(format!(
+            "a cluster with a member at these peer URLs has already been bootstrapped and is running, but the data directory \
+             {} is empty. Check --data-dir and its mount. To join that cluster, list its members in --initial-cluster and set \
+             --initial-cluster-state existing, and add --replace if this member has lost its data. To create a new cluster \
+             on purpose, stop the old one first",
+            config.data_dir
+        )));
     }
     for round in 0..ROUNDS {
         if 0 < round {

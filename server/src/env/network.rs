@@ -90,9 +90,9 @@ pub trait Network: Send + Sync {
     fn members_page(&self, _url: String) -> Pin<Box<dyn Future<Output = Option<String>> + Send>> {
         Box::pin(std::future::ready(None))
     }
-    /// Listens briefly before [`Network::start`], and returns peer URLs of members that try to reach this address.
-    fn callers(&self) -> Pin<Box<dyn Future<Output = Vec<String>> + Send>> {
-        Box::pin(std::future::ready(Vec::new()))
+    /// Listens briefly before [`Network::start`], and returns whether a member tries to send messages to this address.
+    fn is_contacted(&self) -> Pin<Box<dyn Future<Output = bool> + Send>> {
+        Box::pin(std::future::ready(false))
     }
     /// Resolves a host name to IP addresses. The result is empty if resolution fails.
     fn resolve(&self, _host: String) -> Pin<Box<dyn Future<Output = Vec<IpAddr>> + Send>> {

@@ -152,6 +152,7 @@ async fn an_empty_member_does_not_bootstrap_beside_etcd_or_a_cluster_with_other_
         fails_with(node, "has already been bootstrapped");
         // These are the flags of kubeadm's first node.
         node.add("--name=first");
+        node.add("--peer-auto-tls");
         node.add(&format!("--initial-cluster=first={}", node.peer));
         node.start();
         fails_with(node, "has already been bootstrapped");
@@ -299,4 +300,29 @@ async fn founders_may_start_late_and_with_different_releases() {
         assert_eq!(keys(&cluster.nodes[2]).await, "a");
         cluster.nodes.iter_mut().for_each(|node| assert!(!node.killed().contains(MISMATCH)));
     }
+}
+
+#[tokio::test]
+async fn an_empty_first_member_is_not_overwritten_by_its_old_cluster_of_the_last_release() {
+    let Some(old) = last_release() else { return };
+    let mut cluster = Cluster::new(1);
+    cluster.nodes[0].program = old.clone();
+    cluster.nodes[0].add("--strict-reconfig-check=false");
+    cluster.start();
+    for _ in 0..2 {
+        let added = cluster.join();
+        cluster.nodes[added].program = old.clone();
+        call(&cluster.nodes[0], "Cluster/MemberAdd", &format!("peer_urls: '{}'", cluster.nodes[added].peer)).await;
+        start(&mut cluster.nodes[added..]);
+    }
+    kill(&mut cluster.nodes);
+    let (first, others) = cluster.nodes.split_at_mut(1);
+    first[0].wipe();
+    first[0].program = server();
+    start(first);
+    put(&first[0], "a").await;
+    start(others);
+    put(&others[0], "b").await;
+    first[0].logged(MISMATCH);
+    assert_eq!(keys(&first[0]).await, "a");
 }

@@ -130,6 +130,11 @@ impl Incarnation {
         Ok(trailer)
     }
 
+    /// Whether the last message of `peer` had no ID.
+    pub fn is_earlier(&self, peer: NodeId) -> bool {
+        self.current().earlier_peers.contains(&peer)
+    }
+
     /// Whether a peer may run 0.3.0 or an earlier release: not all have agreed on an incarnation, or one was rolled back.
     pub fn has_earlier_peers(&self) -> bool {
         self.is_unknown() || !self.current().earlier_peers.is_empty()

@@ -8,7 +8,7 @@ use evenkeel_proto::peer::Ask;
 use evenkeel_proto::peer::ask::Question;
 use evenkeel_raft::message::{Body, Message};
 use evenkeel_raft::ready::Input as RaftInput;
-use evenkeel_raft::{NodeId, Role, mutant};
+use evenkeel_raft::{NodeId, Role, mutant, quorum};
 
 use super::Driver;
 use crate::cluster::{query, version};
@@ -130,6 +130,13 @@ impl Driver {
         }
         if self.roster.members().any(|member| member == from) {
             self.peer_check.heard(from, self.context.now());
+        } else if self.is_foreign(from) {
+            incarnation::report_mismatch(
+                &self.context,
+                from.0,
+                &incarnation::Record::unknown(self.context.ids.cluster),
+            );
+            return false;
         }
         let samples = trailer.samples.filter(|_| !self.roster.is_removed(from));
         if samples.is_some_and(|leader| self.samples.are_contradicted_by(&self.context, &self.raft, &leader)) {
@@ -137,6 +144,17 @@ impl Driver {
             return false;
         }
         true
+    }
+
+    /// An earlier release names no incarnation. But the only voter of a cluster has added all members itself, so a sender
+    /// that it has never known has another history.
+    fn is_foreign(&self, from: NodeId) -> bool {
+        let (own, configuration) = (NodeId(self.context.ids.member), self.raft.configuration());
+        self.context.incarnation.is_earlier(from)
+            && configuration.is_voter(own)
+            && quorum::is_quorum(configuration, |voter| voter == own)
+            && !configuration.members().contains(&from)
+            && !self.roster.is_removed(from)
     }
 
     fn stop_as_contradicted(&self) {

@@ -19,7 +19,6 @@ use prost::Message as _;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tonic::{Status, Streaming};
 
-use super::callers::Callers;
 use crate::env::Inbound;
 use crate::env::queue::Sender;
 use crate::env::real::clock::RealClock;
@@ -134,7 +133,7 @@ pub(super) type ReverseStreams = Box<dyn Fn(NodeId, bool) -> Option<BoxStream<'s
 pub(super) struct Receiver {
     own: Arc<OnceLock<Own>>,
     reverse_streams: ReverseStreams,
-    callers: Callers,
+    contacted: Arc<Notify>,
     stop: watch::Receiver<bool>,
 }
 
@@ -142,10 +141,10 @@ impl Receiver {
     pub(super) fn new(
         own: Arc<OnceLock<Own>>,
         reverse_streams: ReverseStreams,
-        callers: Callers,
+        contacted: Arc<Notify>,
         stop: watch::Receiver<bool>,
     ) -> Receiver {
-        Receiver { own, reverse_streams, callers, stop }
+        Receiver { own, reverse_streams, contacted, stop }
     }
 
     fn own(&self) -> Result<&Own, Status> {
@@ -154,9 +153,9 @@ impl Receiver {
 
     async fn receive_until_stop(
         &self,
-        mut frames: impl Stream<Item = Result<Frame, Status>> + Unpin,
+        frames: impl Stream<Item = Result<Frame, Status>> + Unpin,
     ) -> Result<(), Status> {
-        self.callers.read(&mut frames).await;
+        self.contacted.notify_one();
         let (own, mut stop) = (self.own()?, self.stop.clone());
         tokio::select! {
             biased;
@@ -220,7 +219,7 @@ impl Peer for Receiver {
 
 /// Builds the routes, HTTP endpoints and limits of the peer port.
 pub(super) fn listener_config(receiver: Receiver, inspect: Arc<OnceLock<Arc<dyn Inspect>>>) -> ListenerConfig {
-    let handler = PeerHttpHandler(inspect, receiver.callers.clone());
+    let handler = PeerHttpHandler(inspect, receiver.contacted.clone());
     let mut listener_config = ListenerConfig::new(Arc::new(RealClock::new()), Some(Arc::new(handler)));
     listener_config.router = Some(Box::new(Arc::new(receiver)));
     listener_config.message_bytes_max = FRAME_BYTES_MAX;
@@ -231,21 +230,18 @@ pub(super) fn listener_config(receiver: Receiver, inspect: Arc<OnceLock<Arc<dyn 
     listener_config
 }
 
-struct PeerHttpHandler(Arc<OnceLock<Arc<dyn Inspect>>>, Callers);
+struct PeerHttpHandler(Arc<OnceLock<Arc<dyn Inspect>>>, Arc<Notify>);
 
 impl HttpHandler for PeerHttpHandler {
     fn page(&self, request: Request<()>) -> BoxFuture<'static, Response<String>> {
         let inspect = Arc::clone(&self.0);
         // etcd keeps trying to open its streams, and names itself in each attempt.
-        let header = |name| request.headers().get(name)?.to_str().ok();
-        if let Some(urls) = header("x-peerurls") {
-            self.1.note(urls.split(',').map(str::to_owned));
-        }
-        let id = |name| u64::from_str_radix(header(name)?, 16).ok();
-        if let Some((cluster, member)) = id("x-etcd-cluster-id").zip(id("x-server-from"))
-            && let Some(peers) = inspect.get().and_then(|inspect| inspect.etcd_peers())
-        {
-            peers.note(cluster, member);
+        let id = |name| u64::from_str_radix(request.headers().get(name)?.to_str().ok()?, 16).ok();
+        if let Some((cluster, member)) = id("x-etcd-cluster-id").zip(id("x-server-from")) {
+            self.1.notify_one();
+            if let Some(peers) = inspect.get().and_then(|inspect| inspect.etcd_peers()) {
+                peers.note(cluster, member);
+            }
         }
         Box::pin(async move { plain(request, inspect.get().map(|inspect| &**inspect), Surface::Peer).await })
     }

@@ -41,7 +41,7 @@ use crate::transport::tls::Tls;
 
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// A refused attempt costs little, and a process that starts at the address must soon hear of this cluster (`callers.rs`).
+/// A refused attempt costs little, and a process that starts at the address must soon hear of this cluster.
 const REFUSED_PAUSE_MAX: Duration = Duration::from_millis(100);
 const ROUND_TRIP_INTERVAL: Duration = Duration::from_secs(2);
 const WINDOW_BYTES: u32 = 16 << 20;

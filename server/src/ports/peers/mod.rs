@@ -1,7 +1,6 @@
 //! The peer transport. Members exchange messages over long-lived gRPC streams: one outgoing `Link` per peer, and the
 //! peer port for incoming streams.
 
-mod callers;
 mod inbound;
 mod lane;
 mod link;
@@ -11,11 +10,12 @@ use std::future::Future;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::time::Duration;
 
 use bytes::Bytes;
 use evenkeel_raft::NodeId;
 use futures_util::StreamExt;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use crate::config::Config;
 use crate::env::queue::Sender;
@@ -27,12 +27,16 @@ use crate::transport::socket::{BindError, Port};
 use crate::transport::tls::Tls;
 use crate::transport::{http_client, listen};
 
-use callers::Callers;
 use inbound::{Own, Receiver};
 use link::Link;
 
+/// How long [`Network::is_contacted`] listens. Members retry at least once a second, and may need a TLS handshake.
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
+/// On a loopback address without TLS, they retry three times within this time.
+const LOCAL_CONTACT_TIMEOUT: Duration = Duration::from_millis(350);
+
 /// The real peer network of a process that runs one member. Its ports are bound on creation, and served from the first
-/// call of [`Network::start`], [`Network::query`] or [`Network::callers`].
+/// call of [`Network::start`], [`Network::query`] or [`Network::is_contacted`].
 pub struct RealNetwork {
     state: Arc<Mutex<State>>,
     tls: Option<Tls>,
@@ -40,7 +44,8 @@ pub struct RealNetwork {
     metrics: PeerMetrics,
     inspect: Arc<OnceLock<Arc<dyn Inspect>>>,
     own: Arc<OnceLock<Own>>,
-    callers: Callers,
+    /// Notified when a member of either program opens a stream.
+    contacted: Arc<Notify>,
     stop: watch::Sender<bool>,
 }
 
@@ -64,7 +69,7 @@ impl RealNetwork {
             metrics: PeerMetrics::new(),
             inspect: Arc::default(),
             own: Arc::default(),
-            callers: Callers::default(),
+            contacted: Arc::default(),
             stop: watch::Sender::new(false),
         })
     }
@@ -100,7 +105,7 @@ impl RealNetwork {
             Some(state.upgrade()?.lock().expect("not poisoned").links.get(&peer)?.reverse(is_bulk).boxed())
         });
         let receiver =
-            Receiver::new(Arc::clone(&self.own), reverse_streams, self.callers.clone(), self.stop.subscribe());
+            Receiver::new(Arc::clone(&self.own), reverse_streams, self.contacted.clone(), self.stop.subscribe());
         let listener_config = Arc::new(inbound::listener_config(receiver, Arc::clone(&self.inspect)));
         for listener in listeners {
             tokio::spawn(listen::serve(
@@ -174,10 +179,12 @@ impl Network for RealNetwork {
         Box::pin(async move { http_client::get(&url, "/members", tls.as_ref()).await.ok() })
     }
 
-    fn callers(&self) -> Pin<Box<dyn Future<Output = Vec<String>> + Send>> {
-        let callers = self.callers.listen();
+    fn is_contacted(&self) -> Pin<Box<dyn Future<Output = bool> + Send>> {
+        let is_local = self.tls.is_none() && self.addresses().iter().all(|address| address.ip().is_loopback());
+        let (timeout, contacted) =
+            (if is_local { LOCAL_CONTACT_TIMEOUT } else { CONTACT_TIMEOUT }, self.contacted.clone());
         self.open();
-        Box::pin(callers)
+        Box::pin(async move { tokio::time::timeout(timeout, contacted.notified()).await.is_ok() })
     }
 
     fn resolve(&self, host: String) -> Pin<Box<dyn Future<Output = Vec<IpAddr>> + Send>> {

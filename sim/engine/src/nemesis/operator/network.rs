@@ -26,15 +26,15 @@ struct Source {
 pub struct ByUrl {
     machine: usize,
     inner: Arc<dyn Network>,
-    /// The peer URLs of the members that were sending to this machine when the process began.
-    callers: Vec<String>,
+    /// Whether a member was sending to this machine when the process began.
+    is_contacted: bool,
     /// The ID and the station of each peer.
     peers: Arc<Mutex<Vec<(NodeId, NodeId)>>>,
 }
 
 impl ByUrl {
-    pub fn new(machine: usize, inner: Arc<dyn Network>, callers: Vec<String>) -> ByUrl {
-        ByUrl { machine, inner, callers, peers: Arc::default() }
+    pub fn new(machine: usize, inner: Arc<dyn Network>, is_contacted: bool) -> ByUrl {
+        ByUrl { machine, inner, is_contacted, peers: Arc::default() }
     }
 
     fn station_of(&self, peer: NodeId) -> Option<NodeId> {
@@ -89,8 +89,8 @@ impl Network for ByUrl {
         self.inner.query(url, bytes)
     }
 
-    fn callers(&self) -> BoxFuture<'static, Vec<String>> {
-        Box::pin(std::future::ready(self.callers.clone()))
+    fn is_contacted(&self) -> BoxFuture<'static, bool> {
+        Box::pin(std::future::ready(self.is_contacted))
     }
 
     fn listen(&self, url: &str) -> Option<mpsc::Receiver<Accepted>> {

@@ -340,10 +340,10 @@ impl<'a> Site<'a> {
 
     pub async fn serve(&self, machine: usize) -> Result<(), ServeError> {
         let (draws, run_log) = (&self.nemesis.draws, self.nemesis.run_log.clone());
-        let callers = self.find(|it| it.listed(false).contains(&machine)).into_iter().map(peer_url).collect();
+        let is_contacted = !self.find(|it| it.listed(false).contains(&machine)).is_empty();
         let env = Env {
             disk: self.disk(machine).mount(),
-            network: Arc::new(ByUrl::new(machine, self.net.plug(station(machine)), callers)),
+            network: Arc::new(ByUrl::new(machine, self.net.plug(station(machine)), is_contacted)),
             clock: Arc::new(SimClock::new(0)),
             seed: draws.draw(draws.label("operate/seed")),
             secrets: Arc::new(SimSecrets(draws.clone())),
