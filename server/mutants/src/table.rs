@@ -15,7 +15,7 @@ mutant_table! {
     CiAhead = 44, "ci-ahead", adapted("etcd 13766",
             "index and state are pinned together and compared on load, so the mutant relabels the state too"),
         "a checkpoint is labeled with the index of an entry that it does not contain yet",
-        gate(145, "state-hash"), scenario("outages/index-ahead-of-the-data", "state-hash").seed(10);
+        gate(151, "state-hash"), scenario("outages/index-ahead-of-the-data", "state-hash").seed(10);
     VoteNotDurable = 1, "vote-not-durable", known("redpanda 14"),
         "a member sends its vote before the vote is durable",
         gate(0, "ledger"), scenario("everything-at-once", "ledger"), scenario("everything-and-membership", "ledger");

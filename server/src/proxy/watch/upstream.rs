@@ -124,7 +124,11 @@ async fn follow(proxy: &Arc<Proxy>, feed: &Feed, start: Start) -> Result<End, St
             () = feed.changed.notified() => continue,
         };
         let (message, memory) = match received {
-            Err(status) if status.message() == TOO_LARGE => return Ok(canceled(feed, TOO_LARGE)),
+            Err(status) if status.message() == TOO_LARGE => {
+                // etcdctl does not show the reason.
+                tracing::warn!(reason = TOO_LARGE, "canceled a watch");
+                return Ok(canceled(feed, TOO_LARGE));
+            }
             received => received?.ok_or_else(|| Status::unavailable("the member ended the watch"))?,
         };
         reserved = Some(memory);

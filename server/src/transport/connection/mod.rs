@@ -209,6 +209,10 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> Serving<Io> {
                 Poll::Pending => return Ok(self.calls.has_inflated_enough()),
                 // An HTTP/1 client may close its direction and still wait for the response.
                 Poll::Ready(Ok(0)) => self.calls.wire.http1().ok_or(End::Lost)?.end_input(),
+                // TLS reports this if the client has sent no `close_notify`.
+                Poll::Ready(Err(error)) if error.kind() == std::io::ErrorKind::UnexpectedEof => {
+                    self.calls.wire.http1().ok_or(End::Lost)?.end_input();
+                }
                 Poll::Ready(Err(_)) => return Err(End::Lost),
                 Poll::Ready(Ok(bytes)) => {
                     read += bytes.max(READ_BYTES.0);

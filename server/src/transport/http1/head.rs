@@ -90,7 +90,7 @@ fn interpret(request: &httparse::Request<'_, '_>) -> Result<(Head, Headers), Sta
     let head = Head {
         minor_version,
         keeps_alive: !must_close && (minor_version == 1 || has("connection", b"keep-alive")),
-        expects_continue: minor_version == 1 && has("expect", b"100-continue"),
+        expects_continue: minor_version == 1 && has("expect", b"100-continue") && (is_chunked || Some(0) < length),
         omits_response_body: method == "HEAD",
         body: if is_chunked { Body::ChunkSize } else { Body::Length(length.unwrap_or(0)) },
     };

@@ -221,7 +221,8 @@ impl Member<'_> {
                 wanted.map(|wanted| has_files(fs, wanted)).transpose()?;
                 return Err(LogDirError::Refused(format!(
                     "this member's WAL is missing from {}; mount the disk of --wal-dir, or set that flag to the directory \
-                     that now has its *.seg files; if it is lost, move the data directory aside and start with --replace",
+                     that now has its *.seg files; if it is lost, move the data directory aside and start with --replace, \
+                     or restore a backup if there is no other member",
                     place.display()
                 )));
             }

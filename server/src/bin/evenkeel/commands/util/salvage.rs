@@ -41,6 +41,7 @@ impl Salvage {
         let (dir, shown) = (self.dir.path(), self.output.display());
         let mut disk = open(dir, false)?;
         if let Some(wal_dir) = &self.wal_dir {
+            wal_dir.read_dir().map_err(|error| format!("cannot read --wal-dir {}: {error}", wal_dir.display()))?;
             let mut real = RealDisk::open_to_read(dir.join("member")).map_err(|error| error.to_string())?;
             real.read_log_from(wal_dir).map_err(|error| error.to_string())?;
             disk = Arc::new(real);
