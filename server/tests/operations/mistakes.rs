@@ -152,6 +152,7 @@ async fn an_empty_member_does_not_bootstrap_beside_etcd_or_a_cluster_with_other_
         fails_with(node, "has already been bootstrapped");
         // These are the flags of kubeadm's first node.
         node.add("--name=first");
+        // With TLS settings it listens for longer, which a busy machine needs.
         node.add("--peer-auto-tls");
         node.add(&format!("--initial-cluster=first={}", node.peer));
         node.start();
