@@ -166,6 +166,8 @@ async fn a_caller_gets_only_what_its_own_token_permits_even_if_the_proxy_has_roo
     });
     let proxy = Proxy::start("grpc-proxy", &cluster, &files.each_ref().map(String::as_str)).await;
     let nobody = &proxy.rpc;
+    // On a busy machine, the first TLS handshake can time out.
+    until("the proxy reaches the member", async || nobody.call("KV/Range", "key: 'a'").await.is_ok()).await;
     nobody
         .script(
             "Auth/UserAdd name: 'root' password: 'a password'

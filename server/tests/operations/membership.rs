@@ -234,8 +234,9 @@ async fn a_member_whose_machine_moved_is_found_again_and_counts() {
     cluster.nodes[2].terminate();
     let before = cluster.nodes[2].peer.clone();
     cluster.nodes[2].moves();
-    // Somebody else is at the old address by now.
-    let mut stranger = Cluster::new(1);
+    // Somebody else is at the old address by now. It needs data, because it would refuse to bootstrap there.
+    let mut stranger = Cluster::serving(1);
+    stranger.nodes[0].terminate();
     stranger.nodes[0].add(&format!("--listen-peer-urls={before}"));
     stranger.start();
     cluster.nodes[2].start();
