@@ -104,7 +104,8 @@ impl Remains {
     }
 
     fn conclude(&mut self, end_file: Option<EndRecord>) {
-        self.has_end &= end_file.is_some();
+        // Only a later entry shows how many entries a gap had. A batch with a vote or with moved values does not.
+        self.has_end &= end_file.is_some() && !self.is_after_gap;
         self.problems.extend(end_file.is_none().then(|| format!("{END_FILE}: missing or corrupt")));
         let last = self.entries.last().map(|entry| entry.position);
         for record in self.trailer.into_iter().chain(end_file) {

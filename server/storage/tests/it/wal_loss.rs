@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 
 use evenkeel_raft::{ConfigEntry, Entry, HardState, Index, MissingEntries, NodeId, Payload, Position, Term};
+use evenkeel_storage::wal::remains::Remains;
 use evenkeel_storage::wal::{END_FILE, LossKind, Salvage, Survey, segment_path};
 use evenkeel_storage::{Batch, LogStart, ValueLocation, Wal, WalError};
 use evenkeel_storage_fixtures::{Chance, IDENTITY, Keep, TestDisk, entry, options, payload, read, run};
@@ -251,4 +252,17 @@ fn a_salvage_loses_only_what_the_checkpoint_does_not_cover() {
         let readable = covered.iter().filter(|(entry, at)| read(&wal.values(), *at, payload(entry)).is_ok()).count();
         assert!(values_left.contains(&readable), "fault {number}: {readable} values are left");
     }
+}
+
+#[test]
+fn a_later_batch_without_entries_does_not_hide_a_loss_from_salvage() {
+    let Killed { disk, entries, .. } = killed(3, true);
+    let (mut wal, _) = open(&disk).unwrap();
+    let hard_state = Some(HardState { term: Term(2), vote: None });
+    run(wal.commit(Batch { hard_state, ..Batch::default() })).unwrap();
+    run(wal.sync_end_file()).unwrap();
+    let remains = || run(Remains::read(&disk.shared(), Some(IDENTITY), 0)).unwrap();
+    assert!(remains().has_end);
+    flip(&disk, entries[2].1);
+    assert_eq!((remains().entries.len(), remains().has_end), (2, false));
 }
