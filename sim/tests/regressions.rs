@@ -35,7 +35,7 @@ fn changed(folder: &Path, line: &str) -> String {
 fn shrunk(folder: &Path, bug: &str) -> PathBuf {
     let (from, repro) = (changed(folder, &format!("mutants = [\"{bug}\"]")), folder.join("repro.toml"));
     let to = repro.to_str().expect("a plain path");
-    // Shrinking ends by itself after some seconds. The limit must not cut it short on a busy machine.
+    // Shrinking normally takes a few seconds. The limit must not cut it short on a busy machine.
     let output = sim(&["shrink", &from, "--seed", "1", "--out", to, "--seconds", "600"]);
     assert_eq!(output.status.code(), Some(0), "{}", told(&output));
     repro

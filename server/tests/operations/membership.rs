@@ -235,10 +235,10 @@ async fn a_member_whose_machine_moved_is_found_again_and_counts() {
     let before = cluster.nodes[2].peer.clone();
     cluster.nodes[2].moves();
     // Somebody else is at the old address by now. It needs data, because it would refuse to bootstrap there.
-    let mut stranger = Cluster::serving(1);
-    stranger.nodes[0].terminate();
-    stranger.nodes[0].add(&format!("--listen-peer-urls={before}"));
-    stranger.start();
+    let mut unrelated = Cluster::serving(1);
+    unrelated.nodes[0].terminate();
+    unrelated.nodes[0].add(&format!("--listen-peer-urls={before}"));
+    unrelated.start();
     cluster.nodes[2].start();
     cluster.nodes[2].logged(READY);
     // Without it there would be no quorum.
