@@ -26,6 +26,11 @@ const LOSS_INTERVALS: u8 = 3;
 /// one copy per heartbeat interval would then fill the link faster than it drains.
 pub(crate) const REPEATED_PROBE_BYTES_MAX: usize = 16 << 10;
 
+/// Lost appends do not shrink the in-flight window below this size.
+const SHRUNK_WINDOW_BYTES_MIN: usize = 1 << 20;
+/// A window that has shrunk grows by the acknowledged bytes divided by this.
+const WINDOW_GROWTH_DIVISOR: usize = 4;
+
 /// How a leader replicates to a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ReplicationState {
@@ -158,6 +163,7 @@ impl Progress {
             ReplicationState::Snapshot => false,
         };
         if current {
+            self.window.shrink();
             self.become_probe(prev_index.min(hint.next()), false);
         }
         current
@@ -205,12 +211,22 @@ impl Progress {
 pub(crate) struct Window {
     pub(crate) messages: VecDeque<(Index, usize)>,
     pub(crate) bytes: usize,
+    /// The limit on `bytes` since appends were lost. The configured limit applies too.
+    congestion_limit: Option<usize>,
     mutants: Mutants,
 }
 
 impl Window {
     pub(crate) fn is_full(&self, max_messages: usize, max_bytes: usize) -> bool {
-        self.messages.len() >= max_messages || self.bytes >= max_bytes
+        self.messages.len() >= max_messages || self.bytes >= max_bytes.min(self.congestion_limit.unwrap_or(max_bytes))
+    }
+
+    /// Halves the window, because the appends in flight are lost. A follower that cannot apply fast enough drops appends,
+    /// and would otherwise be sent a full window again after each probe.
+    fn shrink(&mut self) {
+        if SHRUNK_WINDOW_BYTES_MIN < self.bytes {
+            self.congestion_limit = Some(SHRUNK_WINDOW_BYTES_MIN.max(self.bytes / 2));
+        }
     }
 
     pub(crate) fn add(&mut self, last: Index, bytes: usize) {
@@ -226,6 +242,8 @@ impl Window {
         {
             self.messages.pop_front();
             self.bytes -= bytes;
+            self.congestion_limit =
+                self.congestion_limit.map(|limit| limit.saturating_add(bytes.div_ceil(WINDOW_GROWTH_DIVISOR)));
         }
     }
 
@@ -240,6 +258,28 @@ impl Window {
 mod tests {
     use super::*;
     use proptest::prelude::*;
+
+    /// Fills a window of at most 16 MiB after a successful probe, and returns the MiB in flight.
+    fn fill(progress: &mut Progress) -> usize {
+        progress.maybe_update(progress.next.prev(), Index(0));
+        while !progress.window.is_full(usize::MAX, 16 << 20) {
+            progress.window.add(progress.next, 1 << 20);
+            progress.next = progress.next.next();
+        }
+        progress.window.bytes >> 20
+    }
+
+    #[test]
+    fn the_window_halves_while_appends_are_dropped_and_recovers_with_acknowledgements() {
+        let mut progress = Progress::new(Index(1), Mutants::NONE);
+        let dropped = [(); 6].map(|()| {
+            let sent = fill(&mut progress);
+            assert!(progress.maybe_decrease_next(progress.next.prev(), progress.matched));
+            sent
+        });
+        assert_eq!(dropped, [16, 8, 4, 2, 1, 1]);
+        assert_eq!([(); 13].map(|()| fill(&mut progress)), [1, 2, 2, 3, 3, 4, 5, 6, 8, 10, 12, 15, 16]);
+    }
 
     proptest! {
         /// Compares the window with a simple model: a list of (last, bytes) that is summed after each step.
