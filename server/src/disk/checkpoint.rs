@@ -4,7 +4,6 @@
 //! [`super::checkpointer`] decides when a checkpoint is due.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use evenkeel_raft::{Index, Mutants, Term, mutant};
@@ -15,10 +14,11 @@ use evenkeel_storage::wal::Identity;
 use evenkeel_storage::{CheckpointHeader, CheckpointWriter, Disk, LogStart};
 
 use super::log::WeakLog;
+use super::pauses::PausePermit;
 use super::records::{self, Rebuild};
 use super::stored::Checkpoints;
 use crate::member::space::{self, is_checkpoint_out_of_space};
-use crate::member::{Ids, failpoint};
+use crate::member::{Context, Ids, failpoint};
 use crate::release::{Release, Version};
 use crate::state::State;
 use crate::util::duty_cycle::DutyCycle;
@@ -110,21 +110,24 @@ pub async fn write_initial(
 }
 
 /// Writes a checkpoint of `state` and removes older ones. Returns `None` if one that is at least as new exists.
-pub async fn write(stored: &Checkpoints, state: &State) -> Result<Option<LogStart>, CheckpointError> {
+pub async fn write(
+    stored: &Checkpoints,
+    state: &State,
+    permit: Option<PausePermit>,
+) -> Result<Option<LogStart>, CheckpointError> {
     // Hold the lock throughout, so that pruning cannot remove a newer checkpoint or one that is being written.
     let mut newest = stored.lock_newest().await;
     // A joining member's initial checkpoint is empty. It lacks even the cluster's bootstrap state, which arrives as a
     // Raft snapshot at index 0 and must be able to replace it.
     let holds_nothing = *newest == Index(0) && stored.shared.state().cluster().configuration.members().is_empty();
     if Index(state.store.applied().0) <= *newest && !holds_nothing {
-        stored.may_pause.store(false, Ordering::Relaxed);
         return Ok(None);
     }
     // The checkpoint must include everything that the cluster version enables. Data of a higher storage version is kept
     // until a migration removes it.
     let level = stored.storage().level().max(state.cluster().level());
     failpoint!(stored.context, "checkpoint.before_write");
-    let (sealed, start) = seal(stored, &newest, state, level).await?;
+    let (sealed, start) = seal(stored, &newest, state, level, permit).await?;
     failpoint!(stored.context, "checkpoint.before_rename");
     sealed.publish().await.map_err(space::in_doubt)?;
     failpoint!(stored.context, "checkpoint.written");
@@ -138,7 +141,7 @@ pub async fn write(stored: &Checkpoints, state: &State) -> Result<Option<LogStar
 pub(crate) async fn migrate(stored: &Checkpoints, newest: &mut Index, state: &State) -> Result<(), CheckpointError> {
     let level = state.cluster().level();
     failpoint!(stored.context, "storage.migrate.before_checkpoint");
-    let (sealed, start) = seal(stored, newest, state, level).await?;
+    let (sealed, start) = seal(stored, newest, state, level, None).await?;
     failpoint!(stored.context, "storage.migrate.before_commit");
     sealed.publish().await.map_err(space::in_doubt)?;
     failpoint!(stored.context, "storage.migrate.after_commit");
@@ -154,7 +157,7 @@ pub(crate) async fn renew(stored: &Checkpoints, log: &WeakLog) -> Result<(), Che
         return Ok(()); // A Raft snapshot with its own checkpoint is about to replace the state.
     }
     let level = stored.storage().level().max(state.cluster().level());
-    let (sealed, start) = seal(stored, &newest, &state, level).await?;
+    let (sealed, start) = seal(stored, &newest, &state, level, None).await?;
     sealed.publish().await.map_err(space::in_doubt)?;
     published(stored, &mut newest, start, level).await?;
     drop(newest); // The WAL task may be waiting for this lock.
@@ -168,14 +171,14 @@ async fn seal(
     newest: &Index,
     state: &State,
     level: Release,
+    permit: Option<PausePermit>,
 ) -> Result<(Sealed, LogStart), CheckpointError> {
     let (index, term) = state.store.applied();
     assert!(*newest <= Index(index), "a checkpoint must not replace a newer one");
     let start = stored.shared.values().log().log_start(Index(index), Term(term));
     let disk = &stored.context.env.disk;
     let began = stored.context.now();
-    let sealed = seal_at(disk, stored.context.ids, state, start, level, Some(stored)).await;
-    stored.may_pause.store(false, Ordering::Relaxed);
+    let sealed = seal_at(disk, stored.context.ids, state, start, level, Some((&stored.context, permit))).await;
     let (metrics, took) = (&stored.context.metrics, stored.context.since(began).as_secs_f64());
     [&metrics.checkpoint_duration, &metrics.snapshot_save_duration]
         .iter()
@@ -207,13 +210,13 @@ pub(super) async fn seal_at(
     state: &State,
     start: LogStart,
     level: Release,
-    running: Option<&Checkpoints>,
+    running: Option<(&Context, Option<PausePermit>)>,
 ) -> Result<Sealed, CheckpointError> {
     let identity = Identity { cluster_id: ids.cluster, member_id: ids.member };
     let mut writer =
         CheckpointWriter::create(Arc::clone(disk), CheckpointHeader { format: state.format(), identity, start })
             .await?;
-    let now = || running.map_or(Duration::ZERO, |stored| stored.context.now());
+    let now = || running.as_ref().map_or(Duration::ZERO, |(context, _)| context.now());
     let (mut encoded, mut cycle, mut began) = (Vec::new(), DutyCycle::new(DELAY_MAX), now());
     for (count, record) in records::of(state, level).enumerate() {
         encoded.clear();
@@ -223,8 +226,10 @@ pub(super) async fn seal_at(
             began = now();
         }
         if count % RECORDS_PER_TURN == RECORDS_PER_TURN - 1 {
-            match running {
-                Some(stored) => stored.context.pace(&mut cycle, began, !stored.may_pause.load(Ordering::Relaxed)).await,
+            match &running {
+                Some((context, permit)) => {
+                    context.pace(&mut cycle, began, !permit.as_ref().is_some_and(PausePermit::is_valid)).await
+                }
                 None => tokio::task::yield_now().await,
             }
             began = now();

@@ -28,6 +28,7 @@ use tokio::task::JoinHandle;
 
 use super::checkpoint;
 use super::log::{Log, WeakLog};
+use super::pauses::PausePermit;
 use super::stored::Checkpoints;
 use crate::env::Event;
 use crate::member::failpoint;
@@ -127,7 +128,7 @@ impl Checkpointer {
         let large = bytes_max(factor) <= self.bytes;
         // The pauses of a checkpoint must not let the entries that a restart loads exceed half of the memory budget.
         if bytes_max(2 * factor) <= self.earlier_bytes + self.bytes {
-            stored.may_pause.store(false, Ordering::Relaxed);
+            stored.pauses.revoke();
         }
         let soon = self.last.0.saturating_add(config.snapshot_count / EARLIER_MAX).max(self.last.0 + 1) <= index.0;
         let wanted = soon && stored.wanted.load(Ordering::Relaxed);
@@ -141,7 +142,7 @@ impl Checkpointer {
             return;
         }
         if self.running.as_ref().is_some_and(|running| !running.is_finished()) {
-            stored.may_pause.store(false, Ordering::Relaxed);
+            stored.pauses.revoke();
             // Defer it again, because there may be no further entry to trigger it.
             if was_deferred && !self.is_deferred {
                 (self.not_before, self.is_deferred) = (stored.context.now() + INTERVAL_MIN, true);
@@ -150,10 +151,10 @@ impl Checkpointer {
         }
         (self.last, self.earlier_bytes) = (index, std::mem::take(&mut self.bytes));
         (self.not_before, self.is_deferred) = (stored.context.now() + min_interval(versions), false);
-        stored.may_pause.store(count == Count::Enough && !(large || wanted || is_low), Ordering::Relaxed);
+        let permit = (count == Count::Enough && !(large || wanted || is_low)).then(|| stored.pauses.permit());
         stored.wanted.store(false, Ordering::Relaxed);
         let (state, unused) = stored.shared.checkpoint_state();
-        self.running = Some(tokio::spawn(take(Arc::clone(stored), self.log.clone(), state, unused)));
+        self.running = Some(tokio::spawn(take(Arc::clone(stored), self.log.clone(), state, unused, permit)));
     }
 
     /// When [`Checkpointer::applied`] must be called again for a deferred checkpoint, even if nothing has been applied.
@@ -197,10 +198,16 @@ impl Count {
     }
 }
 
-async fn take(stored: Arc<Checkpoints>, log: WeakLog, mut state: BlockingDrop<State>, mut unused: BTreeSet<u32>) {
+async fn take(
+    stored: Arc<Checkpoints>,
+    log: WeakLog,
+    mut state: BlockingDrop<State>,
+    mut unused: BTreeSet<u32>,
+    mut permit: Option<PausePermit>,
+) {
     mutant!(stored.context.config.mutants, enabled CiAhead => super::mutants::label_ahead(&stored, &mut state).await);
     loop {
-        let (index, mut was_swept) = save(&stored, &log, state, unused).await;
+        let (index, mut was_swept) = save(&stored, &log, state, unused, permit.take()).await;
         // While the WAL is almost out of space, keep checkpointing: the next entry may be a compaction that frees
         // space, and no other entry may follow it for a long time.
         loop {
@@ -235,14 +242,15 @@ async fn save(
     log: &WeakLog,
     mut state: BlockingDrop<State>,
     mut unused: BTreeSet<u32>,
+    permit: Option<PausePermit>,
 ) -> (Index, bool) {
-    let mut written = checkpoint::write(stored, &state).await;
+    let mut written = checkpoint::write(stored, &state, permit).await;
     while written.as_ref().is_err_and(is_checkpoint_out_of_space) {
         drop(state);
         log.yield_space().await;
         stored.context.timer(CHECKS_PER_RETRY * stored.context.config.free_space_interval()).await;
         (state, unused) = stored.shared.checkpoint_state();
-        written = checkpoint::write(stored, &state).await;
+        written = checkpoint::write(stored, &state, None).await;
         // A migration has written this state meanwhile, so no release follows.
         if matches!(written, Ok(None)) {
             log.reclaim_space().await;

@@ -132,7 +132,7 @@ impl Round<'_> {
         // most of the time, however, so the round waits for them.
         let newest = match self.stored.newest.try_lock().map(|newest| *newest) {
             Ok(newest) => newest,
-            Err(_) if !self.stored.may_pause.load(Ordering::Relaxed) => return Ok(Found::Nothing),
+            Err(_) if !self.stored.pauses.are_permitted() => return Ok(Found::Nothing),
             Err(_) if self.is_behind => *self.stored.lock_newest().await,
             Err(_) => *self.stored.newest.lock().await,
         };

@@ -15,5 +15,6 @@ pub mod log;
 pub mod migrate;
 #[cfg(feature = "mutants")]
 pub(crate) mod mutants;
+mod pauses;
 pub mod records;
 pub mod stored;

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use evenkeel_raft::Index;
 
+use super::pauses::Pauses;
 use crate::member::Context;
 use crate::release::Release;
 use crate::state::shared::Shared;
@@ -17,8 +18,7 @@ pub struct Checkpoints {
     pub(super) newest: tokio::sync::Mutex<Index>,
     /// Set when a checkpoint would free WAL segments.
     pub(super) wanted: AtomicBool,
-    /// Set while the checkpoint that is being written is not urgent, so that it may leave the CPU to requests.
-    pub(super) may_pause: AtomicBool,
+    pub(super) pauses: Pauses,
     /// The oldest segment with spooled entries, or `u32::MAX`.
     pub(super) first_spooled: AtomicU32,
     level: StorageLevel,
@@ -33,7 +33,7 @@ impl Checkpoints {
             shared: shared.clone(),
             newest: tokio::sync::Mutex::new(newest),
             wanted: AtomicBool::new(false),
-            may_pause: AtomicBool::new(false),
+            pauses: Pauses::default(),
             first_spooled: AtomicU32::new(u32::MAX),
             level: StorageLevel::new(level, newest),
         })
@@ -42,7 +42,7 @@ impl Checkpoints {
     /// Locks the index of the newest checkpoint. A checkpoint that is being written continues at full speed.
     pub(crate) async fn lock_newest(&self) -> tokio::sync::MutexGuard<'_, Index> {
         if self.is_writing() {
-            self.may_pause.store(false, Ordering::Relaxed);
+            self.pauses.revoke();
         }
         self.newest.lock().await
     }

@@ -62,10 +62,10 @@ async fn what_a_cluster_was_founded_with_is_durable_once_a_snapshot_of_entry_0_i
     let (stored, writer) = joined(&dir).await;
     assert_eq!(voters(&stored).await, []);
     let snapshot = State::new(Store::new(), Cluster::bootstrap(members()));
-    let written = write(&stored, &snapshot).await.unwrap();
+    let written = write(&stored, &snapshot, None).await.unwrap();
     assert_eq!(written.map(|start| start.index), Some(Index(0)));
     assert_eq!(voters(&stored).await, [NodeId(1), NodeId(2)]);
     // Once is enough.
     writer.replace(snapshot.clone(), |_| {});
-    assert_eq!(write(&stored, &snapshot).await.unwrap(), None);
+    assert_eq!(write(&stored, &snapshot, None).await.unwrap(), None);
 }
