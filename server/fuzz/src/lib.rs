@@ -10,6 +10,7 @@ mod checkpoint;
 mod config;
 mod etcd_wal;
 mod gateway;
+mod host;
 mod http1;
 mod http2;
 mod log;
@@ -36,7 +37,7 @@ pub struct Target {
 pub type Verdict = Result<(), Box<dyn std::error::Error>>;
 
 /// All fuzz targets.
-pub static TARGETS: [Target; 10] = [
+pub static TARGETS: [Target; 13] = [
     Target { name: "log", check: log::check, seeds: log::seeds, has_parts: true },
     Target { name: "checkpoint", check: checkpoint::check, seeds: checkpoint::seeds, has_parts: true },
     Target { name: "etcd-wal", check: etcd_wal::check, seeds: etcd_wal::seeds, has_parts: true },
@@ -47,6 +48,9 @@ pub static TARGETS: [Target; 10] = [
     Target { name: "json", check: gateway::check_json, seeds: gateway::json_seeds, has_parts: false },
     Target { name: "websocket", check: http1::check_websocket, seeds: http1::websocket_seeds, has_parts: false },
     Target { name: "http1", check: http1::check, seeds: http1::seeds, has_parts: false },
+    Target { name: "arguments", check: host::check_arguments, seeds: host::arguments_seeds, has_parts: false },
+    Target { name: "cgroup", check: host::check_cgroup, seeds: host::cgroup_seeds, has_parts: false },
+    Target { name: "dns", check: host::check_dns, seeds: host::dns_seeds, has_parts: false },
 ];
 
 /// Writes a file to an in-memory disk.

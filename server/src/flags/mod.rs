@@ -18,7 +18,11 @@ use std::io;
 use crate::release::Release;
 
 pub mod addresses;
+#[doc(hidden)]
+pub mod arguments;
 mod auth;
+#[doc(hidden)]
+pub mod cgroup;
 mod compaction;
 pub mod discovery;
 mod experimental;

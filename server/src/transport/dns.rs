@@ -140,13 +140,19 @@ async fn ask(server: SocketAddr, name: &str, kind: TYPE, only_tcp: bool) -> io::
     if only_tcp || header_buffer::has_flags(&bytes, PacketFlag::TRUNCATION).map_err(io::Error::other)? {
         bytes = over_tcp(server, &query).await?;
     }
-    let answer = Packet::parse(&bytes).map_err(io::Error::other)?;
+    read_response(&bytes, id, kind == TYPE::PTR)
+}
+
+/// Returns the records in the response to the query `id`, or `None` if another server must be asked.
+#[doc(hidden)]
+pub fn read_response(bytes: &[u8], id: u16, is_reverse: bool) -> io::Result<Option<Vec<Target>>> {
+    let answer = Packet::parse(bytes).map_err(io::Error::other)?;
     let host = |name: &Name<'_>| name.to_string().trim_end_matches('.').to_lowercase();
     let targets = answer.answers.iter().filter_map(|record| match &record.rdata {
         RData::SRV(it) => {
             Some(Target { host: host(&it.target), port: it.port, priority: it.priority, weight: it.weight })
         }
-        RData::PTR(it) if kind == TYPE::PTR => Some(Target { host: host(&it.0), port: 0, priority: 0, weight: 0 }),
+        RData::PTR(it) if is_reverse => Some(Target { host: host(&it.0), port: 0, priority: 0, weight: 0 }),
         _ => None,
     });
     let is_final =

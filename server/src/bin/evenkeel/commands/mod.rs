@@ -1,6 +1,5 @@
 //! The subcommands: `util`, `top`, `grpc-proxy` and `gateway`. Under the name `etcdutl`, the program runs `util`.
 
-mod arguments;
 mod proxies;
 mod util;
 

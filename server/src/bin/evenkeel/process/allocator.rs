@@ -62,7 +62,7 @@ pub fn configure_purging() {
 
 /// Adapts the delay of [`configure_purging`] to the member's size at each interval.
 pub async fn adapt_purge_delay() {
-    let limit_bytes = super::cgroup::memory_limit().unwrap_or(u64::MAX);
+    let limit_bytes = super::memory_limit().unwrap_or(u64::MAX);
     loop {
         tokio::time::sleep(INTERVAL).await;
         let delay = purge_delay_millis(resident_bytes().unwrap_or(0), limit_bytes);

@@ -1,7 +1,6 @@
 //! The process and its host: the allocator, the runtime, signals, cgroups, the service manager and progress output.
 
 pub mod allocator;
-pub mod cgroup;
 pub mod machine;
 pub mod notify;
 pub mod progress;
@@ -20,4 +19,9 @@ pub fn program() -> String {
 #[allow(clippy::disallowed_methods, clippy::disallowed_types)]
 pub fn read_file(path: &str) -> std::io::Result<Vec<u8>> {
     std::fs::read(path)
+}
+
+/// The memory limit of the cgroup that this process runs in.
+pub fn memory_limit() -> Option<u64> {
+    evenkeel::flags::cgroup::memory_limit_in(|path| read_file(path.to_str()?).ok())
 }

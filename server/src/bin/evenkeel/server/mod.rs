@@ -34,7 +34,7 @@ use crate::discovery;
 use crate::import_staging;
 use crate::logging;
 use crate::process::signals::{Signals, name_of};
-use crate::process::{allocator, cgroup, machine, read_file, runtime};
+use crate::process::{allocator, machine, memory_limit, read_file, runtime};
 use watchdog::Watchdog;
 
 #[cfg(feature = "mutants")]
@@ -67,7 +67,7 @@ pub fn main() -> ExitCode {
         Ok(Command::Print(text)) => print(&text),
         Ok(Command::Version(release)) => print(&flags::version(release, COMMIT)),
         Ok(Command::Serve(mut settings)) => {
-            cgroup::memory_limit().into_iter().for_each(|limit| settings.fit_into_memory(limit));
+            memory_limit().into_iter().for_each(|limit| settings.fit_into_memory(limit));
             let end = run(&settings);
             match &end {
                 // Bitnami's scripts delete the data directory when they see a line of the level `fatal`.

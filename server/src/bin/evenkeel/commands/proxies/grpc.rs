@@ -26,7 +26,7 @@ use tokio::task::JoinSet;
 
 use super::pages::Pages;
 use super::{DEFAULT_ADDRESS, Members, Signals, Switch, boolean, duration, given, listen_url, until_stopped};
-use crate::process::{allocator, cgroup, machine};
+use crate::process::{allocator, machine, memory_limit};
 
 /// The memory budget of `--metrics-addr`, which clients cannot use up.
 const METRICS_BUDGET_BYTES: usize = 16 << 20;
@@ -273,7 +273,7 @@ pub(super) async fn serve(flags: Flags, signals: Signals) -> Result<(), String> 
     flags.ignored.warn();
     machine::disable_huge_pages();
     allocator::configure_purging();
-    let memory_limit = cgroup::memory_limit();
+    let memory_limit = memory_limit();
     let capacity = memory_limit.map_or(Capacity::DEFAULT, Settings::capacity_for);
     files::of_this_process().allow_clients(capacity.client_connections);
     let (config, tls_config) = (flags.config(&capacity)?, flags.incoming.tls()?);

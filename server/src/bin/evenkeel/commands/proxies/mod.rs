@@ -11,13 +11,13 @@ use std::time::Duration;
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use evenkeel::env::real::files;
+use evenkeel::flags::arguments::CommandLine;
 use evenkeel::flags::{LogLevel, LogSettings, addresses, go};
 use evenkeel::transport::dial;
 use evenkeel::transport::dns::{Resolver, Target};
 use evenkeel::transport::tls::Tls;
 use evenkeel_proto::url::Url;
 
-use super::arguments::CommandLine;
 use crate::logging;
 use crate::process::signals::{Signals, name_of};
 use crate::process::{notify, runtime};

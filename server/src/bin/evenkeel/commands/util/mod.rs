@@ -166,7 +166,7 @@ enum Snapshot {
 /// Runs a `util` command. The first of `arguments` is skipped, and `called` is the command prefix shown in usage
 /// messages.
 pub fn main(called: &'static str, arguments: impl Iterator<Item = OsString>) -> ExitCode {
-    let line = super::arguments::CommandLine::read(Util::command(), arguments);
+    let line = evenkeel::flags::arguments::CommandLine::read(Util::command(), arguments);
     let matches = line.and_then(|line| Util::command().bin_name(called).try_get_matches_from(line.into_arguments()));
     let Util { command, write_out, .. } = match matches.and_then(|matches| Util::from_arg_matches(&matches)) {
         Ok(util) => util,

@@ -9,7 +9,8 @@ use std::os::unix::ffi::OsStrExt;
 
 use clap::error::ErrorKind;
 use clap::{Arg, Command};
-use evenkeel::flags::go;
+
+use super::go;
 
 /// The parts of a command line, each in its original order.
 #[derive(Default)]

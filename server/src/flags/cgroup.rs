@@ -1,4 +1,4 @@
-//! The memory limit of the cgroup that this process runs in, for version 1 and version 2 of cgroups.
+//! Finds a process's memory limit in the files of cgroups version 1 or 2. The defaults of several flags depend on it.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -6,11 +6,6 @@ use std::path::{Path, PathBuf};
 
 /// Version 1 shows a number near 2^63 when there is no limit.
 const UNLIMITED_MIN: u64 = 1 << 60;
-
-/// The lowest memory limit of the process's cgroup and its ancestors. Version 2 hides the ancestors above the mount.
-pub fn memory_limit() -> Option<u64> {
-    memory_limit_in(|path| super::read_file(path.to_str()?).ok())
-}
 
 fn split(bytes: &[u8], separator: u8) -> impl Iterator<Item = &[u8]> {
     bytes.split(move |byte| *byte == separator)
@@ -32,8 +27,10 @@ fn unescaped(field: &[u8]) -> PathBuf {
     OsString::from_vec(path).into()
 }
 
+/// The lowest memory limit of the process's cgroup and its ancestors. Version 2 hides the ancestors above the mount.
+///
 /// The files are read as bytes, because the name of any other mount may be invalid UTF-8.
-fn memory_limit_in(read: impl Fn(&Path) -> Option<Vec<u8>>) -> Option<u64> {
+pub fn memory_limit_in(read: impl Fn(&Path) -> Option<Vec<u8>>) -> Option<u64> {
     let (groups, mounts) = (read("/proc/self/cgroup".as_ref())?, read("/proc/self/mountinfo".as_ref())?);
     let has_memory = |list: &[u8]| split(list, b',').any(|name| name == b"memory");
     let limit_of_mount = |line: &[u8]| {
