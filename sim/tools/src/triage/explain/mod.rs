@@ -160,7 +160,7 @@ pub fn explain(trace: &[Line], report: &RunReport, setup: &Setup) -> Explanation
         .and_then(|_| cause::likely(trace, setup, setup.harmful_mutants(&report.counters), &steps, &focus, at_ns));
     end.extend(cause.as_ref().map(|cause| cause.text.clone()));
 
-    let mut sentences = vec![opening(&before)];
+    let mut sentences = vec![opening(setup)];
     sentences.extend(setup.deviations());
     let (reads_matter, facts) = (what == "linearizable", Vec::new());
     let collector = FactCollector { setup, focus: &focus, named, is_stuck, reads_matter, is_expectation, facts };
@@ -181,13 +181,8 @@ fn named(message: &str) -> BTreeSet<String> {
     words.filter(is_name).map(str::to_owned).collect()
 }
 
-fn opening(events: &[&Line]) -> String {
-    // A member that first boots after the first election joined later, so it is not an initial member.
-    let leads = |event: &&&Line| event.kind() == "standing" && event.text("role") == "leader";
-    let first_leader = events.iter().find(leads).map_or(u64::MAX, |event| event.n);
-    let booted = events.iter().filter(|event| event.kind() == "booted" && event.n < first_leader);
-    let members: BTreeSet<u64> = booted.map(|event| event.number("node")).collect();
-    match members.len() {
+fn opening(setup: &Setup) -> String {
+    match setup.members {
         0 => "The cluster starts.".to_owned(),
         1 => "A cluster of one member starts.".to_owned(),
         count => format!("A cluster of {count} members starts."),
@@ -339,7 +334,7 @@ mod tests {
             events: vec![],
         };
         expect![[r#"
-            A cluster of 2 members starts.
+            The cluster starts.
             At 0.900 s n1 becomes the leader of term 2.
             At 1.000 s a client sends `put k` (op1) to n1; it succeeds 20 ms later, at revision 2.
             At 1.100 s messages are dropped between n1 and others until the run fails 600 ms later.
@@ -390,7 +385,7 @@ mod tests {
         let report =
             broken("watch", 700_000_000, "[watch] 0.7s#40: watch2 got b\"a\" at r3 where b\"a\" at r2 was next");
         expect![[r#"
-            A cluster of one member starts.
+            The cluster starts.
             At 0.200 s a client opens watch 1 on n1: `watch a rev=1`.
             At 0.300 s a client resumes watch 1 as watch 2 on n1: `watch a rev=1`.
             From 0.410 s to 0.520 s clients send `put a` 12 times; each request succeeds, at revisions 21 to 32.
@@ -427,7 +422,7 @@ mod tests {
             {"n":1,"at_ns":500000000,"event":"acts","step":"s","verb":"melt","arguments":"node = \"any\", for = \"2s\""}
             {"n":2,"at_ns":500000000,"event":"chosen","step":"s","selector":"any","members":"n1"}"#;
         expect![[r#"
-            A cluster of one member starts.
+            The cluster starts.
             At 0.500 s the scenario runs the step `melt` on n1 (node = "any", for = "2s") until the run fails 400 ms later.
             At 0.900 s the `heat` check fails.
             Observed: n1 is too hot.
@@ -457,7 +452,7 @@ mod tests {
             timeline(&log(text), &broken("availability", 9_000_000_000, "with all faults healed, n2 does not answer"))
         };
         expect![[r#"
-            A cluster of 2 members starts.
+            The cluster starts.
             From 0.500 s to 2.600 s n1 and n2 start 4 pre-vote rounds while there is no leader.
             No leader was ever elected.
             At 9.000 s the `availability` check fails. It requires that the cluster responds while no fault is active.
@@ -498,7 +493,7 @@ mod tests {
             );
         }
         expect![[r#"
-            A cluster of one member starts.
+            The cluster starts.
             At 0.200 s n1 becomes the leader of term 1.
             From 0.300 s to 18.000 s clients send 60 requests (20 delete, 20 get, 20 put), at revisions 1 to 60.
             From 0.300 s to 18.000 s n1 finds that 60 leases have expired.

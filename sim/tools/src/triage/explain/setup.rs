@@ -33,6 +33,8 @@ pub struct Setup {
     pub(super) program_steps: BTreeSet<String>,
     /// The keys of `[cluster]` that limit a bandwidth, with their bytes per second.
     pub(super) bandwidths: Vec<(&'static str, u64)>,
+    /// The number of initial members, or 0 if it is unknown.
+    pub(super) members: u64,
     /// The size of the largest value of the random workloads.
     pub(super) value_bytes_max: u64,
 }
@@ -61,6 +63,7 @@ impl Setup {
         ];
         Setup {
             bandwidths: bandwidths.into_iter().filter_map(|(key, bytes)| Some((key, bytes?.0))).collect(),
+            members: resolved.cluster.nodes,
             value_bytes_max: resolved.clients.iter().map(|group| group.knobs.value_size.high.0).max().unwrap_or(0),
             groups: resolved.clients.iter().map(|group| (group.id.clone(), group.knobs.on.clone())).collect(),
             starts_ns: (resolved.clients.iter())
