@@ -34,7 +34,7 @@ mutant_table! {
         gate(5, "linearizable"), scenario("old-rounds-confirm-nothing", "linearizable");
     ReadIndexNoTermCommit = 5, "readindex-no-term-commit", known("etcd 7331"),
         "a leader serves reads before it has committed an entry of its own term",
-        gate(121, "linearizable"), scenario("everything-at-once", "linearizable").seed(6).controls(10..20);
+        gate(210, "linearizable"), scenario("everything-at-once", "linearizable").seed(6).controls(10..20);
     ConfChangeUnapplied = 6, "confchange-unapplied", adapted("etcd 12133, Ongaro 2015",
             "a change takes effect when it is appended, so campaigning with an unapplied change is harmless"),
         "a leader changes the membership before a commit in its own term, or while another change is in progress",
@@ -91,7 +91,7 @@ mutant_table! {
         scenario("space-runs-out-among-faults", "ledger").seed(1);
     MidlogAsTorn = 52, "midlog-as-torn", known("FAST 2018"),
         "corruption in the middle of the WAL is truncated like a torn write",
-        gate(36, "ledger");
+        gate(58, "ledger");
     SnapWalOrder = 53, "snap-wal-order", adapted("etcd 10219",
             "renaming the checkpoint installs the snapshot, so the mutant writes the WAL marker first"),
         "the WAL records a Raft snapshot as installed before its checkpoint exists",
@@ -568,6 +568,21 @@ mutant_table! {
     LogSamplesIgnored = 176, "log-samples-ignored", Own,
         "a restarted member lets a rolled-back leader overwrite its committed entries",
         gate(674, "recovery");
+    Http1ClosesUnannounced = 178, "http1-closes-unannounced", Own,
+        "an HTTP/1 connection is closed after a response that has promised to keep it open",
+        gate(281, "rejections");
+    WebSocketMaskRestarts = 179, "websocket-mask-restarts", Own,
+        "the mask of a WebSocket frame starts again with each read from the socket",
+        gate(25, "answers");
+    GatewayDropsNextRequest = 180, "gateway-drops-next-request", Own,
+        "the JSON gateway drops the bytes that have arrived together with the previous request of a stream",
+        gate(0, "watch"), scenario("gateway-among-faults", "watch");
+    LeaderApplyUnlimited = 181, "leader-apply-unlimited", Own,
+        "a leader keeps proposing requests while its own unapplied entries exceed their limit",
+        gate(4, "recovery");
+    UnsentResponseUncounted = 182, "unsent-response-uncounted", Own,
+        "a response that waits for its client does not count against the memory budget",
+        gate(4, "recovery");
     BenignSmallBatches = 54, "benign-small-batches", Benign,
         "a group commit omits the one pending write that is queued behind it";
     BenignExtraHeartbeat = 55, "benign-extra-heartbeat", Benign,

@@ -41,11 +41,16 @@ const LOG_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub struct FirstStart(Arc<AtomicBool>);
 
+/// Whether this member's vote alone is a quorum.
+pub(crate) fn decides_alone(context: &Context, raft: &Raft) -> bool {
+    let (own, configuration) = (NodeId(context.ids.member), raft.configuration());
+    configuration.is_voter(own) && quorum::is_quorum(configuration, |voter| voter == own)
+}
+
 impl FirstStart {
     /// Starts the background tasks that this member needs, depending on its Raft log and state.
     pub fn begin(context: &Arc<Context>, shared: &Arc<Shared>, consensus: &Arc<Consensus>, raft: &Raft) -> Self {
-        let (own, configuration) = (NodeId(context.ids.member), raft.configuration());
-        let decides_alone = configuration.is_voter(own) && quorum::is_quorum(configuration, |voter| voter == own);
+        let decides_alone = decides_alone(context, raft);
         // A member that was restored from a backup begins with one entry.
         let is_done = decides_alone || Index(1) < raft.last_index();
         let done = Arc::new(AtomicBool::new(is_done));

@@ -152,6 +152,7 @@ impl Roster {
         self.version = Some(version);
         let (applied_upto, cluster) = published.known_cluster();
         self.removed.clone_from(&cluster.removed);
+        self.removed.iter().for_each(|id| context.incarnation.forget_peer(NodeId(*id)));
         let in_force = raft.configuration().members();
         published.set_outside_configuration(!in_force.is_empty() && !in_force.contains(&NodeId(context.ids.member)));
         let applied = cluster.members.iter().map(|(id, info)| (NodeId(*id), info.peer_urls.clone()));

@@ -318,7 +318,8 @@ impl Driver {
             self.consensus.answer(id, Err(RequestError::TimeoutLeaderFail));
         }
         if self.raft.soft_state().leader.is_some() && self.raft.transferring().is_none() {
-            self.unpark(); // Covers a leader that was lost and found again within one loop iteration.
+            // Covers a leader that was lost and found again within one loop iteration, and an apply task that has caught up.
+            self.unpark();
         }
         let timeout = READ_RETRY.max(self.context.config.election_timeout);
         if let Some(context) = self.reads.retry(now, timeout) {
@@ -410,6 +411,10 @@ impl Driver {
         }
         // The leader's own proposals, such as lease revocations, are never held back.
         if only_in_term.is_none() && self.throttle(&data, soft_state.term, Parked::Own { id, only_in_term }) {
+            return;
+        }
+        if only_in_term.is_none() && self.rejects_proposals() {
+            self.consensus.answer(id, Err(RequestError::TooManyRequests));
             return;
         }
         match self.raft.propose(Arc::clone(&data), only_in_term.is_none()) {

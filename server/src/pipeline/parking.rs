@@ -1,5 +1,5 @@
 //! Parks proposals that arrive during an election or a leadership transfer, instead of failing them. A leader also
-//! parks proposals while its own WAL has a backlog.
+//! parks proposals while its own WAL or apply task has a backlog.
 //!
 //! If every request failed immediately during an election, clients would flood the cluster with retries. A parked
 //! request was never accepted by a leader or is known to be lost (see [`crate::consensus::waiters`]), so proposing it

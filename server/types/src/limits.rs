@@ -134,8 +134,8 @@ limits! {
     group_commit_bytes: usize = 16 << 20, least 64 << 10;
     /// Batches of committed entries waiting to be applied.
     apply_queue: usize = 1_024, least 1;
-    /// Bytes of committed entries that do not fit into the apply queue, or exceed four times `group_commit_bytes` in a
-    /// follower's. Above this, new entries are dropped and the leader has to resend them.
+    /// Bytes of committed entries that do not fit into the apply queue, or exceed four times `group_commit_bytes` in it.
+    /// Above this, a follower drops new entries, which the leader resends, and a leader holds client requests back.
     unapplied_bytes: usize = 64 << 20, least 1;
     /// Entries that are committed but not yet applied, above which writes are rejected (as in etcd).
     apply_backlog: usize = 5_000, least 1;

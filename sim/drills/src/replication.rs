@@ -63,7 +63,7 @@ pub async fn hung_leader(side: &SideCluster<'_>) -> Result<(), String> {
 }
 
 /// A follower waits for a value that a transaction compares. It accepts entries only until the unapplied ones reach their limit,
-/// and catches up afterwards.
+/// and catches up afterwards. A leader in the same position holds requests back, and loses none of them.
 pub async fn slow_apply(side: &SideCluster<'_>) -> Result<(), String> {
     const LIMIT: u64 = 64 << 10;
     const READ: Duration = Duration::from_secs(3);
@@ -95,7 +95,25 @@ pub async fn slow_apply(side: &SideCluster<'_>) -> Result<(), String> {
         cluster.disk(follower).set_faults(|faults| faults.slow_read = None);
         cluster.await_metrics(follower, &[(KEYS_TOTAL, keys)]).await?;
     }
-    Ok(())
+
+    let (client, limit) = (cluster.client(follower), 5 * LIMIT);
+    cluster.disk(leader).set_faults(|faults| faults.slow_read = Some(READ..READ + PROMPT));
+    let txn = Txn::new().when([Compare::value(key(0), CompareOp::Greater, "a")]);
+    cluster.promptly("a transaction", client.txn(txn.and_then([TxnOp::put(key(0), "", None)]))).await?;
+    let before = cluster.metric(follower, COMMITTED)?;
+    let puts = async {
+        for number in 0..2 * limit / size {
+            client.put(key(number), vec![b'.'; size as usize], None).await.must_succeed("a put")?;
+        }
+        Ok(())
+    };
+    let check = async {
+        cluster.sleep(READ - PROMPT).await;
+        cluster.disk(leader).set_faults(|faults| faults.slow_read = None);
+        let unapplied = (cluster.metric(follower, COMMITTED)? - before) * size;
+        require_within("the size of the leader's unapplied values", unapplied, limit - size..limit + 3 * size)
+    };
+    futures_util::future::try_join(puts, check).await.map(drop)
 }
 
 /// A former leader has many entries that were never committed. A later leader finds where their logs agree in a few messages.

@@ -117,8 +117,8 @@ impl Incarnation {
         envelope.into()
     }
 
-    /// Returns the trailer of an envelope, unless it only repeats this member's own ID.
-    pub fn unusual_trailer(&self, from: NodeId, envelope: &[u8]) -> Result<Trailer, prost::DecodeError> {
+    /// Records whether an envelope has an ID. Returns its trailer, which is empty if it only repeats this member's own ID.
+    pub fn receive_trailer(&self, from: NodeId, envelope: &[u8]) -> Result<Trailer, prost::DecodeError> {
         let mut current = self.current();
         let is_usual = envelope.ends_with(&current.trailer);
         let trailer = if is_usual { Trailer::default() } else { Trailer::decode(envelope)? };
@@ -128,6 +128,11 @@ impl Incarnation {
             current.earlier_peers.insert(from);
         }
         Ok(trailer)
+    }
+
+    /// Forgets the release of a peer that has been removed from the cluster.
+    pub fn forget_peer(&self, peer: NodeId) {
+        self.current().earlier_peers.remove(&peer);
     }
 
     /// Whether the last message of `peer` had no ID.

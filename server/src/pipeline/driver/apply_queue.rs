@@ -20,7 +20,7 @@ use crate::member::lifecycle::Stopped;
 use crate::pipeline::apply::ApplyWork;
 use crate::state::received::ReceivedSnapshot;
 
-/// A follower's channel may hold the entries of this many group commits before they count against the limit of unapplied bytes.
+/// The channel may hold the entries of this many group commits before they count against the limit of unapplied bytes.
 const GROUP_COMMITS_UNCOUNTED: usize = 4;
 
 /// The phase of a repair.
@@ -77,8 +77,13 @@ impl ApplyQueue {
         self.unapplied_bytes
     }
 
+    /// The bytes that count against the limit of unapplied bytes.
+    pub(super) fn counted_bytes(&self) -> usize {
+        self.unapplied_bytes + self.excess_bytes()
+    }
+
     /// The size of the entries in the channel, beyond [`GROUP_COMMITS_UNCOUNTED`].
-    pub(super) fn excess_bytes(&self) -> usize {
+    fn excess_bytes(&self) -> usize {
         let in_channel = self.sent_before.get(self.received()).map_or(0, |before| self.sent_bytes - before) as usize;
         let uncounted = self.context.config.limits.group_commit_bytes.saturating_mul(GROUP_COMMITS_UNCOUNTED);
         mutant!(self.context.config.mutants, ApplyQueueUncounted, when uncounted < in_channel => return 0);

@@ -8,10 +8,10 @@ use evenkeel_proto::peer::Ask;
 use evenkeel_proto::peer::ask::Question;
 use evenkeel_raft::message::{Body, Message};
 use evenkeel_raft::ready::Input as RaftInput;
-use evenkeel_raft::{NodeId, Role, mutant, quorum};
+use evenkeel_raft::{NodeId, Role, mutant};
 
 use super::Driver;
-use crate::cluster::{query, version};
+use crate::cluster::{first_start, query, version};
 use crate::env::Inbound;
 use crate::integrity::contradiction;
 use crate::member::incarnation;
@@ -118,7 +118,7 @@ impl Driver {
 
     /// Checks the trailer of an envelope.
     fn has_same_history(&mut self, from: NodeId, envelope: &[u8]) -> bool {
-        let Ok(trailer) = self.context.incarnation.unusual_trailer(from, envelope) else { return false };
+        let Ok(trailer) = self.context.incarnation.receive_trailer(from, envelope) else { return false };
         if let Some(id) = &trailer.incarnation {
             if self.context.incarnation.is_unknown() && !id.nonces.is_empty() {
                 self.peer_check.hurry();
@@ -130,6 +130,8 @@ impl Driver {
         }
         if self.roster.members().any(|member| member == from) {
             self.peer_check.heard(from, self.context.now());
+        } else if self.roster.is_removed(from) {
+            self.context.incarnation.forget_peer(from);
         } else if self.is_foreign(from) {
             incarnation::report_mismatch(
                 &self.context,
@@ -149,12 +151,9 @@ impl Driver {
     /// An earlier release names no incarnation. But the only voter of a cluster has added all members itself, so a sender
     /// that it has never known has another history.
     fn is_foreign(&self, from: NodeId) -> bool {
-        let (own, configuration) = (NodeId(self.context.ids.member), self.raft.configuration());
         self.context.incarnation.is_earlier(from)
-            && configuration.is_voter(own)
-            && quorum::is_quorum(configuration, |voter| voter == own)
-            && !configuration.members().contains(&from)
-            && !self.roster.is_removed(from)
+            && first_start::decides_alone(&self.context, &self.raft)
+            && !self.raft.configuration().members().contains(&from)
     }
 
     fn stop_as_contradicted(&self) {
@@ -167,10 +166,9 @@ impl Driver {
     fn is_backlogged(&self) -> bool {
         let waits = self.context.space.room() == FreeSpace::None;
         let most = self.context.config.limits.unapplied_bytes;
-        // A leader would only drop forwarded proposals, which nobody resends, and keep accepting its own.
-        let excess = if self.raft.soft_state().role == Role::Leader { 0 } else { self.apply_queue.excess_bytes() };
-        most < self.apply_queue.bytes() + excess
-            || waits && most + self.context.config.raft_log_bytes < self.raft.log_bytes()
+        let is_leader = self.raft.soft_state().role == Role::Leader;
+        let is_full = if is_leader { self.rejects_proposals() } else { most < self.apply_queue.counted_bytes() };
+        is_full || waits && most + self.context.config.raft_log_bytes < self.raft.log_bytes()
     }
 }
 

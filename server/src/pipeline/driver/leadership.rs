@@ -13,6 +13,10 @@ use crate::leader::transfer;
 use crate::member::space::FreeSpace;
 use crate::pipeline::parking::Parked;
 
+/// A leader parks proposals at the limit of unapplied bytes. At this multiple of the limit, it also stops taking those that
+/// it has no room to park.
+const REJECTION_FACTOR: usize = 2;
+
 impl Driver {
     /// Transfers leadership if the leader's disk has stalled, or has fallen far behind the disks of its followers.
     ///
@@ -68,7 +72,7 @@ impl Driver {
         self.raft.transferring().is_some() && self.raft.soft_state().term == term
     }
 
-    /// Whether this member leads and its own WAL has a backlog, in which case it parks client requests.
+    /// Whether this member leads and its own WAL or apply task has a backlog, in which case it parks client requests.
     ///
     /// Followers can commit without the leader's disk, so the limit on uncommitted entries does not slow their clients
     /// down. The backlog would grow in memory, and the leader would apply entries and renew leases ever later.
@@ -78,10 +82,21 @@ impl Driver {
 
     /// The bytes that this member may propose before it is throttled.
     fn headroom(&self) -> Option<usize> {
-        match self.raft.soft_state().role {
-            Role::Leader => self.writes.headroom(self.context.config.limits.group_commit_bytes),
-            _ => Some(usize::MAX),
+        if self.raft.soft_state().role != Role::Leader {
+            return Some(usize::MAX);
         }
+        let limits = &self.context.config.limits;
+        let for_apply = limits.unapplied_bytes.checked_sub(self.apply_queue.counted_bytes());
+        mutant!(self.context.config.mutants, LeaderApplyUnlimited, when for_apply.is_none() =>
+            let for_apply = Some(usize::MAX));
+        Some(self.writes.headroom(limits.group_commit_bytes)?.min(for_apply?))
+    }
+
+    /// Whether this member leads and throttling has not stopped the growth of its unapplied entries. This is the last
+    /// resort, because nobody resends a forwarded proposal.
+    pub(super) fn rejects_proposals(&self) -> bool {
+        let most = self.context.config.limits.unapplied_bytes.saturating_mul(REJECTION_FACTOR);
+        self.raft.soft_state().role == Role::Leader && most < self.apply_queue.counted_bytes()
     }
 
     /// Parks a proposal for the leader of `term` if that leader is throttled. If too many requests are parked, the
