@@ -69,6 +69,8 @@ const CLASS_BYTES: [usize; 2] = [512 << 10, 2 << 20];
 const SPARE_DIVISOR: usize = 16;
 /// The pools that shrink and their spare parts take less than this fraction of the bytes that they are sized from.
 const POOLS_FRACTION: (usize, usize) = (4, 5);
+/// A queue is long if it would fill its pool more often than this.
+const LONG_QUEUE_FILLS: usize = 2;
 /// Charges shrink the pools by at most this factor.
 const SHRINK_MAX: usize = 8;
 
@@ -115,9 +117,16 @@ struct Queue {
     clock: u64,
     arrivals: u64,
     /// The waiting reservations of each size class, followed by those that are larger than any class.
-    waiting: [BTreeMap<Ticket, (usize, oneshot::Sender<()>)>; CLASS_BYTES.len() + 1],
+    waiting: [BTreeMap<Ticket, Waiter>; CLASS_BYTES.len() + 1],
     /// Reservations that have waited and were granted from a spare part, until their owner has noticed that.
     diverted: BTreeSet<Ticket>,
+}
+
+struct Waiter {
+    bytes: usize,
+    /// The address of its account, which only serves to tell connections apart.
+    account: usize,
+    granted: oneshot::Sender<()>,
 }
 
 #[derive(Default)]
@@ -157,7 +166,7 @@ impl Queue {
     /// The size class whose first waiter can be granted now, and the [part](Self::part) to grant it from.
     fn next_to_serve(&self) -> Option<(usize, Option<usize>)> {
         let firsts = self.waiting.iter().enumerate().filter_map(|(class, waiting)| {
-            waiting.first_key_value().map(|(ticket, (bytes, _))| (*ticket, class, *bytes))
+            waiting.first_key_value().map(|(ticket, waiter)| (*ticket, class, waiter.bytes))
         });
         match firsts.clone().min()? {
             (_, class, bytes) if self.shared.fits(bytes) => Some((class, None)),
@@ -290,6 +299,15 @@ impl Budget {
         self.queue(pool).has_waiters()
     }
 
+    /// Whether the reservations that wait for this pool would fill it more than [`LONG_QUEUE_FILLS`] times. Each connection
+    /// counts once, because fair queuing lets others overtake its further reservations.
+    pub(crate) fn has_long_queue(&self, pool: Pool) -> bool {
+        let queue = self.queue(pool);
+        let (size, mut seen) = (queue.shared.size, BTreeSet::new());
+        let mut waiting = queue.waiting.iter().flat_map(BTreeMap::values).filter(|it| seen.insert(it.account));
+        waiting.try_fold(LONG_QUEUE_FILLS * size, |room, it| room.checked_sub(size.min(it.bytes))).is_none()
+    }
+
     /// Records that something which took `before` bytes now takes `after`.
     pub fn adjust(&self, before: usize, after: usize) {
         if before != after {
@@ -355,7 +373,8 @@ impl Budget {
     /// Grants waiting reservations in their order, as far as they fit.
     fn serve(&self, queue: &mut Queue) {
         while let Some((class, spare)) = queue.next_to_serve() {
-            let (ticket, (bytes, granted)) = queue.waiting[class].pop_first().expect("the class has a waiter");
+            let (ticket, Waiter { bytes, granted, .. }) =
+                queue.waiting[class].pop_first().expect("the class has a waiter");
             match spare {
                 Some(_) => _ = queue.diverted.insert(ticket),
                 None => queue.clock = queue.clock.max(ticket.0),
@@ -433,7 +452,8 @@ impl Account {
             let mut queue = self.budget.queue(pool);
             queue.arrivals += 1;
             let ticket = (queue.clock + (self.claimed[pool as usize].load(Relaxed) + bytes) as u64, queue.arrivals);
-            queue.waiting[class_of(bytes)].insert(ticket, (bytes, granted));
+            queue.waiting[class_of(bytes)]
+                .insert(ticket, Waiter { bytes, account: Arc::as_ptr(&self).addr(), granted });
             self.budget.serve(&mut queue);
             self.reservation(Some(pool), bytes, None, Some(ticket))
         };

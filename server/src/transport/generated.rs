@@ -136,3 +136,20 @@ fn answers(mut response: Response<Body>) -> impl stream::Stream<Item = Piece> {
 fn failure(headers: &HeaderMap) -> Option<Status> {
     Status::from_header_map(headers).filter(|status| status.code() != Code::Ok)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::member::budget::Budget;
+
+    #[test]
+    fn unreserved_responses_are_charged_until_the_share_is_used_up() {
+        let account = Budget::new(16 << 20, None).account();
+        let respond = |len| match charged(Encoded::reserved(vec![0; len].into(), Reservation::default()), &account) {
+            Piece::Message(message) => Some(message.memory),
+            _ => None,
+        };
+        let held = [7 << 20, 1 << 20, SMALL_BYTES].map(respond);
+        assert_eq!(held.map(|memory| memory.map(|it| it.bytes())), [Some(7 << 20), None, Some(SMALL_BYTES)]);
+    }
+}

@@ -10,6 +10,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use evenkeel_http2::{Error, StreamId};
+use evenkeel_raft::mutant;
 use futures_core::future::BoxFuture;
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
@@ -277,7 +278,7 @@ impl Calls {
         self.wire.release_buffers(self.listener.budget.is_crowded());
         self.in_flight.buffer_bytes = input_bytes + self.wire.buffer_bytes() + self.scratch_bytes();
         self.in_flight.settle();
-        (self.review.written, self.review.is_blocked) = (self.review.written.saturating_add(bytes), !is_all);
+        self.review.wrote(bytes, is_all);
         self.plan_review();
         self.unclog_at =
             self.is_clogged().then(|| self.unclog_at.unwrap_or(self.listener.clock.monotonic() + CLOGGED_MAX));
@@ -398,6 +399,8 @@ impl Calls {
     /// apart, so that watches and other calls do not wait for each other.
     fn note_unsent(&mut self, stream: StreamId, is_stream: bool) {
         let reservations = self.given.drain(..);
+        mutant!(self.listener.mutants(), UnsentResponseUncounted, when 0 < self.wire.total_queued() =>
+            return self.lengths.clear());
         if 0 < self.wire.total_queued() {
             let unsent = if is_stream { &mut self.in_flight.responses } else { &mut self.in_flight.answers };
             unsent.set(stream, self.wire.queued(stream), &self.lengths, reservations);

@@ -66,6 +66,8 @@ pub struct ListenerConfig {
     pub(super) queued: AtomicUsize,
     /// The second until which uploads are suspected of stalling, because one has.
     pub(super) suspects_uploads_until: AtomicU64,
+    /// The same for responses.
+    pub(super) suspects_responses_until: AtomicU64,
     /// The second in which the end of a connection was last logged.
     logged_at: AtomicU64,
 }
@@ -91,6 +93,7 @@ impl ListenerConfig {
             full_turns: Arc::new(Semaphore::new(FULL_TURNS_MAX)),
             queued: AtomicUsize::new(0),
             suspects_uploads_until: AtomicU64::new(0),
+            suspects_responses_until: AtomicU64::new(0),
             logged_at: AtomicU64::new(u64::MAX),
         }
     }

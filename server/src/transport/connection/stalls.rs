@@ -12,6 +12,10 @@
 //! Only a few large requests are admitted at a time, so a long queue of stalled uploads would delay a healthy one by a review for each
 //! few. Once an upload has been ended, others therefore lose their reservation as soon as they pause. They may still complete within
 //! their connection's share, and many of them are reviewed at the same time, at shorter intervals.
+//!
+//! Unread responses can form such a queue too, but their memory is in use from the start. Once one has been ended with a long queue behind
+//! it, the others are therefore ended as soon as their client has granted no window for a short interval. A full socket is no such
+//! evidence, because TCP reports the progress of a slow reader only in large steps.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -31,13 +35,13 @@ const STREAM_PROGRESS_BYTES: usize = 16 << 10;
 /// The same threshold for a connection. While the connection makes progress, streams that only wait for their turn have
 /// not stalled.
 const CONNECTION_PROGRESS_BYTES: usize = 64 << 10;
-/// For this long after an upload was ended,
+/// For this long after a stalled call was ended,
 const SUSPICION: Duration = Duration::from_secs(10);
 /// an upload that pauses for this long loses its reservation to waiting requests,
 const PAUSE_MAX: Duration = Duration::from_millis(5);
 /// provided that its connection's share is at least this large.
 const UNRESERVED_SHARE_MIN: usize = 16 << 20;
-/// During that time, requests without a reservation are reviewed at this interval.
+/// During that time, requests without a reservation and unread responses are reviewed at this interval.
 const SHORT_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The bytes that a stream had left when it last made progress, and the time of that review.
@@ -57,10 +61,12 @@ impl Progress {
 pub(super) struct Review {
     due: Option<Duration>,
     short_due: Option<Duration>,
+    /// When the unread responses are ended, unless the socket takes a byte before.
+    silence_due: Option<Duration>,
     /// When the uploads are checked for a pause, and the bytes that they lacked when that was planned.
     pause_check: Option<(Duration, usize)>,
     /// Bytes that the socket has taken since the last review.
-    pub(super) written: usize,
+    written: usize,
     /// The socket did not take all of the last write.
     pub(super) is_blocked: bool,
     lacked_for_responses: bool,
@@ -69,7 +75,13 @@ pub(super) struct Review {
 
 impl Review {
     pub(super) fn next_tick(&self) -> Option<Duration> {
-        self.due.into_iter().chain(self.short_due).chain(self.pause_check.map(|(at, _)| at)).min()
+        [self.due, self.short_due, self.silence_due, self.pause_check.map(|(at, _)| at)].into_iter().flatten().min()
+    }
+
+    /// Records that the socket has taken `bytes`, and whether that was all of the output.
+    pub(super) fn wrote(&mut self, bytes: usize, is_all: bool) {
+        (self.written, self.is_blocked) = (self.written.saturating_add(bytes), !is_all);
+        self.silence_due.take_if(|_| 0 < bytes);
     }
 }
 
@@ -93,6 +105,16 @@ impl Calls {
         if self.review.short_due.is_none() && !self.partial.is_empty() && self.suspects_uploads() {
             self.review.short_due = Some(self.listener.clock.monotonic() + SHORT_INTERVAL);
         }
+        if self.review.silence_due.is_none() && self.suspects_responses() {
+            self.review.silence_due = Some(self.listener.clock.monotonic() + SHORT_INTERVAL);
+        }
+    }
+
+    fn suspects_responses(&self) -> bool {
+        0 < self.in_flight.answers.len() + self.in_flight.responses.len()
+            && !self.review.is_blocked
+            && self.listener.clock.monotonic().as_secs() < self.listener.suspects_responses_until.load(Relaxed)
+            && self.client_info.call_info.allowance.account.contends_for(Pool::Large)
     }
 
     /// A small budget has no room for uploads without a reservation.
@@ -133,6 +155,9 @@ impl Calls {
         if self.review.short_due.take_if(|due| *due <= now).is_some() {
             self.end_partial(self.listener.budget.is_low().then_some(SHORT_INTERVAL), now);
         }
+        if self.review.silence_due.take_if(|due| *due <= now).is_some() && self.suspects_responses() {
+            self.end_unread(Duration::ZERO, true, now)?;
+        }
         if self.review.due.take_if(|due| *due <= now).is_none() {
             return Ok(());
         }
@@ -140,6 +165,7 @@ impl Calls {
         let is_short = self.lacks_for_responses();
         let is_urgent = is_short && self.review.lacked_for_responses;
         if is_urgent && is_slow && self.review.is_blocked {
+            self.suspect_responses(now);
             return Err(self.wire.abort(Error::Stalled));
         }
         let allowance = &self.client_info.call_info.allowance;
@@ -154,6 +180,12 @@ impl Calls {
         Ok(())
     }
 
+    fn suspect_responses(&self, now: Duration) {
+        if self.listener.budget.has_long_queue(Pool::Large) {
+            self.listener.suspects_responses_until.store((now + SUSPICION).as_secs(), Relaxed);
+        }
+    }
+
     fn end_unread(&mut self, timeout: Duration, is_slow: bool, now: Duration) -> Result<(), Error> {
         mutant!(self.listener.mutants(), UnreadResponseStays => return Ok(()));
         let wire = &self.wire;
@@ -163,6 +195,10 @@ impl Calls {
         };
         let unsent = self.in_flight.answers.progress().chain(self.in_flight.responses.progress());
         let stalled = Vec::from_iter(unsent.filter_map(has_stalled));
+        // Only a full review is evidence, or a suspicion could keep itself alive.
+        if !stalled.is_empty() && REVIEW_INTERVAL <= timeout {
+            self.suspect_responses(now);
+        }
         let (at_boundary, in_message): (Vec<_>, Vec<_>) =
             stalled.into_iter().partition(|stream| self.is_between_messages(*stream));
         at_boundary.into_iter().for_each(|stream| self.end_unread_stream(stream));

@@ -24,6 +24,7 @@ fn requests_are_framed_and_redirected_as_by_etcd() {
             (format!("{RANGE}content-LENGTH: 14\r\nContent-Length: 14\r\n\r\n{KEY}"), "200 200"),
             (format!("{RANGE}Content-Length: 100014\r\n\r\n{KEY}{}", " ".repeat(100_000)), "200 200"),
             (format!("{chunked}00E;a=b\r\n{KEY}\r\n0\r\nA: b\r\n\r\n"), "200 200"),
+            ("GET /version HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\n\r\n".into(), "200 200"),
             ("GET /version HTTP/1.0\r\nConnection: Keep-Alive\r\n\r\n".into(), "200 200"),
             ("GET http://x/version HTTP/1.1\nHost: x\n\n".into(), "200 200"),
             ("POST /none HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n\r\nGET".into(), "404 200"),

@@ -43,7 +43,7 @@ impl Counts {
 pub struct Bench {
     pub rig: Rig,
     pub counts: Arc<Counts>,
-    clock: Arc<StillClock>,
+    pub clock: Arc<StillClock>,
     listener: Arc<ListenerConfig>,
     stop: watch::Sender<bool>,
 }

@@ -1,9 +1,12 @@
 //! Tests of how a stalled stream ends, on a connection that other calls use too.
 
+use std::time::Duration;
+
 use evenkeel_http2::ErrorCode;
 use evenkeel_proto::etcdserverpb as pb;
 
 use super::bench::{Answer, Bench, Client, WIDE, create, key, list, put};
+use crate::member::budget::Pool;
 
 const UNAVAILABLE: &str = "14";
 const BUDGET: usize = 1 << 20;
@@ -64,4 +67,27 @@ async fn a_stalled_watch_ends_with_a_status_after_which_clients_resume_it() {
     assert!(inside.message::<pb::WatchResponse>().created);
     let created_bytes = 1_000 - inside.body.len();
     assert_eq!(stall("Watch/Watch", from_the_start(), created_bytes).await.end, Some(Ok(UNAVAILABLE.to_owned())));
+}
+
+#[tokio::test]
+async fn a_long_queue_of_unread_responses_is_ended_at_short_intervals() {
+    let bench = Bench::start(|config| config.capacity.bytes_in_flight = 32 * BUDGET).await;
+    bench.connect(WIDE).call::<()>("KV/Put", put(1, 1_000_000)).await;
+    let mut clients = Vec::from_iter([0; 70].into_iter().chain([WIDE]).map(|window| bench.connect(window)));
+    for client in &mut clients {
+        client.ask("KV/Range", || list(2));
+        round_trip(client).await;
+    }
+    assert!(bench.rig.context.budget.has_long_queue(Pool::Large));
+    // The pool holds seven responses. With two full reviews for each, the last client would wait for 20 s.
+    for _ in 0..7 * 4 {
+        bench.clock.pass(Duration::from_millis(250));
+        for _ in 0..100 {
+            tokio::task::yield_now().await;
+        }
+        round_trip(clients.last_mut().unwrap()).await;
+    }
+    let mut reader = clients.pop().unwrap();
+    let stream = *reader.answers.keys().next().unwrap();
+    assert_eq!(reader.end(stream).await.message::<pb::RangeResponse>().kvs.len(), 1);
 }
