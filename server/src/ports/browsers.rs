@@ -1,12 +1,12 @@
 //! `--host-whitelist` and `--cors`, which restrict what a web page in a browser can do with a member. As in etcd, neither
 //! applies to gRPC or to the metrics port.
 
-use hyper::Request;
-use hyper::header::{self, HeaderMap, HeaderValue};
-use hyper::http::uri::Authority;
+use tonic::codegen::http::Request;
+use tonic::codegen::http::header::{self, HeaderMap, HeaderValue};
+use tonic::codegen::http::uri::Authority;
 
 use crate::config::Config;
-use crate::transport::handshake::Transport;
+use crate::transport::Transport;
 
 /// The usual number of headers in a response, which starts with those for CORS.
 const RESPONSE_HEADERS: usize = 8;

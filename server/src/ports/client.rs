@@ -5,25 +5,22 @@ use std::sync::Arc;
 
 use evenkeel_proto::url::Url;
 use futures_core::future::BoxFuture;
-use futures_util::FutureExt;
-use hyper::{Method, Request, Response, StatusCode};
+use hyper::{Request, Response};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::browsers::BrowserPolicy;
-use super::gateway::{self, Gateway};
 use super::http::{Surface, plain};
 use super::routes::client_router;
 use super::spans::Tracing;
+use super::web::Web;
 use crate::config::Config;
 use crate::env::Env;
 use crate::env::real::clock::RealClock;
 use crate::env::real::files::ConnectionClass;
-use crate::member::Context;
 use crate::member::budget::Budget;
 use crate::service::Services;
 use crate::service::inspect::Inspect;
-use crate::transport::connection::{HttpHandler, HttpReply, ListenerConfig, redirect};
+use crate::transport::connection::{HttpHandler, ListenerConfig};
 use crate::transport::listen;
 use crate::transport::listen::Traffic;
 use crate::transport::socket::Port;
@@ -39,7 +36,6 @@ pub struct Listeners {
     clients: Vec<Port>,
     http: Vec<Port>,
     metrics: Vec<Port>,
-    browsers: Arc<BrowserPolicy>,
     tls: Option<Tls>,
     stop: watch::Sender<bool>,
     serving: JoinSet<()>,
@@ -68,7 +64,6 @@ pub fn bind_now(config: &Config) -> Result<Listeners, BindError> {
     Ok(Listeners {
         clients: take(&config.listen_client_urls, "listen-client-urls")?,
         http: take(&config.listen_client_http_urls, "listen-client-http-urls")?,
-        browsers: Arc::new(BrowserPolicy::of(config)),
         metrics: take(&config.listen_metrics_urls, "listen-metrics-urls")?,
         tls,
         stop: watch::Sender::new(false),
@@ -104,9 +99,7 @@ impl Listeners {
         let context = services.context();
         let tracing = context.config.tracing.as_ref().map(Tracing::start).transpose().map_err(io::Error::other)?;
         let router = || tracing.iter().fold(client_router(services.clone()), |router, tracing| tracing.around(router));
-        let gateway = context.config.enable_grpc_gateway.then(|| Arc::new(Gateway::new(context.clone(), router())));
-        let web = Web { context: context.clone(), inspect: inspect.clone(), browsers: self.browsers, gateway };
-        let web: Arc<dyn HttpHandler> = Arc::new(web);
+        let web: Arc<dyn HttpHandler> = Arc::new(Web::new(context, inspect.clone(), router()));
         let [mut calls, mut pages] = [(); 2].map(|()| ListenerConfig::for_clients(context, router()));
         calls.pages = self.http.is_empty().then(|| web.clone());
         (pages.router, pages.pages) = (None, Some(web));
@@ -130,43 +123,6 @@ impl Listeners {
             tracing.finish().await;
         }
         Ok(())
-    }
-}
-
-/// The plain HTTP endpoints of the client port.
-struct Web {
-    context: Arc<Context>,
-    inspect: Arc<dyn Inspect>,
-    browsers: Arc<BrowserPolicy>,
-    gateway: Option<Arc<Gateway>>,
-}
-
-impl HttpHandler for Web {
-    fn page(&self, request: Request<()>) -> BoxFuture<'static, Response<String>> {
-        let inspect = Arc::clone(&self.inspect);
-        Box::pin(async move { plain(request, Some(&*inspect), Surface::Client).await })
-    }
-
-    fn reply(&self, request: Request<()>) -> HttpReply {
-        let is_call = request.method() != Method::OPTIONS && gateway::route_of(request.uri().path()).is_some();
-        let browser = match self.browsers.admit(&request) {
-            Ok(browser) => browser,
-            Err(why) => return HttpReply::text(StatusCode::MISDIRECTED_REQUEST.as_u16(), why),
-        };
-        match (redirect(&request), &self.gateway) {
-            (Some(mut response), _) if request.method() != Method::OPTIONS => {
-                response.headers_mut().extend(browser.headers);
-                HttpReply::now(response)
-            }
-            (_, Some(_)) if is_call && self.context.lifecycle.is_starting() => {
-                HttpReply::text(StatusCode::SERVICE_UNAVAILABLE.as_u16(), "the member is starting\n")
-            }
-            (_, Some(gateway)) if is_call => gateway.serve(request, browser),
-            _ => HttpReply::Page(Box::pin(self.page(request).map(|mut response| {
-                response.headers_mut().extend(browser.headers);
-                response
-            }))),
-        }
     }
 }
 

@@ -10,8 +10,8 @@ use serde_json::json;
 
 use crate::member::space::FreeSpace;
 use crate::metrics::facts::Facts;
-use hyper::header::{ALLOW, CONTENT_LENGTH, CONTENT_TYPE, HeaderValue};
-use hyper::{Method, Request, Response, StatusCode};
+use tonic::codegen::http::header::{ALLOW, CONTENT_LENGTH, CONTENT_TYPE, HeaderValue};
+use tonic::codegen::http::{Method, Request, Response, StatusCode};
 
 use crate::release::EVENKEEL;
 use crate::service::inspect::Inspect;

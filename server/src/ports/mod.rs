@@ -1,23 +1,21 @@
 //! Binds the member's listeners and decides what each serves: gRPC, the JSON `gateway` and plain HTTP on the client port, HTTP only on the
 //! metrics port, and the streams between members (`peers`).
 //!
-//! Start reading at `client`. `routes` maps each RPC to its service, and [`crate::transport`] serves the connections.
+//! Start reading at `client`. `routes` maps each RPC to its service, `web` does the same for plain HTTP, and
+//! [`crate::transport`] serves the connections.
 //!
 //! [`Listeners`] has two implementations with the same interface. Production builds use real sockets (`client`).
-//! Simulator builds use simulated byte streams (`simulated`), without TLS or plain HTTP. Real ports are bound first and
+//! Simulator builds use simulated byte streams (`simulated`), without TLS. Real ports are bound first and
 //! served later. A port conflict is therefore detected before any data is modified, and early clients wait instead of
 //! being refused.
 //!
 //! This module accesses the member only through the services.
 
-#[cfg(not(madsim))]
 mod browsers;
 #[cfg(not(madsim))]
 mod client;
-#[cfg(not(madsim))]
 #[doc(hidden)]
 pub mod gateway;
-#[cfg(not(madsim))]
 #[doc(hidden)]
 pub mod http;
 #[cfg(not(madsim))]
@@ -29,6 +27,7 @@ pub(crate) mod routes;
 mod simulated;
 #[cfg(not(madsim))]
 mod spans;
+mod web;
 
 #[cfg(not(madsim))]
 pub use client::{BindError, Listeners, bind, bind_now};

@@ -8,12 +8,12 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use prost::Message;
 use prost_reflect::{DescriptorPool, FileDescriptor};
-use prost_types::FileDescriptorSet;
 use tonic::Code;
 use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;
 use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
 use tonic_reflection::pb::{v1, v1alpha};
 
+use super::gateway::descriptors;
 use crate::error::RequestError;
 use crate::member::budget::Account;
 use crate::transport::call::{Encoded, Piece, Route, malformed_request};
@@ -31,20 +31,6 @@ static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
     }
     pool
 });
-
-/// Returns the descriptors of the client API, with etcd's names for the fields that our `.proto` files rename.
-pub(super) fn descriptors() -> FileDescriptorSet {
-    let mut set =
-        FileDescriptorSet::decode(evenkeel_proto::DESCRIPTORS).expect("the build generated valid descriptors");
-    set.file.retain(|file| !file.package().starts_with("evenkeel."));
-    set.file.retain(|file| !["etcd/raft_internal.proto", "etcd/membership.proto"].contains(&file.name()));
-    for field in set.file.iter_mut().flat_map(|file| &mut file.message_type).flat_map(|message| &mut message.field) {
-        if field.json_name().ends_with("URLs") {
-            field.name.clone_from(&field.json_name);
-        }
-    }
-    set
-}
 
 /// Returns the route of a call to one of the two versions of the reflection service.
 pub(super) fn route(path: &str, client_info: &ClientInfo) -> Option<Route> {

@@ -1,5 +1,5 @@
-//! The client port in the simulator. It serves the byte streams of the simulated network in the same way as sockets,
-//! without TLS or plain HTTP.
+//! The client ports in the simulator. They serve the byte streams of the simulated network in the same way as sockets,
+//! but without TLS. The client URLs serve gRPC, and the HTTP URLs serve HTTP/1 and WebSocket.
 //!
 //! Clients that connect before the member is serving are refused, whereas a real socket would let them wait. This keeps
 //! startup time out of the scenarios' expectations about latencies and errors.
@@ -7,15 +7,19 @@
 use std::io;
 use std::sync::Arc;
 
+use bytes::BytesMut;
 use futures_util::{StreamExt, stream};
 use tokio::sync::watch;
+use tonic::Extensions;
 
+use super::routes::{client_listener, client_router};
+use super::web::Web;
 use crate::config::Config;
 use crate::env::{Accepted, Env, Network};
 use crate::service::Services;
 use crate::service::inspect::Inspect;
-use crate::transport::Origin;
-use crate::transport::connection;
+use crate::transport::connection::{self, Protocol};
+use crate::transport::{Origin, Transport};
 
 /// Binding cannot fail, because no other process uses the ports of a simulated machine.
 pub type BindError = std::convert::Infallible;
@@ -23,12 +27,17 @@ pub type BindError = std::convert::Infallible;
 /// The addresses to serve.
 pub struct Listeners {
     clients: Vec<String>,
+    http: Vec<String>,
     network: Arc<dyn Network>,
 }
 
 /// Records the addresses. The ports are bound only when serving starts.
 pub async fn bind(config: &Config, env: &Env) -> Result<Listeners, BindError> {
-    Ok(Listeners { clients: config.listen_client_urls.clone(), network: env.network.clone() })
+    Ok(Listeners {
+        clients: config.listen_client_urls.clone(),
+        http: config.listen_client_http_urls.clone(),
+        network: env.network.clone(),
+    })
 }
 
 impl Listeners {
@@ -37,15 +46,28 @@ impl Listeners {
 
     /// Serves clients until the member starts draining and all connections have closed.
     pub async fn serve(self, services: Services, inspect: Arc<dyn Inspect>) -> io::Result<()> {
-        let listener_config = Arc::new(super::routes::client_listener(services));
-        let stop = watch::Sender::new(false);
-        let ports: Option<Vec<_>> = self.clients.iter().map(|url| self.network.listen(url)).collect();
-        let ports = ports.ok_or_else(|| io::Error::other("the simulated network did not provide the client ports"))?;
-        let ports = ports.into_iter().map(|mut port| stream::poll_fn(move |cx| port.poll_recv(cx)));
-        let serve = |Accepted { io, name }| {
-            let (listener_config, stop) = (listener_config.clone(), stop.subscribe());
+        let web = Web::new(services.context(), inspect.clone(), client_router(services.clone()));
+        let [calls, mut pages] = [services.clone(), services].map(client_listener);
+        pages.router = None;
+        pages.pages = Some(Arc::new(web));
+        let (stop, mut ports) = (watch::Sender::new(false), Vec::new());
+        for (urls, protocol, listener) in
+            [(self.clients, Protocol::Http2, Arc::new(calls)), (self.http, Protocol::Http1, Arc::new(pages))]
+        {
+            for url in urls {
+                let missing = || io::Error::other("the simulated network did not provide the client ports");
+                let mut port = self.network.listen(&url).ok_or_else(missing)?;
+                ports.push(
+                    stream::poll_fn(move |cx| port.poll_recv(cx)).zip(stream::repeat((protocol, listener.clone()))),
+                );
+            }
+        }
+        let serve = |(Accepted { io, name }, (protocol, listener))| {
+            let (mut known, stop) = (Extensions::new(), stop.subscribe());
+            known.insert(Origin { address: None, name });
+            known.insert(Transport::Clear);
             tokio::spawn(async move {
-                connection::serve(io, Origin { address: None, name }, listener_config, stop.clone()).await
+                connection::resume(io, protocol, BytesMut::new(), known, listener, stop.clone()).await
             });
             std::future::ready(())
         };

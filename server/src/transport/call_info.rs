@@ -19,6 +19,13 @@ pub struct Origin {
     pub name: Option<Arc<str>>,
 }
 
+/// Whether a connection uses TLS.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Transport {
+    Clear,
+    Tls,
+}
+
 /// How a client is shown to operators. It has no port, because one program often has many connections.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ClientName {

@@ -15,10 +15,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::Origin;
 use super::http1::HEADER_TIMEOUT;
 use super::socket::{Port, Stream};
 use super::tls::Tls;
+use super::{Origin, Transport};
 use crate::env::real::files::ConnectionClass;
 
 /// The TLS handshake timeout, which is the same as etcd's.
@@ -102,13 +102,6 @@ impl Handshakes {
         }
         wanted.await
     }
-}
-
-/// Whether a connection uses TLS.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Transport {
-    Clear,
-    Tls,
 }
 
 impl Handshake {

@@ -22,11 +22,11 @@ use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::timeout;
 
-use super::Origin;
 use super::connection::{self, ListenerConfig, Protocol};
-use super::handshake::{Handshake, Handshakes, Transport};
+use super::handshake::{Handshake, Handshakes};
 use super::http1::HEADER_TIMEOUT;
 use super::socket::{Port, Stream};
+use super::{Origin, Transport};
 use crate::env::real::files::{self, ConnectionClass, ConnectionPermit};
 
 /// The pause after a failed accept. Retrying immediately would spin while the process is out of file descriptors.

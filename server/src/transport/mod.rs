@@ -3,7 +3,7 @@
 //!
 //! An incoming connection passes through `socket`, `handshake` (with `tls`) and `listen`, and is then served by
 //! [`connection`], whether it speaks HTTP/2 or [`http1`]. `dial` opens outgoing connections, and `dns` looks up
-//! the records that the C library does not offer. Simulator builds use only [`connection`], over
+//! the records that the C library does not offer. Simulator builds use only [`connection`] and [`http1`], over
 //! simulated byte streams.
 
 pub mod call;
@@ -27,6 +27,6 @@ pub mod socket;
 #[cfg(not(madsim))]
 pub mod tls;
 
-pub(crate) use call_info::ClientName;
 pub use call_info::{CallInfo, Origin};
+pub(crate) use call_info::{ClientName, Transport};
 pub use response_allowance::ResponseAllowance;

@@ -90,6 +90,17 @@ words! {
     }
 }
 
+words! {
+    /// How a client reaches the JSON gateway.
+    #[non_exhaustive]
+    pub enum GatewayProtocol, "gateway protocol" {
+        /// HTTP/1.1, with connections that are reused.
+        Http = "http",
+        /// One WebSocket for each call.
+        WebSocket = "websocket",
+    }
+}
+
 /// Operations with their weights, in the order of `Operation`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Mix(pub Vec<(Operation, f64)>);
@@ -201,6 +212,9 @@ section! {
         /// Whether the clients reach the members through a gRPC proxy that runs beside them. Requires `balanced`, and in a
         /// scenario with a `users` step also `user`.
         proxy: bool = Some(false),
+        /// Sends the calls as JSON to the members' gateway, over `http` (HTTP/1.1) or `websocket`. It cannot be combined
+        /// with `balanced`. Locks, elections, `invalid` and most of `inspect` still use gRPC.
+        gateway: Option<GatewayProtocol> = unset(),
         /// Whether `lock` and `election` call the members' Lock and Election services, instead of running the algorithm in the
         /// client library.
         lock_services: bool = Some(false),
@@ -323,6 +337,11 @@ pub(crate) fn read(cx: &mut Cx<'_>, node: &Node) -> Option<ClientSpec> {
             "proxy",
             knobs.proxy.extremes().contains(&&true) && knobs.balanced.extremes().contains(&&false),
             "combined with `balanced = true`, because the proxy chooses the member",
+        );
+        positive(
+            "gateway",
+            knobs.balanced.extremes().contains(&&true),
+            "omitted with `balanced = true`, because the client library balances only gRPC calls",
         );
         positive("permissions", knobs.user.is_none(), "omitted without `user`, because root has all permissions");
         if let Some(entry) = reader.entry("on")

@@ -282,8 +282,8 @@ pub(crate) fn spellings<W: Word>() -> Vec<&'static str> {
 
 /// Declares an enum of keywords and implements `Field` for it.
 macro_rules! words {
-    ($(#[doc = $doc:literal])* pub enum $name:ident, $what:literal { $($(#[doc = $wdoc:literal])* $word:ident = $text:literal,)* }) => {
-        $(#[doc = $doc])*
+    ($(#[$attribute:meta])* pub enum $name:ident, $what:literal { $($(#[doc = $wdoc:literal])* $word:ident = $text:literal,)* }) => {
+        $(#[$attribute])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum $name { $($(#[doc = $wdoc])* $word,)* }
         impl $crate::field::Word for $name {

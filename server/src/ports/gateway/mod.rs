@@ -18,9 +18,9 @@ use std::time::Duration;
 
 use evenkeel_http2::{Headers, grpc};
 use futures_util::stream;
-use hyper::header::{self, HeaderMap, HeaderValue};
-use hyper::{Method, Request, StatusCode};
 use tonic::Status;
+use tonic::codegen::http::header::{self, HeaderMap, HeaderValue};
+use tonic::codegen::http::{Method, Request, StatusCode};
 
 use super::browsers::Admitted;
 use crate::config::REQUEST_OVERHEAD_BYTES;
@@ -33,6 +33,7 @@ use crate::transport::http1::websocket;
 use requests::Reader;
 use responses::{Format, Writer};
 
+pub use schema::{descriptors, routes_of};
 #[doc(hidden)]
 pub use values::fuzz_requests;
 

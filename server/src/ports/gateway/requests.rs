@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use evenkeel_raft::mutant;
 use tonic::Status;
 
 use super::schema::Rpc;
@@ -63,6 +64,8 @@ impl Decoder for Reader {
         match self.values.next()? {
             Some(value) => {
                 self.has_request = true;
+                mutant!(self.gateway.context.config.mutants, GatewayDropsNextRequest, when 0 < self.buffered() =>
+                    self.values = Values::new(most));
                 self.convert(&value).map(Some)
             }
             None if is_unary && most < self.received_bytes => Err(too_large(self.received_bytes, most)),

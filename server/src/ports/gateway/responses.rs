@@ -10,9 +10,9 @@ use bytes::Bytes;
 use futures_core::future::BoxFuture;
 use futures_util::future::OptionFuture;
 use futures_util::{StreamExt, stream};
-use hyper::Response;
-use hyper::header::{self, HeaderMap, HeaderValue};
 use serde_json::json;
+use tonic::codegen::http::Response;
+use tonic::codegen::http::header::{self, HeaderMap, HeaderValue};
 use tonic::{Code, Status};
 
 use super::incremental::Converter;

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use prost::Message;
 use prost_reflect::{DescriptorPool, MethodDescriptor};
+use prost_types::FileDescriptorSet;
 
 /// The maximum number of copies of the descriptors, which is a member's maximum number of worker threads.
 const COPIES_MAX: usize = 16;
@@ -116,8 +118,22 @@ pub(super) fn rpcs() -> &'static BTreeMap<&'static str, Rpc> {
     &COPIES[COPY.with(|copy| *copy)]
 }
 
+/// Returns the descriptors of the client API, with etcd's names for the fields that our `.proto` files rename.
+pub fn descriptors() -> FileDescriptorSet {
+    let mut set =
+        FileDescriptorSet::decode(evenkeel_proto::DESCRIPTORS).expect("the build generated valid descriptors");
+    set.file.retain(|file| !file.package().starts_with("evenkeel."));
+    set.file.retain(|file| !["etcd/raft_internal.proto", "etcd/membership.proto"].contains(&file.name()));
+    for field in set.file.iter_mut().flat_map(|file| &mut file.message_type).flat_map(|message| &mut message.field) {
+        if field.json_name().ends_with("URLs") {
+            field.name.clone_from(&field.json_name);
+        }
+    }
+    set
+}
+
 fn build() -> BTreeMap<&'static str, Rpc> {
-    let pool = DescriptorPool::from_file_descriptor_set(crate::ports::reflection::descriptors());
+    let pool = DescriptorPool::from_file_descriptor_set(descriptors());
     let pool = pool.expect("the build generated valid descriptors");
     let rpc = |service: &str, name: &str| {
         let method =
@@ -132,6 +148,11 @@ fn build() -> BTreeMap<&'static str, Rpc> {
 
 pub(super) fn find(route: &str) -> Option<&'static Rpc> {
     rpcs().get(route)
+}
+
+/// Returns the routes below `/v3/` of the RPC with this gRPC path, each with the RPC's descriptor.
+pub fn routes_of(path: &[u8]) -> Vec<(&'static str, &'static MethodDescriptor)> {
+    rpcs().iter().filter(|(_, rpc)| rpc.path.as_bytes() == path).map(|(route, rpc)| (*route, &rpc.method)).collect()
 }
 
 #[cfg(test)]

@@ -41,7 +41,9 @@ impl Wire {
     pub fn new(protocol: Protocol, listener: &ListenerConfig) -> Wire {
         let now = listener.clock.monotonic();
         match protocol {
-            Protocol::Http1 => Wire::Http1(Box::new(http1::Connection::new(now, listener.clock.wall()))),
+            Protocol::Http1 => Wire::Http1(Box::new(
+                http1::Connection::new(now, listener.clock.wall()).with_mutants(listener.mutants()),
+            )),
             Protocol::Http2 => Wire::Http2(Box::new(evenkeel_http2::Connection::server(listener.limits.clone(), now))),
         }
     }

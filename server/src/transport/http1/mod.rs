@@ -15,6 +15,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::{Bytes, BytesMut};
 use evenkeel_http2::{Error, ErrorCode, Event, Headers, StreamId};
+use evenkeel_raft::{Mutants, mutant};
 use tonic::codegen::http::StatusCode;
 
 use body::{Body, Item};
@@ -56,6 +57,7 @@ pub struct Connection {
     /// The wall-clock time at which `now` was zero.
     epoch: Duration,
     close_at: Option<Duration>,
+    mutants: Mutants,
 }
 
 /// A request and its response.
@@ -92,6 +94,10 @@ impl Connection {
             close_at: Some(now + HEADER_TIMEOUT),
             ..Connection::default()
         }
+    }
+
+    pub(super) fn with_mutants(self, mutants: Mutants) -> Connection {
+        Connection { mutants, ..self }
     }
 
     /// Consumes input up to the next event. Malformed input gets an error response and ends the connection.
@@ -211,7 +217,7 @@ impl Connection {
     pub fn upgrade(&mut self, subprotocol: Option<&str>) {
         let Some(exchange) = &mut self.exchange else { return };
         (exchange.is_accepted, exchange.may_wait, self.is_closing) = (true, true, true);
-        exchange.head.body = Body::WebSocket(Default::default());
+        exchange.head.body = Body::WebSocket(websocket::Frames::new(self.mutants));
         exchange.response = Response::WebSocket { is_in_message: false };
         self.output.push(websocket::handshake(self.headers.get("sec-websocket-key").unwrap_or_default(), subprotocol));
     }
@@ -243,6 +249,7 @@ impl Connection {
                 status.canonical_reason().unwrap_or_default(),
                 httpdate::HttpDate::from(UNIX_EPOCH + self.epoch + self.now),
             );
+            mutant!(self.mutants, Http1ClosesUnannounced => self.is_closing = true);
             let (minor, code) = (head.minor_version, status.as_str());
             self.output
                 .push(format!("HTTP/1.{minor} {code} {reason}\r\ndate: {date}\r\n{connection}{framing_field}").into());

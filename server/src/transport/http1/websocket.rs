@@ -5,6 +5,7 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use evenkeel_raft::{Mutants, mutant};
 use sha1::{Digest, Sha1};
 use tonic::codegen::http::{Method, Request, StatusCode, header};
 
@@ -75,9 +76,14 @@ pub(super) struct Frames {
     left: u64,
     mask: [u8; 4],
     expects_continuation: bool,
+    mutants: Mutants,
 }
 
 impl Frames {
+    pub fn new(mutants: Mutants) -> Frames {
+        Frames { mutants, ..Frames::default() }
+    }
+
     pub fn is_between_messages(&self) -> bool {
         self.left == 0 && !self.expects_continuation
     }
@@ -85,6 +91,8 @@ impl Frames {
     /// Consumes the next item, which has at most `room` bytes of data.
     pub fn next(&mut self, input: &mut BytesMut, room: usize) -> Result<Item, StatusCode> {
         if 0 < self.left {
+            mutant!(self.mutants, WebSocketMaskRestarts =>
+                return Ok(body::data(input, &mut self.left, room, |data| unmask(data, &mut self.mask.clone()))));
             return Ok(body::data(input, &mut self.left, room, |data| unmask(data, &mut self.mask)));
         }
         let [first, second, ..] = input[..] else { return Ok(Item::Incomplete) };

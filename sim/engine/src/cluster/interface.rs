@@ -8,6 +8,7 @@ use evenkeel_check::suite::Config as OracleConfig;
 use evenkeel_client::ConnectOptions;
 use evenkeel_disk_model::Crash;
 use evenkeel_raft::ready::Role;
+use evenkeel_scenario::client::GatewayProtocol;
 use evenkeel_scenario::cluster::Cluster as Settings;
 use evenkeel_types::release::Release;
 use tokio::task::JoinHandle;
@@ -59,6 +60,11 @@ pub trait Cluster {
 
     /// Returns the options for a client that is located at a machine. All real processes have the same location.
     fn client_options_at(&self, _number: u64, name: Option<&str>) -> ConnectOptions {
+        self.client_options(name)
+    }
+
+    /// Returns the options for a client of the JSON gateway, which may be located at a machine. Real clients use only gRPC.
+    fn gateway_options(&self, _: GatewayProtocol, _machine: Option<u64>, name: Option<&str>) -> ConnectOptions {
         self.client_options(name)
     }
 

@@ -16,6 +16,7 @@ use evenkeel_check::rejections::Condition;
 use evenkeel_check::suite::PROTOCOL;
 use evenkeel_check::{MemberId, Observation};
 use evenkeel_proto::etcdserverpb as pb;
+use evenkeel_scenario::client::GatewayProtocol;
 use evenkeel_scenario::verb::{Misbehave, Misbehavior};
 use evenkeel_types::error::RequestError;
 use futures_util::future::join_all;
@@ -26,6 +27,7 @@ pub use self::unread::all_keys;
 use self::unread::{SlowReader, repeated_read};
 use super::steps::Nemesis;
 use crate::cluster::connection::ROOT;
+use crate::cluster::simulated::gateway;
 use crate::cluster::{Cluster, Host};
 
 /// The number of connections that a `protocol` step opens, one after the other.
@@ -44,6 +46,8 @@ const UNFINISHED: u32 = 2;
 /// The size that an unfinished request announces, and the size of the request that must be served meanwhile. Both are in the same
 /// size class of the memory budget.
 const REQUEST_BYTES: (u32, usize) = (1_400_000, 1_100_000);
+/// A JSON request is admitted as a large one only after this much of it has arrived.
+const UNFINISHED_JSON_BYTES: usize = 32 << 10;
 /// The connections stall for at least this long, in which the member reviews them several times.
 const STALL_MIN: Duration = Duration::from_secs(3);
 /// A member must serve that request within this time, not counting the time during which other faults are active.
@@ -70,8 +74,11 @@ impl Nemesis {
     }
 
     async fn connect(&self, number: u64) -> Option<Peer> {
-        let connector = self.cluster.net.streams().connector(None, Some(ROOT));
-        connector.connect(&self.cluster.client_url(number)).await.ok().map(Peer::new)
+        self.connect_to(&self.cluster.client_url(number)).await
+    }
+
+    async fn connect_to(&self, url: &str) -> Option<Peer> {
+        self.cluster.net.streams().connector(None, Some(ROOT)).connect(url).await.ok().map(Peer::new)
     }
 
     async fn within_timeout<T>(&self, work: impl Future<Output = Option<T>>) -> Option<T> {
@@ -100,7 +107,7 @@ impl Nemesis {
             stalled.push(self.within_timeout(self.leave_unread(number, below)).await);
         }
         for _ in 0..UNFINISHED {
-            stalled.push(self.within_timeout(self.leave_unfinished(number)).await);
+            stalled.push(self.within_timeout(self.leave_unfinished(number, below)).await);
         }
         let key = vec![b'k'; REQUEST_BYTES.1].into();
         let large = pb::RangeRequest { key, serializable: true, ..Default::default() };
@@ -186,8 +193,15 @@ impl Nemesis {
         Some(peer)
     }
 
-    /// Opens a connection on which a large request is announced but never sent.
-    async fn leave_unfinished(&self, number: u64) -> Option<Peer> {
+    /// Opens a connection on which a large request is announced but never completed.
+    async fn leave_unfinished(&self, number: u64, below: Below<'_>) -> Option<Peer> {
+        if let Some(protocol) = [GatewayProtocol::Http, GatewayProtocol::WebSocket].get(below(4) as usize) {
+            let mut peer = self.connect_to(&gateway::url_beside(&self.cluster.client_url(number))).await?;
+            let start = [&b"{\"key\":\""[..], &[b'A'; UNFINISHED_JSON_BYTES]].concat();
+            let head = gateway::wire::head(*protocol, "kv/range", &[], None);
+            peer.send([head, gateway::wire::framed(*protocol, &start, below)]).await?;
+            return Some(peer);
+        }
         let (mut peer, prefix) = (self.connect(number).await?, [&[0][..], &REQUEST_BYTES.0.to_be_bytes()].concat());
         peer.greet(&[]).await?;
         peer.send([request(1, "/etcdserverpb.KV/Range", &[]), data(1, 0, &prefix)]).await?;

@@ -168,6 +168,9 @@ fn clients(resolved: &mut Resolved) -> Vec<Skipped> {
         if group.knobs.location.is_some() {
             skip("`location` is ignored, because all real clients reach the members directly");
         }
+        if group.knobs.gateway.take().is_some() {
+            skip("`gateway` is ignored, because all real clients use gRPC");
+        }
         if group.knobs.mix.includes(Mix::LOCKING) {
             skip("locks and elections can be checked only inside the members");
             group.knobs.mix.0.retain(|(operation, _)| !Mix::LOCKING.contains(operation));

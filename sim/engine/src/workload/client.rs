@@ -275,7 +275,8 @@ impl Client {
         let shared = &self.shared;
         let op = shared.run_log.call(self.group_index, self.id, member, &request);
         shared.names.called(op, &request);
-        let is_rare = self.is_rare() && (shared.has_range_stream || !matches!(request, Request::Range(_)));
+        let has_range_stream = shared.has_range_stream && self.group.knobs.gateway.is_none();
+        let is_rare = self.is_rare() && (has_range_stream || !matches!(request, Request::Range(_)));
         let (connection, login) = self.connection(op, member, &request);
         let (connection, timeout) = (connection.with_rare_options(is_rare), self.group.knobs.timeout.to_std());
         let (outcome, is_wrong_password) =

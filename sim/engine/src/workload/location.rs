@@ -22,6 +22,8 @@ const CHOICE: &str = "(location)";
 struct Process {
     /// One connection per member, starting with n1.
     connections: Vec<Connection>,
+    /// The same for the groups that use the JSON gateway, by the index of the group.
+    gateways: BTreeMap<usize, Vec<Connection>>,
     /// The connection options of balanced clients: those of root, and those of users, who have no certificate.
     library: [ConnectOptions; 2],
     /// The proxies of the groups that use one, by the index of the group.
@@ -55,7 +57,15 @@ impl Processes {
             };
             let library = [Some(ROOT), None].map(|name| mutant_config::in_clients(&resolved.cluster, options(name)));
             let (proxies, launcher) = (Mutex::default(), Launcher::new(resolved, cluster));
-            Process { connections: numbers().map(connection).collect(), library, proxies, launcher }
+            let connections = Vec::from_iter(numbers().map(connection));
+            let gateways = resolved.clients.iter().enumerate().filter_map(|(index, group)| {
+                let protocol = group.knobs.gateway?;
+                let options =
+                    |name: Option<&str>| cluster.gateway_options(protocol, machine, name.filter(|_| has_users));
+                let pinned = |number| Connection::pinned(&cluster.client_url(number), options, run_log.time().clone());
+                Some((index, connections.iter().zip(numbers()).map(|(it, number)| it.over(pinned(number))).collect()))
+            });
+            Process { gateways: gateways.collect(), connections, library, proxies, launcher }
         };
         let mut all = BTreeMap::from([((None, None), process(None, None))]);
         for (index, group) in resolved.clients.iter().enumerate() {
@@ -84,6 +94,12 @@ impl Client {
     /// Returns root's connection to `member`.
     pub(super) fn pinned(&self, member: MemberId) -> &Connection {
         &self.process().connections[member.0 as usize - 1]
+    }
+
+    /// Like [`Client::pinned`], but uses the JSON gateway if the group does.
+    pub(super) fn pinned_for_group(&self, member: MemberId) -> &Connection {
+        let process = self.process();
+        &process.gateways.get(&self.group_index).unwrap_or(&process.connections)[member.0 as usize - 1]
     }
 
     /// Returns the options of this client's balanced channel, without a password.

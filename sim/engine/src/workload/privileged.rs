@@ -60,7 +60,7 @@ impl Client {
         all.retain(|rpc| *rpc != "MemberAdd" || peer_url.is_some());
         let (rpc, sent) = (all[self.below("privileged", all.len() as u64) as usize], self.shared.run_log.now());
         let (connection, login) = match FOR_USERS.contains(&rpc) || self.chance("privileged", 0.3) {
-            true => (self.pinned(member).with(Credentials::Token(None)), None),
+            true => (self.pinned_for_group(member).with(Credentials::Token(None)), None),
             false => self.credentials(member),
         };
         let op = OpId(OPS + sent.as_nanos() as u64);

@@ -174,10 +174,10 @@ impl Client {
             return (connection, login.map(|(user, password)| Login { user, password, during, good_until: 0 }));
         }
         if user.is_none() {
-            return (self.pinned(member).clone(), None);
+            return (self.pinned_for_group(member).clone(), None);
         }
         let (token, login) = self.session.lock().expect("one thread").clone().unzip();
-        (self.pinned(member).with(Credentials::Token(token)), login)
+        (self.pinned_for_group(member).with(Credentials::Token(token)), login)
     }
 
     /// Returns the connection for an operation that was just recorded. Reports a user's request to the access checker.

@@ -28,6 +28,7 @@ mod corruption;
 pub mod draft;
 mod exclusions;
 mod faults;
+mod gateway;
 pub mod guide;
 mod knobs;
 mod load;

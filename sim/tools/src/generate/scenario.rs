@@ -117,6 +117,7 @@ pub fn draft(profile: &Profile, seed: u64, mutants: &MutantList) -> Draft {
         faults::lose_entries(&mut draft, &frame, choices);
         quota::add(&mut draft, &frame, choices);
         proxy::add(&mut draft, &frame, choices);
+        super::gateway::add(&mut draft, choices);
         super::migration::add(&mut draft, &frame, choices);
     }
     reconcile(&mut draft);

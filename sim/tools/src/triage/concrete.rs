@@ -27,6 +27,7 @@ pub fn listed(resolved: &Resolved, events: &[Event]) -> Option<Resolved> {
         timeout: client.knobs.timeout,
         user: client.knobs.user.clone(),
         balanced,
+        gateway: resolved.clients.iter().find_map(|group| group.knobs.gateway).filter(|_| !balanced),
         ops: Ops(ops),
         ..plain
     };

@@ -20,6 +20,7 @@ use evenkeel_disk_model::{Crash, Faults, Latencies};
 use evenkeel_mvcc::PullLimit;
 use evenkeel_raft::NodeId;
 use evenkeel_raft::quorum::majority;
+use evenkeel_scenario::client::GatewayProtocol;
 use evenkeel_scenario::cluster::Cluster as Settings;
 use evenkeel_scenario::{Nanos, Spread};
 use evenkeel_types::ids::member_id;
@@ -30,6 +31,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
 use super::contacts::Contacts;
+use super::gateway;
 use super::limits;
 use super::observer::MemberObserver;
 use crate::cluster::interface::STOP_TIMEOUT;
@@ -211,6 +213,14 @@ impl Cluster for SimCluster {
 
     fn client_options_at(&self, number: u64, name: Option<&str>) -> ConnectOptions {
         self.base_options().with_connector(self.net.streams().connector_at(station(number), name))
+    }
+
+    fn gateway_options(&self, protocol: GatewayProtocol, machine: Option<u64>, name: Option<&str>) -> ConnectOptions {
+        let streams = self.net.streams();
+        let network =
+            machine.map_or_else(|| streams.connector(None, name), |at| streams.connector_at(station(at), name));
+        let (time, draws) = (self.run_log.time().clone(), self.draws.clone());
+        self.base_options().with_connector(Arc::new(gateway::Adapter { protocol, network, time, draws }))
     }
 
     fn spawn<F>(&self, task: F) -> JoinHandle<F::Output>
@@ -622,6 +632,7 @@ fn base_config(number: u64, settings: &Settings) -> Config {
         name: name(number),
         data_dir: format!("{}.etcd", name(number)),
         listen_client_urls: vec![client_url(number)],
+        listen_client_http_urls: vec![gateway::url_beside(&client_url(number))],
         listen_peer_urls: vec![peer_url(number)],
         advertise_client_urls: vec![client_url(number)],
         initial_advertise_peer_urls: vec![peer_url(number)],

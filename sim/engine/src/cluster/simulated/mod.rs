@@ -6,6 +6,7 @@
 //! - `contacts` tracks recent network traffic, to tell whether a leader has a reason to refuse a new member.
 
 mod contacts;
+pub(crate) mod gateway;
 pub mod limits;
 pub mod members;
 pub mod observer;

@@ -10,4 +10,6 @@ mod sim_clock;
 
 pub use reading::Reading;
 #[cfg(madsim)]
+pub(crate) use sim_clock::RunClock;
+#[cfg(madsim)]
 pub use sim_clock::SimClock;

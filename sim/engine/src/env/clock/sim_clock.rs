@@ -77,3 +77,20 @@ impl Clock for SimClock {
         })
     }
 }
+
+/// The run's time, as the clock of server code that runs in a client's process.
+pub(crate) struct RunClock(pub SimTime);
+
+impl Clock for RunClock {
+    fn monotonic(&self) -> Duration {
+        self.0.now()
+    }
+
+    fn wall(&self) -> Duration {
+        self.0.now()
+    }
+
+    fn sleep(&self, duration: Duration) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        Box::pin(self.0.sleep(duration))
+    }
+}

@@ -2,9 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
-use evenkeel::env::Clock;
 use evenkeel::proxy::{Proxy, ProxyConfig};
 use evenkeel::transport::Origin;
 use evenkeel::transport::connection::{self, ListenerConfig};
@@ -16,6 +14,7 @@ use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
 use crate::cluster::{ActiveCluster, mutant_config};
+use crate::env::clock::RunClock;
 use crate::env::timer::Time;
 use crate::observe::run_log::RunLog;
 
@@ -71,22 +70,5 @@ impl Connector for Sidecar {
         let (client, server) = tokio::io::duplex(CONNECTION_BYTES);
         tokio::spawn(connection::serve(server, Origin::default(), self.listener.clone(), self.stop.subscribe()));
         Box::pin(async move { Ok(Box::new(client) as Box<dyn Duplex>) })
-    }
-}
-
-/// The run's time as the proxy's clock.
-struct RunClock(Time);
-
-impl Clock for RunClock {
-    fn monotonic(&self) -> Duration {
-        self.0.now()
-    }
-
-    fn wall(&self) -> Duration {
-        self.0.now()
-    }
-
-    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
-        Box::pin(self.0.sleep(duration))
     }
 }
