@@ -1,7 +1,7 @@
 //! Batches pending linearizable reads, so that one read index request serves all of them.
 //!
-//! At most one read context is in flight. Contexts are never reused, so a late response to an earlier request cannot
-//! confirm a newer read.
+//! A new request is sent when the last one has its response, or is overdue. Contexts increase and are never reused. A late response
+//! confirms only the reads that had arrived before its request, so that reads complete even if every response is overdue.
 
 use std::time::Duration;
 
@@ -15,6 +15,8 @@ struct Waiting {
     readers: Readers,
     count: usize,
     since: Duration,
+    /// The context of the first request after their arrival.
+    first_context: u64,
 }
 
 /// The batch that is in flight, and the reads that wait for the next.
@@ -47,7 +49,7 @@ impl Reads {
             return false;
         }
         self.len += count;
-        self.waiting.push(Waiting { readers, count, since: now });
+        self.waiting.push(Waiting { readers, count, since: now, first_context: self.last_context + 1 });
         true
     }
 
@@ -71,17 +73,16 @@ impl Reads {
     /// Handles the core's response to a read index request.
     pub fn resolve(&mut self, state: ReadState) {
         let (ReadState::Confirmed { context, .. } | ReadState::Dropped { context }) = state;
-        if self.in_flight.is_none_or(|(current, _)| current != context) {
-            return; // This responds to a batch that has since been retried.
-        }
-        self.in_flight = None;
+        let is_current = self.in_flight.take_if(|(current, _)| *current == context).is_some();
         match state {
             ReadState::Confirmed { index, .. } => {
-                for waiting in self.asked.drain(..) {
+                let is_covered = |it: &mut Waiting| (it.first_context..=self.last_context).contains(&context.0);
+                for waiting in self.asked.extract_if(.., is_covered) {
                     self.len -= waiting.count;
                     waiting.readers.answer(Ok(index));
                 }
             }
+            ReadState::Dropped { .. } if !is_current => {}
             ReadState::Dropped { .. } => {
                 // Retry on the next tick. Retrying immediately would spin while there is no leader.
                 self.waiting.append(&mut self.asked);
@@ -138,6 +139,21 @@ impl Reads {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_late_response_confirms_exactly_the_reads_before_its_request() {
+        let (mut reads, second) = (Reads::starting_at(0, 9), Duration::from_secs(1));
+        let [early, late] = [(); 2].map(|()| Readers::begin());
+        reads.add(early.0, false, Duration::ZERO);
+        let first = reads.next_batch(Duration::ZERO).unwrap();
+        reads.add(late.0, false, Duration::ZERO);
+        let retried = reads.retry(second, second).unwrap();
+        let pending = [ReadContext(retried.0 + 1), first, first, retried].map(|context| {
+            reads.resolve(ReadState::Confirmed { context, index: evenkeel_raft::Index(1) });
+            reads.len()
+        });
+        assert_eq!(pending, [2, 1, 1, 0]);
+    }
 
     #[test]
     fn reads_at_their_limit_leave_room_for_leases() {
