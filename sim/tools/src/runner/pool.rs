@@ -93,10 +93,26 @@ pub fn run_attempts<T>(
     wall: Duration,
     extras: &Extras,
     world: &World,
+    done: impl FnMut(T, RunReport),
+) {
+    run_changed(attempts, &|_| {}, parallel, wall, extras, world, done);
+}
+
+/// Like [`run_attempts`], but applies `change` to each resolved scenario.
+pub fn run_changed<T>(
+    attempts: impl IntoIterator<Item = (T, Attempt)>,
+    change: &dyn Fn(&mut evenkeel_scenario::Resolved),
+    parallel: usize,
+    wall: Duration,
+    extras: &Extras,
+    world: &World,
     mut done: impl FnMut(T, RunReport),
 ) {
     let work = |(_, attempt): &(T, Attempt)| match check(&attempt.text, &attempt.file, world) {
-        Ok(scenario) => run_here(&scenario, &scenario.cells()[0], attempt.decisions.clone(), extras, world),
+        Ok(scenario) => run_decided(&scenario, &scenario.cells()[0], attempt.decisions.clone(), extras, |mut input| {
+            change(&mut input.resolved);
+            (world.run)(input)
+        }),
         Err(found) => unfinished(&attempt.file, &Cell::default(), attempt.decisions.seed(), render_problems(&found)),
     };
     run_all(attempts, Limits { jobs: parallel, wall }, work, |(name, attempt), finished| {

@@ -14,11 +14,12 @@ use serde_json::Value;
 use super::text::replay_command;
 use crate::generate;
 use crate::report::html::{Source, render};
+use crate::runner::attempt::Attempt;
 use crate::runner::plan::{Job, Plan};
 use crate::runner::pool::{Extras, default_parallel, run_jobs};
 use crate::runner::repro_file::Build;
 use crate::triage::draws;
-use crate::triage::explain::Setup;
+use crate::triage::explain::tested_setup;
 use crate::triage::failure_curve::likelihood;
 use crate::triage::nearest_pass::find_nearest_pass;
 use crate::triage::variants::FailingRun;
@@ -95,14 +96,16 @@ fn page(shown: &Shown<'_>, world: &World) -> Result<String, Error> {
         // The curve also gets any time that the search for a passing run did not use.
         curve = likelihood(&failing, &drawn, begun + 2 * timeout);
     }
+    let attempt =
+        Attempt { text: resolved.to_toml(), file: scenario.file().to_owned(), decisions: shown.decisions.clone() };
     let build = Build::current();
     Ok(render(&Source {
         report,
         trace: &lines,
-        scenario: &resolved.to_toml(),
+        scenario: &attempt.text,
         about: (&resolved.name, &resolved.about),
         command: &shown.command,
-        setup: &Setup::of(&resolved, &lines),
+        setup: &tested_setup(&attempt, &resolved, &lines, report, world),
         latency_ns: resolved.cluster.net.latency.high.0.unsigned_abs(),
         build: &[("commit", build.commit), ("compiler", build.rustc)],
         nearest_pass,

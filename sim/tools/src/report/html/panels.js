@@ -119,7 +119,7 @@ function showVerdict() {
   const { verdict } = D, box = $("verdict"), failed = verdict.kind !== "pass";
   box.classList.toggle("failed", failed);
   const word = element("span", failed ? "Failed" : "Passed", "word");
-  const what = failed ? [word, ` — ${verdict.what}`, verdict.at_ns === undefined ? "" : ` at ${(verdict.at_ns / 1e9).toFixed(6)} s`] : [word];
+  const what = failed ? [word, verdict.at_ns === undefined ? "" : ` at ${(verdict.at_ns / 1e9).toFixed(3)} s`, verdict.kind === "violation" ? `: the check “${verdict.what}”` : `: ${verdict.what}`] : [word];
   const run = `${D.name}${D.cell ? ` (${D.cell})` : ""}, seed ${D.seed}`;
   const copy = element("button", "Copy", "");
   copy.id = "copy";
@@ -129,7 +129,7 @@ function showVerdict() {
       await navigator.clipboard.writeText(D.command);
     } catch {
       const range = document.createRange();
-      range.selectNodeContents(box.querySelector("code"));
+      range.selectNodeContents(box.querySelector(".command code"));
       getSelection().removeAllRanges();
       getSelection().addRange(range);
       document.execCommand("copy");
@@ -142,9 +142,14 @@ function showVerdict() {
     ...(verdict.promise ? [element("p", ["Violated property: ", verdict.promise, "."])] : []),
     // If the message is also the cause, only the cause's link shows it.
     ...(verdict.message ? messageOf(verdict.message).slice(D.cause?.text === verdict.message ? 1 : 0) : [element("p", D.about, "soft")]),
-    ...(D.cause ? [element("p", link(tidy(D.cause.text), showCause), "cause")] : []),
+    ...(D.cause ? [element("p", link(withCode(tidy(D.cause.text)), showCause), "cause")] : []),
     element("div", [element("code", D.command), copy], "command"),
   );
+}
+
+// Shows the parts between backticks in a monospace font. All parts stay text nodes.
+function withCode(text) {
+  return text.split(/`([^`]+)`/).map((part, place) => (place % 2 ? element("samp", part) : part));
 }
 
 function showCause() {
@@ -154,7 +159,7 @@ function showCause() {
 
 // In a reader's words first; as the program said it, if that is longer.
 function messageOf(message) {
-  const short = tidy(message), said = element("p", short, "message");
+  const short = tidy(message), said = element("p", withCode(short), "message");
   if (message.length < short.length + 60) return [said];
   return [said, element("details", [element("summary", "Full message", "soft"), element("p", message, "message")])];
 }
@@ -163,7 +168,7 @@ function showStory() {
   const list = $("story");
   for (const [place, sentence] of D.story.entries()) {
     const found = /^(?:At |From )?(\d+(?:\.\d+)?) ?s\b/.exec(sentence);
-    const go = element("button", tidy(sentence)), at = found && Number(found[1]) * 1e9 - W.from_ns;
+    const go = element("button", withCode(tidy(sentence))), at = found && Number(found[1]) * 1e9 - W.from_ns;
     if (found && (at < -1e6 || at > WHOLE[1] + 1e6)) {
       go.disabled = true;
       go.title = "This page does not include that part of the run.";

@@ -1,6 +1,6 @@
 //! Picks the faults and steps that most likely caused a failure.
 //!
-//! This is a ranking, not a proof: a fault counts if it was active at the deciding moment, and counts more if it
+//! The ranking leaves out what [`super::counterfactual`] has cleared. A fault counts if it was active at the deciding moment, and counts more if it
 //! affected the members in question, their leader, or a link between them. A step that leaves no record of a fault in
 //! the trace is ranked by the members and client groups that it names, so a new kind of step needs no code here.
 //!
@@ -122,6 +122,7 @@ pub(super) fn likely(
     let (negligible, suspects): (Vec<_>, Vec<_>) = suspects(&faults, steps, focus, &Members::at(trace, focus.at_ns))
         .into_iter()
         .filter(|it| it.from_ns <= onset_ns && focus.awaited_start.is_none())
+        .filter(|it| it.step.is_none_or(|step| !setup.cleared_steps.contains(step.line.text("step"))))
         .partition(|it| it.is_negligible(focus));
     let has_severe = suspects.iter().any(|it| focus.at_ns <= it.until_ns && !it.is_mild(focus));
     let wait_began_ns = focus.at_ns - focus.wait_ns / 2;
@@ -156,6 +157,12 @@ pub(super) fn likely(
         None => format!("{no_fault} or before"),
     };
     match earlier {
+        // Faults were active, so the sentences below would be false.
+        Some(it) if !setup.cleared_steps.is_empty() => sentences.push(format!("The failure needs {}.", it.in_words())),
+        None if causes.is_empty() && !setup.cleared_steps.is_empty() => sentences.push(
+            "No single step was found that the failure needs. Either it needs no fault, or several can each cause it."
+                .to_owned(),
+        ),
         Some(it) => {
             let ended = format!(" It ends at {}.", seconds(it.until_ns));
             let ended = if it.from_ns < it.until_ns { ended.as_str() } else { "" };

@@ -5,10 +5,12 @@
 //! leader changes and client operations. The `facts` module merges repeated facts and selects the most important ones.
 //!
 //! The timeline ends with the check that failed and what it observed. `diagnosis` adds the client groups and members
-//! that the failure is about, using `evidence`, `clients` and `members`, and `cause` names the likely cause.
+//! that the failure is about, using `evidence`, `clients` and `members`, and `cause` names the likely cause,
+//! which `counterfactual` tests.
 
 mod cause;
 mod clients;
+mod counterfactual;
 mod diagnosis;
 mod drill;
 mod evidence;
@@ -31,6 +33,7 @@ use evenkeel_sim_base::record::trace_reader::{self, Line};
 use evenkeel_sim_base::record::{RunReport, Verdict, World, wire};
 
 pub use self::cause::Cause;
+pub use self::counterfactual::tested_setup;
 use self::evidence::Evidence;
 use self::leadership::Leadership;
 use self::members::Members;
@@ -109,7 +112,7 @@ pub fn timeline(attempt: &Attempt, resolved: &Resolved, world: &World) -> io::Re
         Verdict::Error { .. } => Vec::new(),
         _ => trace_reader::read(file.path())?,
     };
-    let sentences = explain(&trace, &report, &Setup::of(resolved, &trace)).sentences;
+    let sentences = explain(&trace, &report, &tested_setup(attempt, resolved, &trace, &report, world)).sentences;
     Ok((report, sentences))
 }
 

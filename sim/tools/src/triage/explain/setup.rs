@@ -33,6 +33,10 @@ pub struct Setup {
     pub(super) program_steps: BTreeSet<String>,
     /// The keys of `[cluster]` that limit a bandwidth, with their bytes per second.
     pub(super) bandwidths: Vec<(&'static str, u64)>,
+    /// The IDs of the steps that must not be called a cause, because no run without them has passed.
+    pub(super) cleared_steps: BTreeSet<String>,
+    /// The same for the mutants.
+    pub(super) mutants_are_cleared: bool,
     /// The number of initial members, or 0 if it is unknown.
     pub(super) members: u64,
     /// The size of the largest value of the random workloads.
@@ -63,6 +67,8 @@ impl Setup {
         ];
         Setup {
             bandwidths: bandwidths.into_iter().filter_map(|(key, bytes)| Some((key, bytes?.0))).collect(),
+            cleared_steps: BTreeSet::new(),
+            mutants_are_cleared: false,
             members: resolved.cluster.nodes,
             value_bytes_max: resolved.clients.iter().map(|group| group.knobs.value_size.high.0).max().unwrap_or(0),
             groups: resolved.clients.iter().map(|group| (group.id.clone(), group.knobs.on.clone())).collect(),
@@ -135,7 +141,7 @@ impl Setup {
         let is_benign = |it: &MutantSelection| mutants::find(&it.name).is_some_and(|it| it.origin == Origin::Benign);
         self.mutants
             .iter()
-            .filter(move |it| !is_benign(it) && !changed_nothing(it))
+            .filter(move |it| !self.mutants_are_cleared && !is_benign(it) && !changed_nothing(it))
             .map(|it| format!("the mutant `{}`", it.name))
     }
 }

@@ -174,7 +174,11 @@ impl FactCollector<'_> {
             let (watch, node, what) = (event.number("watch"), asked(event), event.text("what"));
             let named = self.names("watch", watch);
             let of = || owners.get(&watch).map_or_else(String::new, |group| format!(" of `{group}`"));
+            // An expectation says which clients it is about, and a checker names its watch.
+            let is_related =
+                named || self.is_expectation && owners.get(&watch).is_some_and(|it| self.focus.groups.contains(*it));
             match event.kind() {
+                _ if !is_related && (self.is_expectation || self.is_stuck || in_message.iter().any(is_object)) => {}
                 "watch" if event.number("resumes") > 0 => {
                     let original = originals.get(&event.number("resumes")).copied().unwrap_or(event.number("resumes"));
                     originals.insert(watch, original);
@@ -283,6 +287,14 @@ impl FactCollector<'_> {
                     let many = "members adopt a new membership configuration {count} times{numbers}".to_owned();
                     fact.alike = group("configured".to_owned(), many, ENTRIES);
                 }
+                "liveness" => {
+                    let quorum = event.text("quorum");
+                    self.tell(
+                        event,
+                        NAMED - 1,
+                        format!("the quorum {quorum} is free of faults, and must serve without the other members"),
+                    );
+                }
                 "fatal" | "refused" => {
                     self.tell(event, 9, format!("n{node} exits with an error: {}", event.text("reason")));
                 }
@@ -331,6 +343,11 @@ impl FactCollector<'_> {
             fact.alike = Some(Group { key: format!("does {verb}"), many, noun: NONE });
         }
     }
+}
+
+/// Whether an identifier in a failure message stands for an operation, a lease or a watch.
+fn is_object(name: impl AsRef<str>) -> bool {
+    ["op", "lease", "watch"].iter().any(|prefix| name.as_ref().starts_with(prefix))
 }
 
 fn signed(line: &Line, name: &str) -> i64 {
