@@ -286,6 +286,11 @@ macro_rules! words {
         $(#[$attribute])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum $name { $($(#[doc = $wdoc])* $word,)* }
+        impl $name {
+            /// The description of each word.
+            #[allow(dead_code, reason = "the reference has a table only for some types")]
+            pub(crate) const DOCS: &'static [&'static str] = &[$(concat!($($wdoc),*),)*];
+        }
         impl $crate::field::Word for $name {
             const WHAT: &'static str = $what;
             const ALL: &'static [(&'static str, Self)] = &[$(($text, $name::$word),)*];

@@ -1,8 +1,9 @@
 //! Generates the reference of the scenario language (`REFERENCE.md`) from the definitions that the parser uses.
 
-use crate::client::ClientKnobs;
+use crate::client::{ClientKnobs, Operation};
 use crate::cluster::{Clock, Cluster, Disk, Net};
 use crate::defaults::{DEFAULTS, RESOURCES, WHITE_BOX};
+use crate::field::Word;
 use crate::registry::{ArgKind, EVENTS, FUNCTIONS, PROBES};
 use crate::renamed;
 use crate::section::KeyDoc;
@@ -75,8 +76,8 @@ An expectation has an `id`, an optional `only` condition, and exactly one of the
 An expectation that has the name of a default expectation replaces it.
 
 An expectation is reported as `NEVER TESTED` if it passed vacuously in every run: its condition never applied, its step
-affected no member, the run never had its member or its time window, or the value that it bounds never reached a tenth of
-the bound (rounded down for a count). `--strict` makes this a failure.
+affected no member, the run never had its member or its time window, or the number that it bounds never reached a tenth of
+the bound (rounded down for a count). A duration only needs to have been measured. `--strict` makes this a failure.
 
 With fewer seeds than the file asks for, a `sometimes`, `ratio` or `across` expectation is reported as `undecided` unless
 the runs are conclusive. That is not a failure.
@@ -132,6 +133,10 @@ pub fn markdown() -> String {
         put(&mut out, &format!("\n## `[{name}]`"));
         key_table(&mut out, &keys);
         if name == "client" {
+            put(&mut out, "\n### Keys of `mix`\n\n| Key | Meaning |\n|---|---|");
+            for ((name, _), doc) in Operation::ALL.iter().zip(Operation::DOCS) {
+                put(&mut out, &format!("| `{name}` |{doc} |"));
+            }
             put(&mut out, &format!("\n### Operations\n\n{}", crate::ops::GRAMMAR));
         }
     }

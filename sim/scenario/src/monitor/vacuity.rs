@@ -1,9 +1,10 @@
 //! Detects expectations that pass vacuously. A passing expectation proves nothing if its condition never applied, if
-//! the list that it examines was always empty, if the value that it bounds stayed far below the bound, or if it is about
+//! the list that it examines was always empty, if the number that it bounds stayed far below the bound, or if it is about
 //! a member or a time window that the run never had, about an event that its clients cannot cause, or about a period in
 //! which its clients had not started.
 //!
-//! A low count is often the very result that an expectation asks for. A count therefore needs to reach only the whole
+//! A short time is the very result that an expectation asks for, so any measured duration tests its bound.
+//! The same is often true of a low count. A count therefore needs to reach only the whole
 //! part of a tenth of its bound, which is 0 for a bound below 10. A bound on the successful requests of clients is also
 //! tested if no request succeeded or some failed, and an empty list of errors is tested if a request succeeded.
 
@@ -78,6 +79,7 @@ impl VacuityTracker {
                     *most = values.iter().filter_map(|value| share(value, &limit)).chain(*most).reduce(f64::max);
                     let enough = match limit {
                         Value::Number(limit) if 0.0 < limit && is_whole(value) => (NEAR * limit).floor() / limit,
+                        Value::Duration(_) => 0.0,
                         _ => NEAR,
                     };
                     most.is_some_and(|most| enough <= most)

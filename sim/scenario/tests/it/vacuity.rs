@@ -56,3 +56,10 @@ fn a_time_or_a_member_that_the_run_never_had_tests_nothing() {
         assert_eq!(untested(keys, &run).as_deref(), expected, "{keys}");
     }
 }
+
+#[test]
+fn a_duration_far_below_its_bound_is_a_good_result() {
+    let mut run = Run::at("20s");
+    run.answer("max_unavail(w)", Value::Duration(evenkeel_scenario::Nanos::from_millis(3)));
+    assert_eq!(untested("at_end = 'max_unavail(w) < 300ms'", &run), None);
+}

@@ -61,6 +61,23 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// Rejects scenarios with steps that act on a program under test.
+    pub fn require_no_program(&self) -> Result<(), Error> {
+        for file in &self.files {
+            let resolve =
+                |cell: &usize| file.scenario.resolve(&file.cells[*cell], &mut file.decisions(file.seeds.start));
+            let mut steps = file.chosen.iter().flat_map(|cell| resolve(cell).steps);
+            if let Some(step) = steps.find(|step| step.action.instance().is_some()) {
+                let advice = "use the scenario with evenkeel-live or evenkeel-test; see docs/testing/programs.md";
+                return Err(Error::Usage(format!(
+                    "{}: step {} needs a program under test: {advice}",
+                    file.path, step.id
+                )));
+            }
+        }
+        Ok(())
+    }
+
     /// Reads and checks the files at `paths`. Each file runs with `seeds`, or with its own seeds if that is `None`.
     pub fn new(paths: &[String], seeds: Option<Range<u64>>, world: &World) -> Result<Plan, Error> {
         Plan::of_cells(paths, seeds, &CellChoice::default(), world)

@@ -146,6 +146,7 @@ pub fn run(args: RunArgs, world: &World, out: &mut dyn Write) -> Result<bool, Er
         }
         return real::run(plan, selection.seeds(), &server, parallel.jobs(), format, world, out);
     }
+    plan.require_no_program()?;
     let runs_of = |file: &PlannedFile| (file.seeds.end - file.seeds.start).saturating_mul(file.chosen.len() as u64);
     let selected = plan.files.iter().map(runs_of).fold(0, u64::saturating_add);
     if trace.is_some() && selected != 1 {
