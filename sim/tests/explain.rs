@@ -50,6 +50,33 @@ fn expecting(keys: &str) -> String {
 }
 
 #[test]
+fn a_step_is_a_cause_only_if_the_failure_needs_it() {
+    let failing = expecting("after = 'cut'\nwithin = '3s'\nthat = 'served(far)'");
+    let with = |step: &str| failing.replace("step = [", &format!("step = [{{ id = 'other', at = '3s', {step} }},"));
+    assert_explains(&with("do = 'drop', link = 'n3 <-> n1', share = 0.01"), &[CABLE], &["`other`"]);
+    assert_explains(&with("do = 'cut', link = 'n3 -/- others'"), &["No single step was found"], &["Likely cause"]);
+}
+
+#[test]
+fn a_step_for_a_program_is_a_usage_error() {
+    let text = sim("run", &CLUSTER.replace("do = \"quiesce\"", "do = 'end_lease'"), &[]);
+    assert!(text.contains("needs a program under test") && !text.contains("FAILED"), "{text}");
+}
+
+#[test]
+fn the_liveness_check_finds_a_member_that_is_stuck_until_a_fault_ends() {
+    // The seed and the ID of the step decide the quorum.
+    let lasting = CLUSTER
+        .replace("n3 -/- others", "n3 -/- n1")
+        .replace("\"quiesce\"", "'quiesce', id = 'c', liveness = 'lasting_faults'");
+    let text = sim("run", &lasting, &[]);
+    assert!(text.contains("the quorum n2, n3 has had no fault for 60s, but n3 does not complete a read"), "{text}");
+    // From this version of the language on, members relay messages by default.
+    let text = sim("run", &lasting.replace("scn = 1", "scn = 2"), &[]);
+    assert!(text.contains(" ok") && !text.contains("FAILED"), "{text}");
+}
+
+#[test]
 fn only_the_group_that_is_not_served_is_blamed() {
     let wanted = [
         "`served(branch_office_on_the_island)` is false",

@@ -31,6 +31,8 @@ use crate::observe::run_log::RunLog;
 /// [`Connection::open`] gives up at this time. If a member starts serving later, the first request connects to it.
 const OPEN_UNTIL: Duration = Duration::from_secs(3);
 const OPEN_AGAIN: Duration = Duration::from_millis(25);
+/// A failure quotes at most this much of a request.
+const QUOTED_CHARS_MAX: usize = 1_000;
 
 macro_rules! path {
     ($method:literal) => {
@@ -55,7 +57,9 @@ fn unexpected_error(
         }
     };
     let (code, text) = (status.code(), status.message());
-    odd.then(|| (code, format!("to {request:?} no member may answer {code:?}: {text}")))
+    odd.then(|| {
+        (code, format!("to {:.QUOTED_CHARS_MAX$} no member may answer {code:?}: {text}", format!("{request:?}")))
+    })
 }
 
 /// The name of the root user, who has all permissions.

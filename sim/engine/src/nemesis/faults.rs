@@ -23,7 +23,7 @@ impl Nemesis {
                 let fills = disk.error == Some(DiskError::Enospc);
                 self.count_full_disks(i64::from(fills));
                 self.disk(action, disk, id).await;
-                self.count_full_disks(-i64::from(fills && hold.is_some()));
+                self.count_full_disks(-i64::from(fills && hold.is_some() && !self.is_quiesced()));
             }
             Action::ClockStep(clock) => {
                 let members = self.members(&clock.node, id, &[]);
@@ -117,18 +117,21 @@ impl Nemesis {
         self.run_log.happened("heal", None);
     }
 
-    /// Ends all stalls and all network, disk and clock faults.
-    pub(crate) fn heal_all(&self, rules: Vec<RuleId>) {
+    /// Ends all stalls and all network, disk and clock faults, except on the links and machines of the members `spared`.
+    pub(crate) fn heal_all(&self, rules: Vec<RuleId>, spared: &[u64]) {
         self.run_log.points().release();
         self.run_log.divergence().disarm();
         self.view.groups.iter().for_each(|group| self.run_log.aside("clients_resumed", || json!({"group": group})));
         self.cluster.pause_clients(None, false);
-        self.count_full_disks(i64::MIN);
+        self.count_full_disks(if spared.is_empty() { i64::MIN } else { 0 });
         self.cluster.end_migration();
         for rule in rules {
-            self.cluster.net.remove_rule(rule);
+            match spared.iter().any(|number| self.cluster.net.rule_affects(rule, self.cluster.station(*number))) {
+                true => self.remember(&[rule]),
+                false => _ = self.cluster.net.remove_rule(rule),
+            }
         }
-        for machine in self.cluster.machines() {
+        for machine in self.cluster.machines().iter().filter(|machine| !spared.contains(&machine.number)) {
             machine.disk.set_faults(|faults| *faults = Default::default());
             self.run_log.aside("disk_relief", || json!({"node": machine.number}));
             machine.clock.set_drift(0);

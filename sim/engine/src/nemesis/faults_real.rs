@@ -13,7 +13,7 @@ impl Nemesis {
     }
 
     /// Ends all network faults.
-    pub(crate) fn heal_all(&self, rules: Vec<RuleId>) {
+    pub(crate) fn heal_all(&self, rules: Vec<RuleId>, _spared: &[u64]) {
         rules.into_iter().for_each(|rule| _ = self.cluster.net.remove_rule(rule));
         self.cluster.machines().iter().for_each(|machine| self.heal_clients(machine.number));
     }

@@ -3,7 +3,7 @@
 //! - [`steps`] waits for the trigger of each step and then executes it. [`probes`] supplies the values for expressions.
 //! - `network` injects network faults. `faults` injects disk and clock faults, and `faults_real` replaces it when the
 //!   servers are real. `program` passes steps on to a program under test.
-//! - `attrition` restarts members repeatedly.
+//! - `attrition` restarts members repeatedly, and `liveness` requires service from a quorum while faults last.
 //! - [`admin`] changes the membership, transfers leadership and performs rolling upgrades.
 //! - `auth_admin` changes users and roles, and `backup` takes a snapshot and restores it into a second cluster.
 //! - `restore` rolls the cluster itself back, and `corrupt` tests the members' corruption checks.
@@ -25,6 +25,8 @@ mod corrupt;
 mod faults;
 #[cfg(not(madsim))]
 mod faults_real;
+#[cfg(madsim)]
+mod liveness;
 mod membership_errors;
 #[cfg(madsim)]
 pub mod migrate;

@@ -171,7 +171,18 @@ impl Nemesis {
         }
     }
 
-    fn shuffled(&self, mut from: Vec<u64>, label: &str) -> Vec<u64> {
+    /// Cuts all links of a member, until `quiesce` at the latest.
+    pub(super) fn isolate(&self, number: u64) -> Vec<RuleId> {
+        let me = self.cluster.station(number);
+        let others = self.cluster.numbers().filter(|other| *other != number).map(|other| self.cluster.station(other));
+        let both = others.flat_map(|other| [(me, other), (other, me)]);
+        let cut = |(from, to)| self.cluster.net.add_rule(Rule { from, to, kinds: Kinds::ALL, effect: Effect::Cut });
+        let rules: Vec<RuleId> = both.map(cut).collect();
+        self.remember(&rules);
+        rules
+    }
+
+    pub(super) fn shuffled(&self, mut from: Vec<u64>, label: &str) -> Vec<u64> {
         let label = self.draws.label(label);
         let mut order = Vec::with_capacity(from.len());
         while !from.is_empty() {
@@ -192,14 +203,7 @@ impl Nemesis {
             if self.is_quiesced() {
                 return;
             }
-            let me = self.cluster.station(number);
-            let others =
-                self.cluster.numbers().filter(|other| *other != number).map(|other| self.cluster.station(other));
-            let both = others.flat_map(|other| [(me, other), (other, me)]);
-            let cut = |(from, to)| self.cluster.net.add_rule(Rule { from, to, kinds: Kinds::ALL, effect: Effect::Cut });
-            let rules: Vec<RuleId> = both.map(cut).collect();
-            self.remember(&rules);
-            cuts.push((number, rules));
+            cuts.push((number, self.isolate(number)));
         }
         let Some(hold) = step.hold else { return };
         self.run_log.time().sleep(hold.to_std()).await;

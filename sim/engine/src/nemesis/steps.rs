@@ -83,8 +83,8 @@ pub struct Nemesis {
     pub(super) overlaps: Overlaps,
     /// The member that triggered each step, by step ID.
     subjects: Mutex<BTreeMap<String, u64>>,
-    /// The indexes of the events of each active step, and whether `quiesce` ends the step early, by step ID.
-    acting: Mutex<BTreeMap<String, (Vec<usize>, bool)>>,
+    /// The active steps, by their ID.
+    acting: Mutex<BTreeMap<String, ActiveStep>>,
     /// The members that were added but must not start until all faults have ended.
     pub(super) announced: Mutex<BTreeSet<u64>>,
     /// Held during a membership change or a rolling upgrade.
@@ -108,6 +108,16 @@ pub struct Power {
     pub torn: bool,
 }
 
+#[derive(Clone)]
+struct ActiveStep {
+    /// The indexes of its events.
+    places: Vec<usize>,
+    /// Whether `quiesce` ends it early.
+    is_fault: bool,
+    #[cfg_attr(not(madsim), expect(dead_code, reason = "real runs have no liveness check"))]
+    is_mark: bool,
+}
+
 /// The active faults.
 #[derive(Default)]
 struct ActiveFaults {
@@ -117,6 +127,8 @@ struct ActiveFaults {
     #[cfg(madsim)]
     full_disks: u64,
     quiesced: bool,
+    /// Whether the liveness check keeps faults active after `quiesced` was set.
+    is_frozen: bool,
 }
 
 impl Nemesis {
@@ -171,7 +183,7 @@ impl Nemesis {
         let mut troubles = self.troubles.lock().expect("one thread");
         troubles.count = troubles.count.saturating_sub(1);
         let all_run = self.cluster.members().all(|machine| machine.is_meant_to_run());
-        if troubles.count == 0 && all_run {
+        if troubles.count == 0 && all_run && !troubles.is_frozen {
             self.run_log.observe(Observation::Calm);
         }
     }
@@ -201,6 +213,34 @@ impl Nemesis {
     }
 
     /// Returns whether `quiesce` has ended all faults permanently.
+    pub fn is_healed(&self) -> bool {
+        let troubles = self.troubles.lock().expect("one thread");
+        troubles.quiesced && !troubles.is_frozen
+    }
+
+    /// Keeps steps from starting or ending faults, until [`Nemesis::quiesce`].
+    #[cfg(madsim)]
+    pub(super) fn freeze_faults(&self) {
+        self.fault_started();
+        let mut troubles = self.troubles.lock().expect("one thread");
+        (troubles.quiesced, troubles.is_frozen) = (true, true);
+    }
+
+    /// Returns whether a step is running that `quiesce` does not end.
+    #[cfg(madsim)]
+    pub(super) fn has_unfinished_steps(&self) -> bool {
+        self.acting.lock().expect("one thread").values().any(|step| !step.is_fault && !step.is_mark)
+    }
+
+    /// Ends the faults that do not affect the members `spared`.
+    #[cfg(madsim)]
+    pub(super) fn end_faults_except(&self, spared: &[u64]) {
+        let rules = std::mem::take(&mut self.troubles.lock().expect("one thread").rules);
+        self.heal_all(rules, spared);
+        self.run_members_except(spared);
+    }
+
+    /// Returns whether `quiesce` has begun. From then on, other steps neither start nor end faults.
     pub fn is_quiesced(&self) -> bool {
         self.troubles.lock().expect("one thread").quiesced
     }
@@ -253,7 +293,7 @@ impl Nemesis {
     /// Records whether a step has found a target. A step without a target does nothing, and does not count as an event.
     pub(super) fn hits(&self, label: &str, somebody: bool) {
         let acting = self.acting.lock().expect("one thread");
-        for place in acting.get(label).into_iter().flat_map(|(places, _)| places) {
+        for place in acting.get(label).into_iter().flat_map(|step| &step.places) {
             self.run_log.misses(*place, !somebody);
         }
     }
@@ -279,17 +319,23 @@ impl Nemesis {
         let rules = {
             let mut troubles = self.troubles.lock().expect("one thread");
             troubles.quiesced = true;
+            troubles.count -= u64::from(std::mem::take(&mut troubles.is_frozen) && 0 < troubles.count);
             std::mem::take(&mut troubles.rules)
         };
-        self.heal_all(rules);
+        self.heal_all(rules, &[]);
         self.programs.get().into_iter().for_each(|programs| programs.heal());
         self.run_log.healed();
         let acting = self.acting.lock().expect("one thread").clone();
-        for (places, _) in acting.into_values().filter(|(_, is_fault)| *is_fault) {
+        for ActiveStep { places, .. } in acting.into_values().filter(|step| step.is_fault) {
             places.into_iter().for_each(|place| self.run_log.ended(place));
         }
+        self.run_members_except(&[]);
+        self.run_log.observe(Observation::Calm);
+    }
+
+    fn run_members_except(&self, spared: &[u64]) {
         self.announced.lock().expect("one thread").clear();
-        for machine in self.cluster.machines() {
+        for machine in self.cluster.machines().iter().filter(|machine| !spared.contains(&machine.number)) {
             self.cluster.resume(machine.number);
             if let Some(since) = self.leaving.lock().expect("one thread").get_mut(&machine.number) {
                 *since = self.run_log.now();
@@ -302,7 +348,6 @@ impl Nemesis {
                 self.restart_if_stuck(machine.number);
             }
         }
-        self.run_log.observe(Observation::Calm);
     }
 
     /// Ends all faults like [`Nemesis::quiesce`], but allows new steps afterwards.
@@ -558,6 +603,12 @@ impl Nemesis {
             if self.is_quiesced() {
                 return;
             }
+            #[cfg(madsim)]
+            if let Action::Quiesce(quiesce) = &step.action
+                && let Some(liveness) = quiesce.liveness
+            {
+                Box::pin(self.check_liveness(liveness, &step.id)).await;
+            }
             let began = self.run_log.now();
             let verb = step.action.verb();
             let mut event = Event {
@@ -582,8 +633,12 @@ impl Nemesis {
                 let for_good = evenkeel_scenario::Value::Bool(matches!(step.action, Action::Quiesce(_)));
                 places().for_each(|place| self.run_log.mark(place, GOES_ON, for_good.clone()));
             }
-            let is_fault = step.action.hold().is_some() && !matches!(step.action, Action::Mark(_));
-            self.acting.lock().expect("one thread").insert(step.id.clone(), (places().collect(), is_fault));
+            let is_mark = matches!(step.action, Action::Mark(_));
+            let is_fault = step.action.hold().is_some() && !is_mark;
+            self.acting
+                .lock()
+                .expect("one thread")
+                .insert(step.id.clone(), ActiveStep { places: places().collect(), is_fault, is_mark });
             self.act(&step.action, &step.id).await;
             self.acting.lock().expect("one thread").remove(&step.id);
             self.run_log.coverage().ends(verb);

@@ -363,8 +363,11 @@ impl Run {
     /// tested.
     fn never_quiesced(&self, at: Duration) -> Option<RunFailure> {
         let quiesces = |step: &&Step| matches!(step.action, Action::Quiesce(_));
-        let step = self.resolved.steps.iter().find(quiesces).filter(|_| !self.nemesis.is_quiesced())?;
-        let message = format!("the run ended before step {} started", step.id);
+        let step = self.resolved.steps.iter().find(quiesces).filter(|_| !self.nemesis.is_healed())?;
+        let message = match self.nemesis.is_quiesced() {
+            true => format!("the run ended during the liveness check of step {}; allow it two minutes", step.id),
+            false => format!("the run ended before step {} started", step.id),
+        };
         Some(RunFailure { what: UNDECIDED.to_owned(), at, message })
     }
 
@@ -386,7 +389,7 @@ impl Run {
     /// Returns for how long there has been no fault and no start of a member. Returns zero while an expectation or a check of
     /// availability is pending.
     fn recovered_for(&mut self, now: Duration) -> Duration {
-        if !self.nemesis.is_quiesced() {
+        if !self.nemesis.is_healed() {
             return Duration::ZERO;
         }
         let quiesced = *self.quiesced_since.get_or_insert(now);

@@ -44,6 +44,14 @@ pub fn fit(mut resolved: Resolved, env: &ProcessEnv, programs: Option<&Spec>) ->
         let why = "it needs the program `evenkeel` on the PATH".to_owned();
         skipped.push(Skipped::new(Part::Proxy(group.id.clone()), why));
     }
+    for step in &mut resolved.steps {
+        if let Action::Quiesce(quiesce) = &mut step.action
+            && quiesce.liveness.take().is_some()
+        {
+            let why = "locks can be checked only inside the members".to_owned();
+            skipped.push(Skipped::new(Part::Expectation("liveness".to_owned()), why));
+        }
+    }
     let mut missing = Missing::default();
     let all = std::mem::take(&mut resolved.steps);
     // A step may wait for one that comes later in the file, so repeat until nothing changes.

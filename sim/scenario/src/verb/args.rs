@@ -377,7 +377,24 @@ section! {
 }
 section! {
     /// The arguments of `quiesce`, which ends all faults and starts the phase in which the cluster must recover.
-    QuiesceSpec => Quiesce, "the step `quiesce`" {}
+    QuiesceSpec => Quiesce, "the step `quiesce`" {
+        /// Requires full service from a random quorum first: writes, reads, watches, lease expiry and locks on each of its members.
+        /// With `lasting_faults`, only the faults within that quorum end, and all others stay as they are. With `minority_loss`,
+        /// all faults end, and the members outside the quorum lose power once the cluster has converged.
+        /// The step's event follows this check, which can take two minutes. The quota must leave room for its writes, and
+        /// `lasting_faults` assumes that the membership is not changing and that no member of the quorum has lost data.
+        liveness: Option<Liveness> = unset(),
+    }
+}
+words! {
+    /// The state of the other members while a quorum must provide full service.
+    #[non_exhaustive]
+    pub enum Liveness, "liveness check" {
+        /// They keep their current faults.
+        LastingFaults = "lasting_faults",
+        /// They recover, and then lose power.
+        MinorityLoss = "minority_loss",
+    }
 }
 section! {
     /// The arguments of `mark`, which records a marker in the event log or defines a period that expectations can refer

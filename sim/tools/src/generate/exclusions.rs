@@ -19,6 +19,9 @@
 //! | A move, and an upgrade or a downgrade | Older releases have no import | No moves |
 //! | A move that rewrites entries, and authentication | The rewritten entries have no logins | No rewriting |
 //! | A move without authentication, and lease checkpoints | An import drops etcd's lease checkpoints | No checkpoints |
+//! | A liveness check, and a quota or a low limit on watches or leases | Its calls would be rejected | No check, or default limits |
+//! | Lasting faults, and a membership change, a restore, a move, a rolling upgrade or corruption | The quorum may need another member's data | A minority is lost after the recovery |
+//! | Lasting faults without pre-vote or relaying | Another member can depose every leader, or lead only a part of the quorum | The same |
 //! | A step at or after `quiesce` | The step would never fire | An earlier step |
 //! | Clients of particular members, and the removal of a member | The clients may have no endpoint left | Any member |
 //! | Strict expectations, and a mutation of their scenario | They hold only for the original fault | General ones only |
@@ -44,6 +47,7 @@ pub(super) fn reconcile(draft: &mut Draft) {
     corrupt_at_most_one_disk(draft);
     keep_divergence_repairable(draft);
     keep_moves_possible(draft);
+    keep_a_quorum_able_to_serve(draft);
     start_before_quiesce(draft);
     keep_an_endpoint(draft);
     keep_snapshots_fast(draft);
@@ -110,6 +114,19 @@ fn keep_moves_possible(Draft { cluster, steps, .. }: &mut Draft) {
     } else if any_step(steps, &[Verb::Move], &[]) {
         cluster.set("lease_checkpoint", secs(0.0));
     }
+}
+
+fn keep_a_quorum_able_to_serve(draft: &mut Draft) {
+    let operations = [Verb::Member, Verb::Restore, Verb::Move, Verb::Roll, Verb::Corrupt];
+    let needs_others = any_step(&draft.steps, &operations, &["rot", "put_back", corruption::KEY]);
+    let Some(quiesce) = draft.steps.iter_mut().find(|step| step.has("liveness")) else { return };
+    if draft.cluster.has("quota") {
+        return quiesce.remove("liveness");
+    }
+    if needs_others || draft.cluster.is("pre_vote", false) || draft.cluster.is("indirect_paths", false) {
+        quiesce.set("liveness", "minority_loss");
+    }
+    draft.lift_limits(&["watch_streams", "watchers", "leases"]);
 }
 
 fn start_before_quiesce(Draft { steps, .. }: &mut Draft) {

@@ -31,6 +31,7 @@ mod faults;
 mod gateway;
 pub mod guide;
 mod knobs;
+mod liveness;
 mod load;
 mod locks;
 mod migration;

@@ -130,6 +130,9 @@ pub(super) const RARE: &str = "rare";
 pub(super) const TOPOLOGIES: &str = "topologies";
 pub(super) const OPERATIONS: &str = "operations";
 
+/// The profile whose runs all have the liveness check of `quiesce`.
+pub(super) const LIVENESS: &str = "liveness";
+
 /// The profile for flapping partial partitions.
 pub(super) const PARTIAL: &str = "partial";
 
@@ -254,6 +257,14 @@ pub const PROFILES: &[Profile] = &[
             (Family::Corruption, 0.05),
         ],
         light_load: 0.9,
+        ..SPECIALIZED
+    },
+    Profile {
+        name: LIVENESS,
+        about: "a quorum must provide full service while the other members stay faulty",
+        nodes: &[(3, 4.0), (4, 1.0), (5, 2.0)],
+        families: &[(Family::Releases, 0.0)],
+        light_load: 0.8,
         ..SPECIALIZED
     },
     Profile { name: TOPOLOGIES, about: "partial partitions that must not interrupt service for long", ..SPECIALIZED },

@@ -8,7 +8,7 @@ use super::choice::Choices;
 use super::draft::{Draft, Table, table};
 use super::exclusions::reconcile;
 use super::knobs::{Frame, cluster};
-use super::profile::{Family, PARTIAL, PLAIN, Profile, SPECIAL};
+use super::profile::{Family, LIVENESS, PARTIAL, PLAIN, Profile, SPECIAL};
 use super::single_fault;
 use super::value::{Value, list, ms, secs};
 use super::verb::Verb;
@@ -119,6 +119,10 @@ pub fn draft(profile: &Profile, seed: u64, mutants: &MutantList) -> Draft {
         proxy::add(&mut draft, &frame, choices);
         super::gateway::add(&mut draft, choices);
         super::migration::add(&mut draft, &frame, choices);
+    }
+    if profile.name == LIVENESS {
+        draft.run.set("settle", SETTLE);
+        super::liveness::add(&mut draft, choices);
     }
     reconcile(&mut draft);
     if has_features {

@@ -3,7 +3,7 @@
 
 use evenkeel_client as api;
 use evenkeel_client::raw::Call;
-use evenkeel_proto::{authpb, etcdserverpb as pb, health};
+use evenkeel_proto::{authpb, etcdserverpb as pb, health, v3lockpb};
 use prost::Message;
 use tonic::Status;
 
@@ -52,6 +52,11 @@ plain! {
     health, "/grpc.health.v1.";
     health_check, "Health/Check": HealthCheckRequest -> HealthCheckResponse;
     health_list, "Health/List": HealthListRequest -> HealthListResponse;
+}
+
+plain! {
+    v3lockpb, "/v3lockpb.";
+    lock, "Lock/Lock": LockRequest -> LockResponse;
 }
 
 plain! {

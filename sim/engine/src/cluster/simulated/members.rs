@@ -562,6 +562,11 @@ impl Host for SimHost {
 }
 
 impl SimHost {
+    /// Returns whether the member's process is paused.
+    pub fn is_paused(&self) -> bool {
+        self.resumed.lock().expect("one thread").is_none()
+    }
+
     fn erase(&self) {
         self.disk.wipe();
         *self.rejoin.lock().expect("one thread") = None;

@@ -242,6 +242,11 @@ impl SimNet {
         id
     }
 
+    /// Returns whether a rule is active on a link from or to `station`.
+    pub fn rule_affects(&self, id: RuleId, station: NodeId) -> bool {
+        self.0.with(|state, _| state.board.rule(id).is_some_and(|rule| [rule.from, rule.to].contains(&station)))
+    }
+
     /// See [`Router::remove_rule`].
     pub fn remove_rule(&self, id: RuleId) -> bool {
         let Some(rule) = self.0.with(|state, _| state.board.rule(id).cloned()) else { return false };

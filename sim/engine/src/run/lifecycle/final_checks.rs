@@ -49,7 +49,7 @@ impl Run {
         let now = self.run_log.now();
         self.loaded = Some(now);
         self.run_log.lock().stats.stopped(now);
-        if !self.nemesis.is_quiesced() {
+        if !self.nemesis.is_healed() {
             self.nemesis.quiesce();
         }
         let give_up = self.run_log.now() + LAST_ANSWERS;

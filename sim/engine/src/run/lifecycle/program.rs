@@ -154,7 +154,7 @@ impl Run {
             if !programs.is_available(false) || programs.is_disturbed() || self.nemesis.is_operated() {
                 healthy_since = now;
                 // The last fault may have been too recent to show that it leaves no quorum.
-                if !programs.is_available(false) && !self.nemesis.is_quiesced() {
+                if !programs.is_available(false) && !self.nemesis.is_healed() {
                     self.nemesis.quiesce();
                 }
             }

@@ -22,6 +22,10 @@ pub(super) fn not_simulated(resolved: &Resolved) -> Option<String> {
     if let Some(group) = locking.filter(|_| ActiveCluster::IS_REAL || resolved.is_black_box()) {
         return Some(format!("client {}: locks and elections can be checked only with the white-box checks", group.id));
     }
+    let checks_liveness = |step: &&Step| matches!(&step.action, Action::Quiesce(it) if it.liveness.is_some());
+    if let Some(step) = resolved.steps.iter().find(checks_liveness).filter(|_| resolved.is_black_box()) {
+        return Some(format!("step {}: `liveness` takes locks, which needs the white-box checks", step.id));
+    }
     let needs_checks = |step: &&Step| matches!(&step.action, Action::Corrupt(it) if ![Corruption::Snapshot, Corruption::Checkpoint].contains(&it.what));
     if let Some(step) =
         resolved.steps.iter().find(needs_checks).filter(|_| resolved.cluster.corrupt_check == Nanos::ZERO)

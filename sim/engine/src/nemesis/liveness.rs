@@ -1,0 +1,166 @@
+//! The liveness check of `quiesce`: a random quorum must provide full service while the other members stay faulty.
+//!
+//! Healing every fault hides a cluster that is stuck until one particular member returns. No fault starts or ends during this check.
+
+use std::time::Duration;
+
+use evenkeel_check::history::{Body, KeyRange, Outcome, Range, Request};
+use evenkeel_check::{ClientId, LeaseId, MemberId, availability, locks};
+use evenkeel_proto::mvccpb::event::EventType;
+use evenkeel_proto::{etcdserverpb as pb, v3lockpb};
+use evenkeel_scenario::verb::{Liveness, RestartKind};
+use evenkeel_sim_base::record::trace::Value;
+use futures_util::future::join_all;
+
+use super::steps::{Nemesis, REQUEST_TIMEOUT};
+use crate::cluster::{Cluster, Host};
+
+/// The time in which operators' steps must end and the cluster must recover, before a minority loses power.
+const RECOVERED_WITHIN: Duration = Duration::from_secs(60);
+/// The time in which each member of the quorum must complete one round of calls. It covers several request timeouts,
+/// and the hand-over of a leader whose disk or replication has stalled.
+const SERVED_WITHIN: Duration = Duration::from_secs(60);
+/// A round starts again after this long, as a client's call would. It is also the TTL of the second lock holder.
+const ROUND_MAX: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+impl Nemesis {
+    /// Runs the check. The caller must end all faults afterwards.
+    pub(super) async fn check_liveness(&self, liveness: Liveness, id: &str) {
+        self.freeze_faults();
+        if liveness == Liveness::MinorityLoss && !self.recover_fully().await {
+            if !self.is_healed() {
+                let message = format!(
+                    "the cluster has not regained its fault tolerance {RECOVERED_WITHIN:?} after the last fault"
+                );
+                self.run_log.report(availability::NAME, message);
+            }
+            return;
+        }
+        let mut quorum = self.shuffled(self.cluster.names().voters(), &format!("step/{id}/quorum"));
+        // Learners keep running, because one may be promoted meanwhile.
+        let others = quorum.split_off(quorum.len() / 2 + 1);
+        quorum.sort_unstable();
+        let names = Vec::from_iter(quorum.iter().map(|number| format!("n{number}"))).join(", ");
+        self.run_log.log("liveness", &[("quorum", Value::Text(&names))]);
+        for &number in &others {
+            if liveness == Liveness::MinorityLoss {
+                self.cluster.kill(number, self.crash(RestartKind::PowerLoss));
+            }
+            // The step that has stopped or paused this member will bring it back, so it is disconnected instead.
+            let machine = self.cluster.machine(number);
+            if !machine.is_up() || machine.is_paused() {
+                self.isolate(number);
+            }
+        }
+        self.end_faults_except(&others);
+        let outcomes = join_all(quorum.iter().map(|number| self.require_service(*number))).await;
+        if let Some(why) = outcomes.into_iter().find_map(Result::err).filter(|_| !self.is_healed()) {
+            let message = format!("the quorum {names} has had no fault for {SERVED_WITHIN:?}, but {why}");
+            self.run_log.report(availability::NAME, message);
+        }
+    }
+
+    /// Ends all faults, and returns whether the cluster has recovered in time.
+    async fn recover_fully(&self) -> bool {
+        self.end_faults_except(&[]);
+        let give_up = self.run_log.now() + RECOVERED_WITHIN;
+        while self.run_log.now() < give_up && !self.is_healed() {
+            if !self.has_unfinished_steps()
+                && !self.anybody_leaves()
+                && self.has_all_voters()
+                && self.cluster.converged()
+            {
+                return true;
+            }
+            self.run_log.time().sleep(POLL_INTERVAL / 10).await;
+        }
+        false
+    }
+
+    /// Returns whether there is a leader and every voter takes part. A voter that is being replaced counts towards the quorum, but cannot vote.
+    fn has_all_voters(&self) -> bool {
+        let (configuration, voters) = (self.cluster.names().configuration(), self.cluster.names().voters());
+        let has_applied = |number: &u64| self.cluster.machine(*number).observer.with(|seen| 0 < seen.applied);
+        self.cluster.leader().is_some()
+            && configuration.outgoing.is_empty()
+            && configuration.voters.len() == voters.len()
+            && voters.iter().all(has_applied)
+    }
+
+    async fn require_service(&self, number: u64) -> Result<(), String> {
+        let give_up = self.run_log.now() + SERVED_WITHIN;
+        let mut failure = String::new();
+        while let Some(left) = give_up.checked_sub(self.run_log.now()) {
+            let mut service = "";
+            let round = Box::pin(self.use_each_service(number, &mut service));
+            let why = match self.connections[0].bounded(round, left.min(ROUND_MAX)).await {
+                Some(Ok(())) => return Ok(()),
+                Some(Err(why)) => why,
+                // A round that had little time says less than the one before it.
+                None if left < ROUND_MAX => break,
+                None => "no response".to_owned(),
+            };
+            failure = format!("n{number} does not complete {service}: {why}");
+            self.run_log.time().sleep(POLL_INTERVAL).await;
+        }
+        Err(failure)
+    }
+
+    /// Passes a lock from a lease that expires to another, and watches that. The member must have caught up to serve the read.
+    async fn use_each_service(&self, number: u64, service: &mut &'static str) -> Result<(), String> {
+        let connection = &self.connections[number as usize - 1];
+        let name = format!("{}liveness-n{number}-{}", locks::PREFIX, self.run_log.now().as_millis());
+        let grant =
+            async |ttl| match self.recorded_call(number, Request::LeaseGrant { lease: LeaseId::NONE, ttl }).await? {
+                Body::LeaseGrant { lease, .. } => Ok(lease),
+                other => Err(format!("{other:?}")),
+            };
+        let lock = async |lease: LeaseId| {
+            let request = v3lockpb::LockRequest { name: name.clone().into(), lease: lease.0 };
+            connection.lock(request).await.map_err(|status| status.message().to_owned())
+        };
+        *service = "a read";
+        self.recorded_call(number, Request::Range(Range::of(KeyRange::one(name.clone())))).await?;
+        *service = "a write";
+        let (second, first) = (grant(ROUND_MAX.as_secs() as i64).await?, grant(1).await?);
+
+        *service = "the creation of a watch";
+        let text = |error: evenkeel_client::Error| error.to_string();
+        let (requests, mut responses) = connection.watch().await.map_err(text)?;
+        let create = pb::WatchCreateRequest { key: format!("{name}/{:x}", first.0).into(), ..Default::default() };
+        let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
+        requests.send(&pb::WatchRequest { request_union }).map_err(text)?;
+        let mut next = async || match responses.message::<pb::WatchResponse>().await.map_err(text)? {
+            Some(response) if !response.canceled => Ok(response.events),
+            _ => Err("the watch has ended".to_owned()),
+        };
+        next().await?;
+        *service = "the call for a free lock";
+        lock(first).await?;
+        *service = "the call for a lock whose holder's lease has expired";
+        lock(second).await?;
+        *service = "the delivery of a watch event";
+        while !next().await?.iter().any(|event| event.r#type() == EventType::Delete) {}
+        _ = self.recorded_call(number, Request::LeaseRevoke { lease: second }).await;
+        Ok(())
+    }
+
+    /// Makes a call that is part of the history. It has its own task, so that its outcome is recorded even if the round ends.
+    async fn recorded_call(&self, number: u64, request: Request) -> Result<Body, String> {
+        let (run_log, names) = (self.run_log.clone(), self.cluster.names().clone());
+        let connection = self.connections[number as usize - 1].clone();
+        let call = tokio::spawn(async move {
+            let op = run_log.call(0, ClientId(0), MemberId(number), &request);
+            names.called(op, &request);
+            let outcome = connection.call(&request, REQUEST_TIMEOUT, &|header| names.responder(header)).await;
+            run_log.returned(op, outcome.clone());
+            outcome
+        });
+        match call.await.expect("the call is not aborted") {
+            Outcome::Ok(_, body) => Ok(body),
+            Outcome::DefinitelyNot(rejection) => Err(format!("it is rejected ({rejection:?})")),
+            Outcome::Unknown(reason) => Err(format!("its outcome is unknown ({reason:?})")),
+        }
+    }
+}
