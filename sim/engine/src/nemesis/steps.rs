@@ -2,16 +2,18 @@
 //!
 //! The steps that require a simulated cluster are in `faults`.
 
+mod triggers;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use evenkeel_check::observation::Observation;
 use evenkeel_disk_model::{Crash, Keep};
-use evenkeel_scenario::expr::{ExprNode, STEP_EVENT};
-use evenkeel_scenario::step::{Step, Trigger};
+use evenkeel_scenario::expr::STEP_EVENT;
+use evenkeel_scenario::step::Step;
 use evenkeel_scenario::verb::{Action, Boot, Drill, RestartKind};
-use evenkeel_scenario::{Event, Nanos, Selector, Spread, WhenTrigger, Word};
+use evenkeel_scenario::{Event, Nanos, Selector, Spread, Word};
 use evenkeel_sim_base::record::trace::Value;
 use futures_util::future::BoxFuture;
 use serde_json::json;
@@ -23,7 +25,7 @@ use crate::cluster::connection::Connection;
 use crate::cluster::{ActiveCluster, Cluster, Host};
 use crate::env::net::RuleId;
 use crate::env::rng::Draws;
-use crate::observe::failpoints::{self, Arrived};
+use crate::observe::failpoints::Arrived;
 use crate::observe::run_log::{GOES_ON, RunLog};
 use crate::program::Programs;
 use crate::workload::client::{Bound, Shared};
@@ -667,60 +669,5 @@ impl Nemesis {
         }
         // Do not act right after the election, because the scenario means an established leader.
         self.run_log.time().sleep(LEADER_SETTLES).await;
-    }
-
-    fn subject(&self, id: &str, node: Option<u64>) {
-        if let Some(node) = node {
-            self.subjects.lock().expect("one thread").insert(id.to_owned(), node);
-        }
-    }
-
-    /// Waits for a member to reach the step's failpoint. Unless the trigger has a delay, the member stays paused until
-    /// the step has begun.
-    async fn wait_for_arrival(&self, arrival: oneshot::Receiver<Arrived>, step: &Step) {
-        let Ok(arrived) = arrival.await else { return std::future::pending().await };
-        self.subject(&step.id, Some(arrived.node));
-        let Trigger::When { delay, .. } = &step.trigger else { return };
-        let time = self.run_log.time().clone();
-        if delay.0 > 0 {
-            drop(arrived);
-            return time.sleep(delay.to_std()).await;
-        }
-        tokio::spawn(async move {
-            time.sleep(failpoints::HOLD).await;
-            drop(arrived);
-        });
-    }
-
-    async fn wait_for(&self, trigger: &Trigger, id: &str) {
-        let time = self.run_log.time();
-        match trigger {
-            Trigger::At(at) => time.alarm(self.origin() + at.to_std()).await,
-            Trigger::After(filter, delay) => {
-                loop {
-                    let found = self.run_log.lock().happenings.meant_by(&filter.name).find_map(|event| {
-                        let meant = event.until.is_some()
-                            && filter.matches(event, |selector| self.members(selector, AFTER, &[]));
-                        meant.then_some(event.node)
-                    });
-                    if let Some(node) = found {
-                        self.subject(id, node);
-                        break;
-                    }
-                    time.sleep(POLL_INTERVAL).await;
-                }
-                time.sleep(delay.to_std()).await;
-            }
-            Trigger::When { condition: wanted, nth, delay } => {
-                let mut watch = WhenTrigger::new(wanted, *nth);
-                while !matches!(watch.observe(&self.view), Ok(true)) {
-                    time.sleep(POLL_INTERVAL).await;
-                }
-                if let ExprNode::Event(filter) = &wanted.node {
-                    self.subject(id, self.view.last_at(filter));
-                }
-                time.sleep(delay.to_std()).await;
-            }
-        }
     }
 }
