@@ -134,7 +134,7 @@ expect = [{{ id = "it", at_end = "{condition}" }}]
 #[test]
 fn a_negligible_delay_is_not_blamed_instead_of_the_cause() {
     let restore = r#"{ id = "r", at = "3s", do = "restore", age = "2s" },"#;
-    let scenario = with_harmless_delay("", "rate = 20", restore, "max_unavail(w) < 300ms");
+    let scenario = with_harmless_delay("", "rate = 20", restore, "max_unavail(w) in 2s..8s < 300ms");
     assert_explains(&scenario, &["Likely cause: step `r` at 5.0", "killed for the restore"], &["harmless"]);
 
     let large_puts = r#"mix = { put = 1 }, rate = 2, value_size = "200kB""#;
@@ -224,7 +224,7 @@ fn every_probe_gets_a_diagnosis() {
         let scenario = expecting(&format!("within = \"1s\"\nafter = \"cable\"\nthat = \"{condition}\""));
         let text = sim("explain", &scenario, &[]);
         assert!(text.contains("\nDecided by: `") && text.contains("n1 is the leader"), "{value}:\n{text}");
-        assert!(text.contains(CABLE), "{value}:\n{text}");
+        assert!(text.contains("No single step was found") && !text.contains(CABLE), "{value}:\n{text}");
     }
 }
 
