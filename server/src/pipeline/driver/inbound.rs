@@ -100,7 +100,7 @@ impl Driver {
                 let _ = self.parking.park(data, Parked::Forwarded(term), now);
             }
             message::Content::Raft(Message { term, body: Body::Propose { data } })
-                if self.throttle(&data, term, Parked::Forwarded(term)) => {}
+                if self.throttle(&data, term, Parked::Forwarded(term)) || self.rejects_proposals() => {}
             message::Content::Raft(message) => {
                 self.raft.step(RaftInput::Message { from, message });
                 self.loss.report_revealed_loss(&self.raft);
@@ -166,8 +166,8 @@ impl Driver {
     fn is_backlogged(&self) -> bool {
         let waits = self.context.space.room() == FreeSpace::None;
         let most = self.context.config.limits.unapplied_bytes;
-        let is_leader = self.raft.soft_state().role == Role::Leader;
-        let is_full = if is_leader { self.rejects_proposals() } else { most < self.apply_queue.counted_bytes() };
+        // A leader parks proposals instead.
+        let is_full = self.raft.soft_state().role != Role::Leader && most < self.apply_queue.counted_bytes();
         is_full || waits && most + self.context.config.raft_log_bytes < self.raft.log_bytes()
     }
 }
