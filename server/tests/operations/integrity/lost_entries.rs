@@ -94,6 +94,51 @@ async fn a_wal_that_lacks_values_of_the_checkpoint_is_refused_even_if_its_end_fi
 }
 
 #[tokio::test]
+async fn a_copy_that_was_written_over_a_newer_directory_is_intact_once_the_loss_is_accepted() {
+    let mut cluster = filled(1, "--snapshot-count=2").await;
+    let (copy, node) = (cluster.directory().join("copy"), &mut cluster.nodes[0]);
+    rpc(node).ok("Auth/RoleAdd", "name: 'early'").await;
+    node.terminate();
+    assert!(support::run(Command::new("cp").arg("-a").arg(node.data()).arg(&copy)).status.success());
+    for changes_roles in [false, true] {
+        start(node);
+        if changes_roles {
+            rpc(node).ok("Auth/RoleDelete", "role: 'early'").await;
+        }
+        for _ in 0..3 {
+            let before = files(node, "checkpoint", ".ckpt").pop();
+            until("there is a new checkpoint", async || {
+                // Without a put, the newer checkpoint lacks no value.
+                match changes_roles {
+                    true => rpc(node).ok("KV/DeleteRange", "key: 'c'").await,
+                    false => rpc(node).ok("KV/Put", &format!("key: 'new' value: '{}'", value("new"))).await,
+                };
+                before < files(node, "checkpoint", ".ckpt").pop()
+            })
+            .await;
+        }
+        node.terminate();
+        assert!(support::run(Command::new("cp").arg("-aT").arg(&copy).arg(node.data())).status.success());
+        let announced = offline::json(node, &["check"], 1)["lostEntries"].clone();
+        let accepted = if changes_roles {
+            offline::util(&["accept-loss", node.data().to_str().unwrap()], 1);
+            offline::json(node, &["accept-loss", "--force"], 0)
+        } else {
+            offline::json(node, &["accept-loss"], 0)
+        };
+        assert!(announced.is_object() && accepted["lostEntries"] == announced, "{accepted}");
+        assert_eq!(offline::json(node, &["check"], 0)["verdict"], "intact");
+        start(node);
+        assert_eq!((has(node, "c").await, has(node, "new").await), (Ok(true), Ok(false)));
+        node.terminate();
+    }
+    let mut other = filled(1, "--snapshot-count=100000").await;
+    other.nodes[0].kill();
+    assert!(support::run(Command::new("cp").arg("-aT").arg(other.nodes[0].data()).arg(node.data())).status.success());
+    offline::util(&["accept-loss", "--force", node.data().to_str().unwrap()], 1);
+}
+
+#[tokio::test]
 async fn a_follower_that_is_rolled_back_is_repaired_and_both_sides_say_so() {
     let mut cluster = filled(3, "--election-timeout=5000").await;
     let (leader, copy) = (leader(&cluster), cluster.directory().join("copy"));

@@ -10,6 +10,7 @@ use evenkeel_storage::without_advice;
 use serde_json::json;
 
 use super::directory::{fields, open};
+use super::older_copy::OlderCopy;
 use super::status::Format;
 use super::table::{Align, printable, table};
 use super::{print, print_stderr};
@@ -26,7 +27,8 @@ const COPY: &str = "copy the directory with `cp -aL`";
 
 /// Prints the report. Fails if anything is corrupt.
 pub async fn run(dir: &Path, format: Format) -> Result<(), String> {
-    let (report, advice) = match Directory::read(open(dir, false)?).await {
+    let disk = open(dir, false)?;
+    let (report, advice) = match Directory::read(disk.clone()).await {
         Ok(directory) => {
             let mut told = Instant::now();
             let progress = |line: &dyn Fn() -> String| {
@@ -35,8 +37,20 @@ pub async fn run(dir: &Path, format: Format) -> Result<(), String> {
                     print_stderr(&line());
                 }
             };
-            let report = directory.check(progress).await.map_err(|why| format!("{}: {why}", dir.display()))?;
-            let advice = advice(&report, &directory).await;
+            let mut report = directory.check(progress).await.map_err(|why| format!("{}: {why}", dir.display()))?;
+            let advice = match OlderCopy::find(&disk, &directory).await {
+                None => advice(&report, &directory).await,
+                Some(OlderCopy { revision, loss, .. }) => {
+                    report.verdict = report.verdict.max(Verdict::Degraded);
+                    report.lost_entries = Some((loss.last.index.0 + 1, loss.highest.0));
+                    report.lost_auth_changes = loss.auth_changes;
+                    format!(
+                        "An older copy was probably written over this directory. To return to that copy, which is intact and at \
+                         revision {revision}, run `evenkeel util accept-loss`. {}",
+                        auth_warning(&report.lost_auth_changes)
+                    )
+                }
+            };
             (report, advice)
         }
         Err(why) => {

@@ -12,6 +12,7 @@ use evenkeel_storage::real::{FILE_SYSTEM, OpenError, RealDisk};
 use evenkeel_storage::{Disk, without_advice};
 use serde_json::{Value, json};
 
+use super::older_copy::OlderCopy;
 use super::print;
 use super::status::Format;
 use super::table::{Align, printable, table};
@@ -224,8 +225,14 @@ pub async fn resume(dir: &Path) -> Result<(), String> {
 /// Discards the unreadable entries and reports which ones were lost.
 pub async fn accept_loss(dir: &Path, force: bool, format: Format) -> Result<(), String> {
     let named = |why: String| format!("{}: {}", dir.display(), without_advice(&why));
-    let directory = Directory::read(open(dir, true)?).await.map_err(named)?;
-    let accepted = directory.accept_loss(force).await;
+    let accepted = {
+        let disk = open(dir, true)?;
+        let directory = Directory::read(disk.clone()).await.map_err(named)?;
+        match OlderCopy::find(&disk, &directory).await {
+            Some(copy) => copy.accept(force).await.map(Some),
+            None => directory.accept_loss(force).await,
+        }
+    };
     give_to_owner(&dir.join("member")).map_err(|error| named(format!("cannot set the owner of new files: {error}")))?;
     let accepted = accepted.map_err(named)?;
     let directory = Directory::read(open(dir, false)?).await.map_err(named)?;

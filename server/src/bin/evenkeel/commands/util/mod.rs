@@ -12,6 +12,7 @@ mod connection;
 mod directory;
 mod export;
 mod manual;
+mod older_copy;
 mod preflight;
 mod prepare;
 mod reachability;
