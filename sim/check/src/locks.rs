@@ -6,10 +6,13 @@
 //!
 //! - A client is told that it holds a lock, or is the leader, only while its key is first in the queue.
 //! - The condition `is_held` is true exactly while that key exists, and the key is gone after a release.
+//! - A holder keeps its key until it releases it or its lease ends, and all writes follow the rules in `writes`.
 //! - An election's observers see only values that a leader has published, in order.
 //! - A session does not claim to be alive after its lease has ended.
 //! - While no fault is active, a waiter whose key is first, or gone, stops waiting within [`WAKE_NANOS`]. That time starts
 //!   again if the network loses one of its own proposals.
+
+mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -78,6 +81,7 @@ pub struct Locks {
     sessions: BTreeMap<LeaseId, Session>,
     /// The sessions that began before a rollback of the cluster. They are not checked.
     earlier: BTreeSet<LeaseId>,
+    pub(crate) writes: writes::Writes,
 }
 
 /// Returns the prefix of the queue that `key` belongs to.
@@ -94,7 +98,7 @@ fn first(model: &Model, prefix: &Bytes, at: Revision) -> Option<KeyValue> {
 impl Locks {
     /// Creates the checker. Members' clocks may run fast by `fast_ppm`, in parts per million.
     pub fn new(fast_ppm: u64) -> Locks {
-        Locks { fast_ppm, sessions: BTreeMap::new(), earlier: BTreeSet::new() }
+        Locks { fast_ppm, sessions: BTreeMap::new(), earlier: BTreeSet::new(), writes: writes::Writes::default() }
     }
 
     /// Records that a member has applied the revocation of a lease.
@@ -180,12 +184,15 @@ impl Locks {
                     format!("acquired {key:?} at {revision}, but the first key of the queue was {:?}", OrNone(oldest))
                 })
             }
-            Fenced(_, is_held, revision) if is_known(revision) => {
-                let held = session.held.as_ref().filter(|held| exists(held, revision) != is_held);
-                held.map(|(key, _)| {
-                    format!("evaluated `is_held` for {key:?} as {is_held}, but it was not at {revision}")
-                })
-            }
+            Fenced(_, is_held, revision) if is_known(revision) => match &session.held {
+                Some(held @ (key, _)) if exists(held, revision) != is_held => {
+                    Some(format!("evaluated `is_held` for {key:?} as {is_held}, but it was not at {revision}"))
+                }
+                Some((key, _)) if !is_held && session.ended.is_none() && self.writes.is_protected(key) => {
+                    Some(format!("has lost {key:?} at {revision}, but it has not released it and its lease is alive"))
+                }
+                _ => None,
+            },
             Released(_, revision) if is_known(revision) => {
                 let held = session.held.take().filter(|held| exists(held, revision));
                 held.map(|(key, _)| format!("released {key:?}, but the key still exists at {revision}"))

@@ -14,7 +14,7 @@
 //! | `server stopped` | A member is shutting down |
 //! | `rpc not supported for learner` | The member does not know itself to be a voter |
 //! | Corrupt data | Corruption was injected, and for a range it was injected on this member |
-//! | A member prevents a new data format | It is down, or the cluster was not steady. No member runs an older build |
+//! | A member prevents a new data format | It is down, or the cluster was not steady. It runs an older build only if the scenario says so |
 //! | `connection reset` | The member's process has ended at some time before |
 //! | `connection refused` | The member has never booted, or as for a broken connection |
 //! | A timeout, a leader change or a broken connection | The cluster was not steady: see [`Limits::settle_nanos`]. A Raft snapshot also explains a timeout |
@@ -62,7 +62,8 @@ pub struct Limits {
     pub memory_bytes: u64,
     /// The cluster is *steady* once it has had no fault, election, restart or membership change for this long.
     pub settle_nanos: u64,
-    /// Whether the network loses messages even without a fault, so that the cluster is never steady.
+    /// Whether the network loses messages even without a fault, so that the cluster is never steady. See also
+    /// [`Checkers::track_losses`](crate::suite::Checkers::track_losses).
     pub is_lossy: bool,
 }
 
@@ -123,6 +124,10 @@ pub struct Rejections {
     stopped: BTreeSet<MemberId>,
     rolled_back: Option<u64>,
     last_error_was_quota: bool,
+    /// Whether a member has run an older build.
+    pub(crate) has_older_build: bool,
+    /// When the network last lost a request or its response, if such losses are reported.
+    pub(crate) last_loss: Option<u64>,
 }
 
 impl Rejections {
@@ -142,6 +147,8 @@ impl Rejections {
             stopped: BTreeSet::new(),
             rolled_back: None,
             last_error_was_quota: false,
+            has_older_build: false,
+            last_loss: None,
         }
     }
 
@@ -354,7 +361,7 @@ impl Rejections {
         } else if let Some(request) = request.as_ref().filter(|_| says("lease not found")) {
             (names_lease(request), "the request names no lease")
         } else if says("runs an older build") {
-            (false, "all members run the same build")
+            (self.has_older_build, "all members run the same build")
         } else if says("does not answer: start it") {
             (self.was_unsteady(sent) || held(Condition::Down, MemberId::ANY), "all members were running and connected")
         } else if says("connection reset") && self.has_stopped(error.member) {
@@ -370,7 +377,12 @@ impl Rejections {
             // A member never learns the result of an entry that reaches it inside a Raft snapshot.
             return None;
         } else if ["timed out", "leader changed", "connect", "unhealthy cluster"].into_iter().any(says) {
-            let is_transient = self.was_unsteady(sent) || held(Condition::Leaderless, MemberId::ANY);
+            let since = sent.saturating_sub(self.limits.settle_nanos);
+            let was_unsteady = match self.last_loss.filter(|_| says("timed out")) {
+                Some(lost) => since <= lost || self.has_held(Condition::Fault, MemberId::ANY, since),
+                None => self.was_unsteady(sent),
+            };
+            let is_transient = was_unsteady || held(Condition::Leaderless, MemberId::ANY);
             (is_transient || held(Condition::Down, error.member), "the cluster was steady")
         } else {
             return None;

@@ -224,6 +224,22 @@ impl Checkers {
     /// Announces a request that the client library or a service sends for a client, and that is not in the history.
     pub fn note_unrecorded(&mut self, request: &Request) {
         self.rejections.iter_mut().for_each(|rejections| rejections.note_unrecorded(request));
+        self.locks.writes.announce(request);
+    }
+
+    /// Announces that a member runs an older build of the server.
+    pub fn note_older_build(&mut self) {
+        self.rejections.iter_mut().for_each(|rejections| rejections.has_older_build = true);
+    }
+
+    /// From now on, a lossy network explains a timeout only after [`Checkers::note_loss`].
+    pub fn track_losses(&mut self) {
+        self.rejections.iter_mut().for_each(|rejections| rejections.last_loss = Some(0));
+    }
+
+    /// Announces the loss of a message that Raft does not resend at its next heartbeat.
+    pub fn note_loss(&mut self, now_nanos: u64) {
+        self.rejections.iter_mut().flat_map(|rejections| &mut rejections.last_loss).for_each(|at| *at = now_nanos);
     }
 
     /// Announces that a member has lost power. Its clients do not learn of that until they send something.
@@ -517,6 +533,7 @@ impl Checkers {
         self.availability.call(at, member, asked);
         self.leases.call(&lease);
         self.headers.call(op, member);
+        self.locks.writes.recorded(&request);
         self.calls.insert(op, Called { at, client, member, asked, shows, lease });
         self.ask(linearizable::NAME, |all| all.linearizable.call(at, op, request));
     }
@@ -567,6 +584,7 @@ impl Checkers {
             let (index, revision) = (applied.index, applied.revision);
             self.ask(state_hash::NAME, |all| all.state_hash.holds(at, member, index, revision, hash));
         }
+        self.ask(locks::NAME, |all| all.locks.writes.applied(at, applied));
         if let Cause::LeaseRevoked(lease) = applied.cause {
             self.locks.lease_ended(at, lease);
             self.ask(lease::NAME, |all| all.leases.ended(at, applied.index, lease));

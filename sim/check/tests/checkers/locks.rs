@@ -26,3 +26,27 @@ fn a_lock_is_not_acquired_with_a_key_that_does_not_exist() {
     let violation = locks.observe(second(1), acquired, None, &truth).unwrap_err();
     assert!(violation.to_string().contains("the first key of the queue was"), "{violation}");
 }
+
+#[test]
+fn a_write_for_a_client_has_its_key_its_value_and_its_lease() {
+    let write = |key: &'static str, value: &'static str, lease| model::Write {
+        key: key.into(),
+        live: Some(model::Live { value: value.into(), created: Revision(2), version: 1, lease }),
+    };
+    for (writes, wrong) in [
+        (vec![write("queue/a/7", "v", LEASE)], None),
+        (vec![write("queue/b/7", "v", LEASE)], Some("no client has asked")),
+        (vec![write("queue/a/7", "", LEASE)], Some("has not given the value")),
+        (vec![write("queue/a/7", "v", LeaseId::NONE)], Some("instead of the lease in its name")),
+        (vec![write("queue/a/7", "v", LEASE), write("queue/a/8", "v", LEASE)], Some("another key")),
+    ] {
+        let mut checkers = suite::Checkers::new(&suite::Config::default()).unwrap();
+        let put = history::Put { key: "queue/a/7".into(), value: "v".into(), ..Default::default() };
+        checkers.note_unrecorded(&history::Request::Put(put));
+        let applied = observation::Applied { revision: Revision(2), writes: Some(writes), ..Default::default() };
+        checkers.observe(second(1), Observation::Applied { member: MemberId(1), applied });
+        let found = checkers.violations().iter().find(|it| it.oracle == "locks");
+        assert_eq!(found.is_some(), wrong.is_some(), "{found:?}");
+        assert!(found.zip(wrong).is_none_or(|(found, wrong)| found.message.contains(wrong)), "{found:?}");
+    }
+}
