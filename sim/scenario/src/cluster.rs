@@ -31,6 +31,19 @@ words! {
 }
 
 words! {
+    /// The code that a member's process runs.
+    #[non_exhaustive]
+    pub enum Build, "build" {
+        /// The current source.
+        Current = "current",
+        /// The previous release of Evenkeel.
+        Previous = "previous",
+        /// One of the two, chosen at random for each start.
+        Either = "either",
+    }
+}
+
+words! {
     /// The type of authentication token that a login returns.
     pub enum Tokens, "token type" {
         /// A random token, which members learn from the Raft log.
@@ -121,6 +134,9 @@ section! {
         snapshot_catchup: u64 = Some(5_000),
         /// The etcd release that every member behaves as when the run starts.
         release: Release = Some(Release::V3_7),
+        /// The code that members run until a `restart` changes it: the current source, which is the default, the previous
+        /// release of Evenkeel, or either at random for each start. The previous release needs `scripts/sim-mixed`.
+        build: Option<Build> = unset(),
         /// Size of a WAL segment.
         segment_bytes: Bytes = Some(Bytes(1 << 20)),
         /// Number of applied entries between checkpoints. The smaller of this value and `snapshot_count` is used.

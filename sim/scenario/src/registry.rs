@@ -349,6 +349,12 @@ pub const EVENTS: &[EventDoc] = &[
     event("fault.kill", true, "A member was killed."),
     event("panic", true, "A member panicked."),
     EventDoc { tests: &[("code", Kind::Number)], ..event("exit", true, "A member exited on its own.") },
+    event(
+        "unexplained_exit",
+        true,
+        "A member exited with an error, although its disk had not failed and it was not turned away while joining.",
+    ),
+    event("previous_build", true, "A member started with the previous release of Evenkeel. See `build`."),
     event("login", true, "A user logged in."),
     event("denied", false, "A user was denied permission for an operation."),
     event("lock_acquired", false, "A client acquired a lock or won an election."),

@@ -51,8 +51,6 @@ impl RunLength {
 const AFTER_LAST_STEP: Nanos = Nanos::from_secs(10);
 /// The time that a run continues after `quiesce`, unless the default expectations need longer.
 const AFTER_QUIESCE: Nanos = Nanos::from_secs(15);
-/// The longest time that the liveness check of `quiesce` takes.
-const LIVENESS_CHECK_MAX: Nanos = Nanos::from_secs(121);
 /// The margin added to the time that the expectations need.
 const SLACK: Nanos = Nanos::from_secs(1);
 /// The duration of a run without steps.
@@ -229,7 +227,7 @@ fn run_length(steps: &[Step], expects: &[Expect], cluster: &Cluster, clients: &[
     let drills = steps.iter().filter(|step| matches!(step.action, Action::Drill(_) | Action::Operate(_)));
     let drills: f64 = drills.map(|step| step.repeat.as_ref().map_or(1.0, |repeat| repeat.times as f64)).sum();
     if steps.iter().any(|step| matches!(&step.action, Action::Quiesce(it) if it.liveness.is_some())) {
-        end = end + LIVENESS_CHECK_MAX;
+        end = end + crate::verb::Liveness::CHECK_MAX;
     } else if times.iter().all(Option::is_some) && drills == 0.0 {
         return RunLength::For(end);
     }

@@ -1,7 +1,7 @@
 //! Tests that generated scenarios pass the validation of `run` and `lint`. No simulation runs.
 
 use evenkeel_scenario::MutantList;
-use evenkeel_sim::generate::profile::PROFILES;
+use evenkeel_sim::generate::profile::{PROFILES, STAGED};
 use evenkeel_sim::generate::{Profile, draft};
 use evenkeel_sim::runner::plan::{lint, render_problems};
 
@@ -19,7 +19,7 @@ pub fn every_generated_scenario_passes_lint() {
 }
 
 pub fn a_run_that_allows_no_warning_sends_no_invalid_request() {
-    let texts = (0..450).map(|seed| draft(&Profile::default(), seed, &MutantList::default()).text());
+    let texts = (0..450).map(|seed| draft(&STAGED, seed, &MutantList::default()).text());
     let quiet = Vec::from_iter(texts.filter(|text| text.contains("no member logs a warning")));
     assert!(4 <= quiet.len(), "only {} runs allow no warning", quiet.len());
     assert_eq!(quiet.iter().find(|text| text.contains("invalid =")), None);

@@ -17,6 +17,7 @@ impl Program {
         match std::env::current_exe() {
             _ if is_installed() => "sim",
             Ok(path) if path.ends_with("quick/sim") => "cargo sim-dev",
+            Ok(path) if path.ends_with("sim-mixed") => "scripts/sim-mixed",
             _ => "cargo sim",
         }
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use evenkeel_scenario::cluster::Cluster as Settings;
+use evenkeel_scenario::cluster::{Build, Cluster as Settings};
 use evenkeel_types::release::Release;
 
 use crate::observe::names::release;
@@ -50,6 +50,7 @@ pub struct Machine<H: Host> {
 #[derive(Clone)]
 pub(super) struct StartOptions {
     pub release: Release,
+    pub build: Build,
     /// The machines in `--initial-cluster`.
     pub members: BTreeSet<u64>,
     /// Whether the process joins an existing cluster instead of bootstrapping a new one.
@@ -62,7 +63,9 @@ impl<H: Host> Machine<H> {
     /// Creates a machine whose first process bootstraps the cluster that `settings` describes.
     pub(super) fn new(number: u64, settings: &Settings, observer: Arc<H::Observer>, host: H) -> Self {
         let members = (1..=settings.nodes).collect();
-        let options = StartOptions { release: release(settings.release), members, joins: false, replaces: false };
+        let build = settings.build.unwrap_or(Build::Current);
+        let options =
+            StartOptions { release: release(settings.release), build, members, joins: false, replaces: false };
         Machine { number, observer, host, options: Mutex::new(options), roll: Mutex::default() }
     }
 
@@ -73,6 +76,16 @@ impl<H: Host> Machine<H> {
     /// Returns the release of its next process.
     pub fn release(&self) -> Release {
         self.start_options().release
+    }
+
+    /// Returns the code that its next process runs.
+    pub fn build(&self) -> Build {
+        self.start_options().build
+    }
+
+    /// Sets the code that its next processes run.
+    pub fn set_build(&self, build: Build) {
+        self.start_options().build = build;
     }
 
     /// Starts a rolling upgrade or downgrade. Until it ends, the machine may restart with either release.

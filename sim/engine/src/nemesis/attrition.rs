@@ -26,7 +26,7 @@ impl Nemesis {
             let Some(number) = self.members(&step.node, id, &[]).first().copied() else { continue };
             let node = Selector::Node(number);
             let stagger = Spread::fixed(Nanos::ZERO);
-            let restart = Restart { node, kind: step.kind, down: DOWN, stagger, boot: Boot::Same };
+            let restart = Restart { node, kind: step.kind, down: DOWN, stagger, boot: Boot::Same, build: None };
             self.restart(&restart, id).await;
         }
     }

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use evenkeel_check::history::{Body, KeyRange, Outcome, Range, Request};
+use evenkeel_check::history::{Body, KeyRange, Outcome, Put, Range, Request};
 use evenkeel_check::{ClientId, LeaseId, MemberId, availability, locks};
 use evenkeel_proto::mvccpb::event::EventType;
 use evenkeel_proto::{etcdserverpb as pb, v3lockpb};
@@ -14,12 +14,13 @@ use futures_util::future::join_all;
 
 use super::steps::{Nemesis, REQUEST_TIMEOUT};
 use crate::cluster::{Cluster, Host};
+use crate::env::net::{Effect, Kinds, Rule};
 
 /// The time in which operators' steps must end and the cluster must recover, before a minority loses power.
-const RECOVERED_WITHIN: Duration = Duration::from_secs(60);
+const RECOVERED_WITHIN: Duration = Duration::from_nanos(Liveness::PHASE_MAX.0 as u64);
 /// The time in which each member of the quorum must complete one round of calls. It covers several request timeouts,
 /// and the hand-over of a leader whose disk or replication has stalled.
-const SERVED_WITHIN: Duration = Duration::from_secs(60);
+const SERVED_WITHIN: Duration = RECOVERED_WITHIN;
 /// A round starts again after this long, as a client's call would. It is also the TTL of the second lock holder.
 const ROUND_MAX: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -28,7 +29,7 @@ impl Nemesis {
     /// Runs the check. The caller must end all faults afterwards.
     pub(super) async fn check_liveness(&self, liveness: Liveness, id: &str) {
         self.freeze_faults();
-        if liveness == Liveness::MinorityLoss && !self.recover_fully().await {
+        if liveness != Liveness::LastingFaults && !self.recover_fully().await {
             if !self.is_healed() {
                 let message = format!(
                     "the cluster has not regained its fault tolerance {RECOVERED_WITHIN:?} after the last fault"
@@ -39,12 +40,14 @@ impl Nemesis {
         }
         let mut quorum = self.shuffled(self.cluster.names().voters(), &format!("step/{id}/quorum"));
         // Learners keep running, because one may be promoted meanwhile.
-        let others = quorum.split_off(quorum.len() / 2 + 1);
+        let apart = (liveness == Liveness::Relayed && 3 <= quorum.len()).then(|| [quorum[0], quorum[1]]);
+        let others = quorum.split_off((quorum.len() / 2 + 1).max(if apart.is_some() { 3 } else { 0 }));
         quorum.sort_unstable();
-        let names = Vec::from_iter(quorum.iter().map(|number| format!("n{number}"))).join(", ");
+        let mut names = Vec::from_iter(quorum.iter().map(|number| format!("n{number}"))).join(", ");
+        names.extend(apart.map(|[one, other]| format!(" (without a link between n{one} and n{other})")));
         self.run_log.log("liveness", &[("quorum", Value::Text(&names))]);
         for &number in &others {
-            if liveness == Liveness::MinorityLoss {
+            if liveness != Liveness::LastingFaults {
                 self.cluster.kill(number, self.crash(RestartKind::PowerLoss));
             }
             // The step that has stopped or paused this member will bring it back, so it is disconnected instead.
@@ -54,6 +57,10 @@ impl Nemesis {
             }
         }
         self.end_faults_except(&others);
+        if let Some([one, other]) = apart.map(|numbers| numbers.map(|number| self.cluster.station(number))) {
+            let cut = |(from, to)| self.cluster.net.add_rule(Rule { from, to, kinds: Kinds::ALL, effect: Effect::Cut });
+            self.remember(&[(one, other), (other, one)].map(cut));
+        }
         let outcomes = join_all(quorum.iter().map(|number| self.require_service(*number))).await;
         if let Some(why) = outcomes.into_iter().find_map(Result::err).filter(|_| !self.is_healed()) {
             let message = format!("the quorum {names} has had no fault for {SERVED_WITHIN:?}, but {why}");
@@ -117,6 +124,8 @@ impl Nemesis {
                 other => Err(format!("{other:?}")),
             };
         let lock = async |lease: LeaseId| {
+            let put = Put { key: format!("{name}/{:x}", lease.0).into(), ..Put::default() };
+            self.run_log.lock().oracles.note_unrecorded(&Request::Put(put));
             let request = v3lockpb::LockRequest { name: name.clone().into(), lease: lease.0 };
             connection.lock(request).await.map_err(|status| status.message().to_owned())
         };

@@ -448,7 +448,7 @@ impl Nemesis {
             };
             let down = draw("down", &restart.down);
             let (stage, kind, begin, boot) = (Arc::clone(self), restart.kind, after, restart.boot);
-            let id = id.to_owned();
+            let (id, build) = (id.to_owned(), restart.build);
             after += draw("stagger", &restart.stagger);
             tasks.push(tokio::spawn(async move {
                 stage.run_log.time().sleep(begin).await;
@@ -475,6 +475,7 @@ impl Nemesis {
                     ("down_ns", Value::U64(down.as_nanos() as u64)),
                 ];
                 stage.run_log.log("down", &fields);
+                build.into_iter().for_each(|build| stage.cluster.machine(number).set_build(build));
                 match kind {
                     RestartKind::Clean => stage.stop(number).await,
                     kind => stage.cluster.kill(number, stage.crash(kind)),

@@ -59,6 +59,10 @@ pub fn report(run_log: &RunLog, names: &Names, event: &NetEvent<'_>) {
     if let NetEvent::Arrived { kind, taken: true, .. } = event {
         run_log.coverage().message(numbers.0, numbers.1, *kind);
     }
+    if name == "lost" && !matches!(kind, MessageKind::Heartbeat | MessageKind::Append) {
+        let now = run_log.now();
+        run_log.lock().oracles.note_loss(now.as_nanos() as u64);
+    }
     if name == "lost" && *kind == MessageKind::Propose {
         for (key, is_lost) in &mut run_log.lock().lost_proposals {
             *is_lost |= bytes.windows(key.len()).any(|window| window == key);

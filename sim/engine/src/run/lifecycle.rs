@@ -201,6 +201,9 @@ impl Run {
             run_log.lock().oracles.expect_rollback();
         }
         cluster.limits().into_iter().for_each(|limits| run_log.lock().oracles.check_rejections(limits));
+        if setup::has_only_mild_loss(&resolved.cluster) {
+            run_log.lock().oracles.track_losses();
+        }
         let bound = client::Bound::default();
         let view = RunProbes {
             cluster: Arc::clone(&cluster),

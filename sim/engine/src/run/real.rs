@@ -55,7 +55,7 @@ pub fn run(input: RunInput, server: PathBuf) -> (RunEnd, Vec<Skipped>) {
 
 /// Like [`run`], but on any store, and with `programs` in place of the scenario's clients if they are given.
 pub fn run_in(input: RunInput, mut env: ProcessEnv, programs: Option<Spec>) -> (RunEnd, Vec<Skipped>) {
-    let RunInput { resolved, mut metrics, decisions, recorder } = input;
+    let RunInput { resolved, mut metrics, decisions, recorder, .. } = input;
     let Fit { resolved, doubtful, mut skipped } = fit(resolved, &env, programs.as_ref());
     let mut rolls =
         resolved.steps.iter().filter_map(|step| if let Action::Roll(roll) = &step.action { Some(roll) } else { None });

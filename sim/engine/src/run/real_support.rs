@@ -121,6 +121,7 @@ const UNSEEN: &[(&str, &str)] = &[
     ("log_entries", "a real server does not expose its in-memory state"),
     ("log_bytes", "a real server does not expose its in-memory state"),
     ("metrics.problems", "real runs do not read these counters"),
+    ("unexplained_exit", "real runs do not know the faults of each process"),
     ("net.sent", "a real server does not expose its messages"),
     ("log.warning", "real runs do not parse the servers' logs"),
     ("snapshots_sent", "a real server does not report snapshots"),
@@ -230,6 +231,7 @@ pub fn unsupported(action: &Action, env: &ProcessEnv, programs: Option<&Spec>) -
         Action::Stall(_) => Some("a release build has no failpoints"),
         Action::DiskStep(_) => Some("the behavior of real disks cannot be controlled"),
         Action::ClockStep(_) => Some("processes share the machine's clock"),
+        Action::Restart(restart) if restart.build.is_some() => Some("real runs use an older binary only in a `roll`"),
         Action::Restart(restart) if restart.kind == RestartKind::PowerLoss => {
             Some("the page cache survives a killed process")
         }
@@ -300,6 +302,7 @@ fn settings(cluster: &Cluster, env: &ProcessEnv) -> Vec<Skipped> {
         ("release", "release"),
     ];
     const UNSUPPORTED_SETTINGS: &[(&str, &str)] = &[
+        ("build", "real runs use an older binary only in a `roll`"),
         ("check_quorum", "a release build always has check-quorum enabled"),
         ("segment_bytes", "real runs use the server's built-in value"),
         ("snapshot_piece", "real runs use the server's built-in value"),

@@ -8,6 +8,7 @@ use evenkeel_sim_base::catalog::{limits, mutants};
 use evenkeel_sim_base::record::{DRILL_ACTION, RunEnd, RunInput, Verdict, World};
 
 use super::lifecycle;
+use crate::cluster::simulated::builds;
 use crate::env::runtime::{self, RuntimeOptions};
 use crate::nemesis::steps::Drills;
 use crate::program::Spec;
@@ -50,6 +51,10 @@ fn relevant(line: &str) -> bool {
 /// Executes one simulated run.
 pub fn run(input: RunInput, drills: Drills) -> RunEnd {
     let RunInput { resolved, metrics, decisions, recorder } = input;
+    if let Some(message) = builds::unsupported(&resolved) {
+        let (simulated, outcomes, metrics, counters, coverage) = Default::default();
+        return RunEnd { verdict: Verdict::Error { message }, simulated, outcomes, metrics, counters, coverage };
+    }
     let limit = resolved.run.at_most().saturating_add(OVERTIME_MAX);
     let options = RuntimeOptions { seed: resolved.seed, limit };
     let log = recorder.clone();

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use evenkeel_check::history::{Body, Outcome, Put, Request};
+use evenkeel_check::history::{Body, DeleteRange, KeyRange, Outcome, Put, Request};
 use evenkeel_check::locks::{LockEvent, NAME, PREFIX};
 use evenkeel_check::{LeaseId, MemberId, Observation, Revision};
 use evenkeel_client::{Client as Library, Compare, Error, LeaderKey, ResponseHeader, Session, Txn, TxnOp};
@@ -176,6 +176,8 @@ impl Contender<'_> {
         let eviction = async {
             if client.chance("lock-evicted", EVICTED.0) {
                 time.sleep(client.between("lock-evicted", Duration::ZERO, EVICTED.1)).await;
+                let delete = DeleteRange { keys: KeyRange::one(self.key()), prev_kv: false };
+                client.shared.run_log.lock().oracles.note_unrecorded(&Request::DeleteRange(delete));
                 _ = self.calls.library.delete(self.key(), None).await;
             }
             std::future::pending().await
@@ -201,7 +203,7 @@ impl Contender<'_> {
         Ok(!client.chance("lock-abandon", ABANDONS))
     }
 
-    /// Tells the checkers that `value` is about to be written to the key, which counts against the quota.
+    /// Tells the checkers that `value` is about to be written to the key.
     fn announce(&self, value: Bytes) -> Bytes {
         let put = Put { key: self.key(), value: value.clone(), ..Put::default() };
         self.client.shared.run_log.lock().oracles.note_unrecorded(&Request::Put(put));

@@ -1,6 +1,6 @@
 //! The arguments of each step action (the verb in a step's `do` key).
 
-use crate::cluster::Release;
+use crate::cluster::{Build, Release};
 use crate::field::{Bytes, Plain, ResolveContext, Share, Spread, plain_fields, quote, words};
 use crate::read::{Cx, Reader, is_ident};
 use crate::section::{KeyDoc, needed, section, unset};
@@ -295,6 +295,8 @@ section! {
         /// The release with which the members restart during a `roll`: the same as before, the older one, the newer
         /// one, or either at random.
         boot: Boot = Some(Boot::Same),
+        /// The code that the members run from now on. See `build` in `[cluster]`.
+        build: Option<Build> = unset(),
     }
 }
 section! {
@@ -380,7 +382,8 @@ section! {
     QuiesceSpec => Quiesce, "the step `quiesce`" {
         /// Requires full service from a random quorum first: writes, reads, watches, lease expiry and locks on each of its members.
         /// With `lasting_faults`, only the faults within that quorum end, and all others stay as they are. With `minority_loss`,
-        /// all faults end, and the members outside the quorum lose power once the cluster has converged.
+        /// all faults end, and the members outside the quorum lose power once the cluster has converged. With `relayed`, that
+        /// quorum has at least three members if possible, two of which can reach each other only through the others.
         /// The step's event follows this check, which can take two minutes. The quota must leave room for its writes, and
         /// `lasting_faults` assumes that the membership is not changing and that no member of the quorum has lost data.
         liveness: Option<Liveness> = unset(),
@@ -394,8 +397,18 @@ words! {
         LastingFaults = "lasting_faults",
         /// They recover, and then lose power.
         MinorityLoss = "minority_loss",
+        /// The same, but two members of the quorum also lose their direct link.
+        Relayed = "relayed",
     }
 }
+
+impl Liveness {
+    /// The time that the check allows for the recovery, and then again for the service.
+    pub const PHASE_MAX: Nanos = Nanos::from_secs(60);
+    /// The longest time that the whole check takes.
+    pub const CHECK_MAX: Nanos = Nanos(2 * Self::PHASE_MAX.0 + Nanos::from_secs(1).0);
+}
+
 section! {
     /// The arguments of `mark`, which records a marker in the event log or defines a period that expectations can refer
     /// to, as in `max_unavail(w) < 1s during STEP`.

@@ -334,7 +334,7 @@ fn verbs_and_their_arguments() {
     check_step(
         "at = \"1s\"\ndo = \"restart\"\nnode = \"n1\"\nfor = \"5s\"\nkind = \"powerloss\"",
         expect![[r#"
-            x.toml:7:1: unknown key in the step `restart` "for", expected one of: id, only, at, after, when, delay, nth, repeat, do, node, kind, down, stagger, boot
+            x.toml:7:1: unknown key in the step `restart` "for", expected one of: id, only, at, after, when, delay, nth, repeat, do, node, kind, down, stagger, boot, build
              7 | for = "5s"
                | ^^^
             x.toml:8:8: unknown restart kind "powerloss", did you mean "power_loss"?

@@ -21,11 +21,13 @@
 //! | A move without authentication, and lease checkpoints | An import drops etcd's lease checkpoints | No checkpoints |
 //! | A liveness check, and a quota or a low limit on watches or leases | Its calls would be rejected | No check, or default limits |
 //! | Lasting faults, and a membership change, a restore, a move, a rolling upgrade or corruption | The quorum may need another member's data | A minority is lost after the recovery |
-//! | Lasting faults without pre-vote or relaying | Another member can depose every leader, or lead only a part of the quorum | The same |
+//! | Lasting faults or a relayed quorum, without pre-vote or relaying | Another member can depose every leader, or lead only a part of the quorum | The same |
 //! | A step at or after `quiesce` | The step would never fire | An earlier step |
 //! | Clients of particular members, and the removal of a member | The clients may have no endpoint left | Any member |
 //! | Strict expectations, and a mutation of their scenario | They hold only for the original fault | General ones only |
-//! | The check for failed exits, and a disk failure or a membership change | Both are valid reasons to exit | No check |
+//! | A ban on all failed exits, and a disk failure or a membership change | Both are valid reasons to exit | Each exit needs its own cause |
+//! | A change of the build, and an unfinished bootstrap | A founder without entries can look like one that has lost its disk, and is refused | The change waits |
+//! | The previous release, and the features that it cannot be checked with | See `builds.rs` of the engine | Not drawn |
 //!
 //! A run from `single_fault` keeps its own cluster settings. Some further combinations are never drawn: see `Frame::draw`,
 //! `knobs::limits`, `operations` and `recovery`.
@@ -123,7 +125,8 @@ fn keep_a_quorum_able_to_serve(draft: &mut Draft) {
     if draft.cluster.has("quota") {
         return quiesce.remove("liveness");
     }
-    if needs_others || draft.cluster.is("pre_vote", false) || draft.cluster.is("indirect_paths", false) {
+    let is_impossible = if quiesce.is("liveness", "relayed") { draft.cluster.has("direct_only") } else { needs_others };
+    if is_impossible || draft.cluster.is("pre_vote", false) || draft.cluster.is("indirect_paths", false) {
         quiesce.set("liveness", "minority_loss");
     }
     draft.lift_limits(&["watch_streams", "watchers", "leases"]);
@@ -154,7 +157,6 @@ fn keep_snapshots_fast(Draft { cluster, clients, steps, .. }: &mut Draft) {
 fn keep_general_expectations(Draft { steps, expects, .. }: &mut Draft) {
     expects.retain(|expect| [IDLE, CONVERGED, HEALS].iter().any(|id| expect.is("id", *id)));
     let disk_fails = steps.iter().any(|step| step.is("error", "eio") || step.is("what", "value"));
-    if !disk_fails && !any_step(steps, &[Verb::Member], &["rot", corruption::KEY]) {
-        expects.push(table! { id = ENDS, never = "exit(code != 0)" });
-    }
+    let may_exit = disk_fails || any_step(steps, &[Verb::Member], &["rot", corruption::KEY]);
+    expects.push(table! { id = ENDS, never = if may_exit { "unexplained_exit" } else { "exit(code != 0)" } });
 }

@@ -48,6 +48,7 @@ pub mod scenario;
 mod sequences;
 mod single_fault;
 mod swarm;
+mod upgrades;
 mod users;
 mod value;
 mod verb;

@@ -133,6 +133,13 @@ pub(super) const OPERATIONS: &str = "operations";
 /// The profile whose runs all have the liveness check of `quiesce`.
 pub(super) const LIVENESS: &str = "liveness";
 
+/// The profile that has the seeds of `default`, but gives some to drills and races instead of liveness checks.
+pub const STAGED: Profile =
+    Profile { name: "staged", about: "like default, but with the drills and the races", ..SWARM };
+
+/// The profile whose members change between the previous release and the current source.
+pub(super) const UPGRADES: &str = "upgrades";
+
 /// The profile for flapping partial partitions.
 pub(super) const PARTIAL: &str = "partial";
 
@@ -169,6 +176,7 @@ pub(super) const PLAIN: Profile = Profile {
 /// All profiles; the first is the default.
 pub const PROFILES: &[Profile] = &[
     SWARM,
+    STAGED,
     PLAIN,
     Profile {
         name: "no-plain",
@@ -265,6 +273,13 @@ pub const PROFILES: &[Profile] = &[
         nodes: &[(3, 4.0), (4, 1.0), (5, 2.0)],
         families: &[(Family::Releases, 0.0)],
         light_load: 0.8,
+        ..SPECIALIZED
+    },
+    Profile {
+        name: UPGRADES,
+        about: "members change between the previous release and the current source (needs scripts/sim-mixed)",
+        families: &[(Family::Releases, 0.0)],
+        light_load: 0.6,
         ..SPECIALIZED
     },
     Profile { name: TOPOLOGIES, about: "partial partitions that must not interrupt service for long", ..SPECIALIZED },

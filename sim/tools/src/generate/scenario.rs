@@ -8,7 +8,7 @@ use super::choice::Choices;
 use super::draft::{Draft, Table, table};
 use super::exclusions::reconcile;
 use super::knobs::{Frame, cluster};
-use super::profile::{Family, LIVENESS, PARTIAL, PLAIN, Profile, SPECIAL};
+use super::profile::{Family, LIVENESS, PARTIAL, PLAIN, Profile, SPECIAL, STAGED, UPGRADES};
 use super::single_fault;
 use super::value::{Value, list, ms, secs};
 use super::verb::Verb;
@@ -34,6 +34,10 @@ const SETTLE: Value = secs(1.5);
 const FULL_RECOVERY_FRACTION: f64 = 0.125;
 /// The fraction of runs whose clients keep their full rate after the cluster has recovered. In the others, time passes with a light load.
 const FULL_LOAD_FRACTION: f64 = 0.05;
+/// The fraction of the default profile's random runs that require service while faults last.
+const LIVENESS_FRACTION: f64 = 0.2;
+/// The fraction of the others that change the cluster version, which most of the profiles that it uses never do.
+const RELEASES_FRACTION: f64 = 0.07;
 /// The maximum time that a joining member spends looking for its peers before it is restarted.
 const JOIN_MS: f64 = 12_000.0;
 /// The time allowed for a rolling upgrade.
@@ -61,7 +65,9 @@ pub fn parse(draft: &Draft) -> Scenario {
 
 /// Works like [`generate`], and returns the scenario as a draft.
 pub fn draft(profile: &Profile, seed: u64, mutants: &MutantList) -> Draft {
-    let choices = &mut Choices::new(seed, profile.name);
+    let is_default = profile.name == Profile::default().name;
+    let choices =
+        &mut Choices::new(seed, if profile.name == STAGED.name { Profile::default().name } else { profile.name });
     let name = format!("{}-{seed}", profile.name);
     let selection = if mutants.0.is_empty() {
         Table::new()
@@ -72,7 +78,11 @@ pub fn draft(profile: &Profile, seed: u64, mutants: &MutantList) -> Draft {
     if let Some(draft) = single_fault::generate(profile, empty, choices) {
         return draft;
     }
-    let profile = if choices.chance("plain", profile.plain) {
+    let profile = if is_default && choices.chance("liveness", LIVENESS_FRACTION) {
+        Profile::find(LIVENESS).expect("it is one of the profiles")
+    } else if is_default && choices.chance("releases", RELEASES_FRACTION) {
+        Profile::find("releases").expect("it is one of the profiles")
+    } else if choices.chance("plain", profile.plain) {
         &PLAIN
     } else if choices.chance("special", profile.special) {
         Profile::find(choices.pick("special/profile", &SPECIAL)).expect("it is one of the profiles")
@@ -82,8 +92,9 @@ pub fn draft(profile: &Profile, seed: u64, mutants: &MutantList) -> Draft {
     let mut frame = Frame::draw(profile, choices);
     // The other profiles combine partial partitions with all features. This one leaves them out, to make more runs.
     let has_features = profile.name != PARTIAL;
-    let diverges = has_features && recovery::plan_divergence(&mut frame, choices);
-    let stalls = has_features && misbehavior::plan_stall(&mut frame, choices);
+    let has_all_features = has_features && profile.name != UPGRADES;
+    let diverges = has_all_features && recovery::plan_divergence(&mut frame, choices);
+    let stalls = has_all_features && misbehavior::plan_stall(&mut frame, choices);
     let mut cluster = cluster(&frame, profile.swarm, choices);
     cluster.copy("mutants", &selection);
     let clients = load::clients(profile, &frame, choices);
@@ -112,13 +123,20 @@ pub fn draft(profile: &Profile, seed: u64, mutants: &MutantList) -> Draft {
         }
         users::add(&mut draft, &frame, choices);
         locks::add(&mut draft, &frame, choices);
-        recovery::add(&mut draft, &frame, diverges, choices);
-        misbehavior::add(&mut draft, &frame, stalls, choices);
+        if has_all_features {
+            recovery::add(&mut draft, &frame, diverges, choices);
+            misbehavior::add(&mut draft, &frame, stalls, choices);
+        }
         faults::lose_entries(&mut draft, &frame, choices);
         quota::add(&mut draft, &frame, choices);
         proxy::add(&mut draft, &frame, choices);
+    }
+    if has_all_features {
         super::gateway::add(&mut draft, choices);
         super::migration::add(&mut draft, &frame, choices);
+    }
+    if profile.name == UPGRADES {
+        super::upgrades::add(&mut draft, &frame, choices);
     }
     if profile.name == LIVENESS {
         draft.run.set("settle", SETTLE);
@@ -261,15 +279,15 @@ mod tests {
             seeds.map(|seed| draft(Profile::find(profile).unwrap(), seed, &nothing()).about).collect()
         };
         assert!(abouts(SINGLE_FAULT, 0..100).is_subset(&abouts("default", 1_234..1_234 + 105)));
-        assert!(abouts(OPERATIONS, 0..100).is_subset(&abouts("default", 1_234..1_234 + 150)));
-        assert!(abouts(RARE, 0..100).is_subset(&abouts("default", 1_234..1_234 + 225)));
-        assert!(abouts(RACES, 0..100).is_subset(&abouts("default", 1_234..1_234 + 225)));
-        assert!(abouts(IMPORTS, 0..100).is_subset(&abouts("default", 1_234..1_234 + 150)));
+        assert!(abouts(OPERATIONS, 0..100).is_subset(&abouts("staged", 1_234..1_234 + 150)));
+        assert!(abouts(RARE, 0..100).is_subset(&abouts("staged", 1_234..1_234 + 225)));
+        assert!(abouts(RACES, 0..100).is_subset(&abouts("staged", 1_234..1_234 + 225)));
+        assert!(abouts(IMPORTS, 0..100).is_subset(&abouts("staged", 1_234..1_234 + 150)));
         assert!(abouts(TOPOLOGIES, 0..100).is_subset(&abouts("default", 1_234..1_234 + 240)));
     }
 
     #[test]
-    fn the_default_profile_generates_every_step_and_every_operation() {
+    fn the_default_profile_generates_every_operation_and_every_step_except_drills() {
         use evenkeel_scenario::Word;
         let drafts: Vec<Draft> = (0..SEEDS).map(|seed| draft(&Profile::default(), seed, &nothing())).collect();
         // The steps that need a program under test can only be part of the default faults for programs.
@@ -287,7 +305,7 @@ mod tests {
             .filter(|verb| steps().all(|step| step.verb().unwrap().to_string() != *verb));
         let operations = evenkeel_scenario::client::Operation::ALL.iter().map(|(name, _)| *name);
         let operations = operations.filter(|name| clients().all(|client| client.inner("mix", name).is_none()));
-        assert_eq!(verbs.chain(operations).collect::<Vec<_>>(), [""; 0], "add these to the generator");
+        assert_eq!(verbs.chain(operations).collect::<Vec<_>>(), ["drill"], "add these to the generator");
     }
 
     #[test]
@@ -300,7 +318,7 @@ mod tests {
         for seed in 0..SEEDS {
             let draft = draft(&Profile::default(), seed, &nothing());
             let ends = draft.expects.iter().find(|expect| expect.is("id", ENDS));
-            assert_eq!(ends.is_some(), !draft.steps.iter().any(reason), "{seed}");
+            assert_eq!(ends.unwrap().is("never", "unexplained_exit"), draft.steps.iter().any(reason), "{seed}");
             watched += usize::from(ends.is_some_and(|ends| ends.is("never", "exit(code != 0)")));
         }
         assert!(50 < watched, "{watched} of {SEEDS}");

@@ -23,7 +23,7 @@ use super::choice::Choices;
 use super::draft::{Draft, Table, table};
 use super::exclusions::reconcile;
 use super::load;
-use super::profile::{IMPORTS, MISTAKES, OPERATIONS, Profile, RACES, RARE, SINGLE_FAULT, TOPOLOGIES};
+use super::profile::{IMPORTS, MISTAKES, OPERATIONS, Profile, RACES, RARE, SINGLE_FAULT, STAGED, TOPOLOGIES};
 use super::value::{Value, bound, list, micros, ms, ms_range, numbered, one_way, request, secs, sized_put, two_way};
 use super::verb::Verb;
 
@@ -92,7 +92,7 @@ struct Run {
 struct Series {
     /// The profile that has only these runs.
     profile: &'static str,
-    /// The period and the remainder of their seeds in the default profile.
+    /// The period and the remainder of their seeds in the profiles `default` and `staged`.
     seeds: (u64, u64),
     situations: &'static [(&'static str, Fault)],
     /// Adds one of the situations to a run.
@@ -113,14 +113,18 @@ const SERIES: [Series; 7] = [
     Series { stage: races::stage, ..series(IMPORTS, (75, 30), &races::imports::SITUATIONS) },
 ];
 
+/// The series of the default profile. The others follow scripts, which find little that their first runs did not.
+const IN_DEFAULT: [&str; 3] = [SINGLE_FAULT, MISTAKES, TOPOLOGIES];
+
 /// Generates the run of a seed that belongs to a series. `draft` has only its name, its seed and its mutants. The seeds of a
 /// series take its situations in order, so that a short search misses none.
 pub(super) fn generate(profile: &Profile, draft: Draft, choices: &mut Choices) -> Option<Draft> {
     let (series, turn) = SERIES.iter().find_map(|series| {
         let (period, remainder) = series.seeds;
+        let is_included = profile.name == STAGED.name || 0.0 < profile.special && IN_DEFAULT.contains(&series.profile);
         let turn = match profile.name == series.profile {
             true => Some(draft.seed),
-            false => (0.0 < profile.special && draft.seed % period == remainder).then_some(draft.seed / period),
+            false => (is_included && draft.seed % period == remainder).then_some(draft.seed / period),
         };
         Some((series, turn?))
     })?;

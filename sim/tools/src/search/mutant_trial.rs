@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use evenkeel_scenario::client::Operation;
 use evenkeel_scenario::cluster::{MutantList, MutantSelection};
-use evenkeel_scenario::{Resolved, Scenario, Selector, WHITE_BOX};
+use evenkeel_scenario::{Action, Resolved, Scenario, Selector, WHITE_BOX};
 use evenkeel_sim_base::catalog::mutants::{self, MutantInfo, is_in_library};
 use evenkeel_sim_base::error::Error;
 use evenkeel_sim_base::os::fork::{Limits, run_all};
@@ -207,6 +207,11 @@ pub fn configure_trial(resolved: &mut Resolved, info: Option<&MutantInfo>, judge
         resolved.opt_out.push(WHITE_BOX.to_owned());
         resolved.expects.retain(|expect| expect.id != ENDS);
         // Locks and elections can be checked only with the white-box checks.
+        for step in &mut resolved.steps {
+            if let Action::Quiesce(quiesce) = &mut step.action {
+                quiesce.liveness = None;
+            }
+        }
         for (operation, _) in resolved.clients.iter_mut().flat_map(|group| &mut group.knobs.mix.0) {
             if matches!(operation, Operation::Lock | Operation::Election) {
                 *operation = Operation::Get;

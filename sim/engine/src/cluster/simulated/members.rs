@@ -10,7 +10,6 @@ use evenkeel::config::Config;
 use evenkeel::env::Env;
 use evenkeel::error::ServeError;
 use evenkeel::integrity::rejoin::ASIDE;
-use evenkeel::serve;
 use evenkeel_check::observation::Observation;
 use evenkeel_check::{MemberId, availability, rejections};
 use evenkeel_client::{ConnectOptions, Duplex};
@@ -18,8 +17,8 @@ use evenkeel_disk_model::{Crash, Faults, Latencies};
 use evenkeel_raft::NodeId;
 use evenkeel_raft::quorum::majority;
 use evenkeel_scenario::client::GatewayProtocol;
-use evenkeel_scenario::cluster::Cluster as Settings;
-use evenkeel_scenario::{Nanos, Spread};
+use evenkeel_scenario::cluster::{Build, Cluster as Settings};
+use evenkeel_scenario::{Limits, Nanos, Spread};
 use evenkeel_types::ids::member_id;
 use futures_util::future::BoxFuture;
 use madsim::runtime::{Handle, NodeHandle};
@@ -28,6 +27,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
 use self::config::{base_config, start_config};
+use super::builds::{self, Start};
 use super::contacts::Contacts;
 use super::gateway;
 use super::observer::MemberObserver;
@@ -100,6 +100,7 @@ pub struct SimCluster {
     /// The processes of the client groups that can be paused, by the index of the group.
     groups: Mutex<BTreeMap<usize, NodeHandle>>,
     initial_members: u64,
+    limits: Limits,
     /// Whether the network loses messages even without a fault.
     pub is_lossy: bool,
     /// Set while the members are kept from starting, because their data is being restored.
@@ -174,6 +175,7 @@ impl Cluster for SimCluster {
             clients,
             groups: Mutex::default(),
             initial_members: settings.nodes,
+            limits: settings.limits.clone(),
             is_lossy: 0.0 < settings.net.loss.0,
             is_shut_down: AtomicBool::new(false),
             is_restored: AtomicBool::new(false),
@@ -272,18 +274,31 @@ impl Cluster for SimCluster {
             secrets: Arc::new(SimSecrets(self.draws.clone())),
             observer: machine.observer.clone(),
         };
-        self.run_log.aside("starting", || json!({"node": number, "release": machine.release().minor()}));
+        let is_previous = match machine.build() {
+            Build::Either => self.draws.chance(self.draws.label(&format!("node/n{number}/build")), 0.5),
+            build => build == Build::Previous,
+        };
+        self.run_log.aside(
+            "starting",
+            || json!({"node": number, "release": machine.release().minor(), "previous": is_previous}),
+        );
+        if is_previous {
+            self.run_log.happened("previous_build", Some(number));
+            self.run_log.lock().oracles.note_older_build();
+        }
+        machine.observer.starting();
         let (stop, stop_wanted) = oneshot::channel();
         let (has_ended, ended) = watch::channel(false);
         let config = start_config(machine);
         let observer = machine.observer.clone();
+        let joins = machine.start_options().joins;
+        let start = Start { config, limits: self.limits.clone(), env, observer: observer.clone() };
         // Get a new handle, because tasks spawned on the handle of a killed machine never run.
         let node = Handle::current().get_node(machine.node.id()).expect("the machine exists");
         let (net, rejoin) = (self.net.clone(), machine.rejoin.clone());
         node.spawn(async move {
-            match serve(config, env).await {
+            match builds::serve(is_previous, start).await {
                 Ok(server) => {
-                    observer.resources.attach(server.inspector());
                     let by_itself = tokio::select! {
                         biased;
                         _ = stop_wanted => {
@@ -309,6 +324,10 @@ impl Cluster for SimCluster {
                     match &error {
                         ServeError::Data(reason) | ServeError::Damaged(reason) => observer.reported_corruption(reason),
                         ServeError::Refused(_) | ServeError::Config(_) | ServeError::Listen(_) => {}
+                    }
+                    // A cluster that cannot be reached, or has changed, turns a joining member away.
+                    if !(joins && matches!(error, ServeError::Refused(_) | ServeError::Config(_))) {
+                        observer.require_cause_of_exit();
                     }
                     observer.refused(&error.to_string());
                     if let (ServeError::Damaged(_), Some(rejoin)) = (error, &mut *rejoin.lock().expect("one thread")) {

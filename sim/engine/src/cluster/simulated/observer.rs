@@ -43,6 +43,8 @@ pub struct MemberObserver {
     rewrites_entries: std::sync::atomic::AtomicBool,
     /// The highest commit index that any of the member's processes has reported.
     pub highest_commit: std::sync::atomic::AtomicU64,
+    /// The number of errors that the disk had returned when the current process started.
+    earlier_disk_errors: std::sync::atomic::AtomicU64,
     /// Reads the resources of the running process.
     pub(super) resources: super::resources::Probe,
 }
@@ -74,6 +76,7 @@ impl MemberObserver {
             backlog_max: config.limits.apply_backlog as u64,
             rewrites_entries: false.into(),
             highest_commit: 0.into(),
+            earlier_disk_errors: 0.into(),
             resources: Default::default(),
         })
     }
@@ -93,6 +96,19 @@ impl MemberObserver {
     pub fn sample_syncs(&self) {
         let (now, total) = (self.run_log.now(), self.disk.counters().syncs);
         self.change(|seen| seen.syncs.add(now, total - seen.syncs.total()));
+    }
+
+    /// Records that a process starts.
+    pub(super) fn starting(&self) {
+        self.earlier_disk_errors.store(self.disk.counters().errors, std::sync::atomic::Ordering::Relaxed);
+    }
+
+    /// Records an unexplained exit, unless the disk has returned an error to this process or has corrupted data.
+    pub(super) fn require_cause_of_exit(&self) {
+        let (counters, earlier) = (self.disk.counters(), &self.earlier_disk_errors);
+        if counters.silent_faults == 0 && counters.errors == earlier.load(std::sync::atomic::Ordering::Relaxed) {
+            self.run_log.note_quietly("unexplained_exit", Some(self.number.0), Default::default());
+        }
     }
 
     /// Records that the process is gone, and forgets its pending writes.

@@ -24,8 +24,11 @@ use crate::cluster::{Host, Machine};
 use crate::observe::run_log::RunLog;
 
 mod data;
+mod disk;
 mod metrics;
 mod rules;
+
+pub use disk::agrees_with_disk;
 
 /// The name of the resource that garbage collection releases.
 pub const GARBAGE: &str = "mostly dead WAL segments";
@@ -104,6 +107,11 @@ impl Probe {
     /// Called when a process has started.
     pub(super) fn attach(&self, inspector: &Arc<Inspector>) {
         *self.0.lock().expect("one thread") = Process { inspector: Arc::downgrade(inspector), ..Process::default() };
+    }
+
+    /// Called when a process starts whose resources cannot be inspected.
+    pub(super) fn detach(&self) {
+        *self.0.lock().expect("one thread") = Process::default();
     }
 
     /// Called for each event that the member reports.

@@ -7,8 +7,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_disk_model::Latencies;
 use evenkeel_scenario::Resolved;
 use evenkeel_scenario::defaults::RESOURCES;
+use serde_json::json;
 
 use super::RunFailure;
 use crate::cluster::simulated::resources::{self, Clients, Excess};
@@ -78,11 +80,28 @@ impl Audit {
             self.await_release(Clients::Gone, "the clients disconnected").await?;
             // A scrape is expensive, so only some members get one.
             let mut scraped = self.cluster.members().filter(|_| self.nemesis.chance("scrape", SCRAPES));
-            scraped.find_map(resources::wrong_metric).map_or(Ok(()), |wrong| Err(self.failure(wrong.to_string())))
+            scraped.find_map(resources::wrong_metric).map_or(Ok(()), |wrong| Err(self.failure(wrong.to_string())))?;
+            Box::pin(self.compare_disks()).await
         };
         let failure = search.await.err()?;
         self.run_log.broken(&failure.what, failure.at, &failure.message);
         Some(failure)
+    }
+
+    async fn compare_disks(&self) -> Result<(), RunFailure> {
+        let intact = self.cluster.numbers().filter(|number| !self.run_log.divergence().has_diverged(*number));
+        for number in Vec::from_iter(intact) {
+            let machine = self.cluster.machine(number);
+            let instant = Duration::ZERO..Duration::ZERO;
+            let copy =
+                machine.disk.fork("audit", Latencies { sync: instant.clone(), read: instant.clone(), name: instant });
+            let wrong =
+                |why| self.failure(format!("the checkpoint and the WAL of n{number} do not match its memory: {why}"));
+            if resources::agrees_with_disk(machine, copy).await.map_err(wrong)? {
+                self.run_log.aside("disk_matches_memory", || json!({"node": number}));
+            }
+        }
+        Ok(())
     }
 
     async fn await_release(&self, clients: Clients, event: &str) -> Result<(), RunFailure> {

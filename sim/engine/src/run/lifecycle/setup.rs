@@ -59,6 +59,12 @@ pub(super) fn not_simulated(resolved: &Resolved) -> Option<String> {
     })
 }
 
+/// Whether the network loses messages, but so few that lost heartbeats and appends cannot make a request time out.
+pub(super) fn has_only_mild_loss(settings: &Settings) -> bool {
+    const LOSS_MAX: f64 = 0.03;
+    0.0 < settings.net.loss.0 && settings.net.loss.0 <= LOSS_MAX && settings.disk.error_rate.0 == 0.0
+}
+
 /// Returns the checker that a name in `opt_out` disables.
 fn oracle_of(expect: &str) -> Option<&'static str> {
     use evenkeel_check::{availability, durability, lease, linearizable, raft, state_hash, watch};

@@ -108,14 +108,17 @@ pub fn mutants(args: &MutantsArgs, world: &World, out: &mut dyn Write) -> Result
         let first = plan::cell_key(&cells[0]);
         note(format_args!("the scenario's matrix has {} cells; running only the first: {first}", cells.len()));
     }
+    // The recorded seeds include drills and races.
+    let profile =
+        if args.gate && *args.profile == Profile::default() { &generate::profile::STAGED } else { args.profile };
     let seeds = |seed: u64| match &fixed {
         Some(scenario) => scenario.clone(),
-        None => generate::generate(args.profile, seed, &MutantList::default()),
+        None => generate::generate(profile, seed, &MutantList::default()),
     };
     let corpus = corpus_files::load(&args.corpus)?;
     let source = if args.guided { Source::Guided(args.profile, &corpus) } else { Source::Seeds(&seeds) };
     if args.gate {
-        return gate::gate(&args.only, args.parallel.jobs(), source, world, out);
+        return gate::gate(&args.only, args.parallel.jobs(), &seeds, world, out);
     }
     let effort = Effort {
         trials: args.trials,

@@ -312,6 +312,7 @@ impl MemberObserver {
                 self.run_log.observe(Observation::LeaseExpired { member, lease: LeaseId(lease) });
             }
             Event::RenewalAsked { lease } => {
+                self.run_log.aside("keep_alive", || json!({"node": member.0, "lease": lease}));
                 self.run_log.observe(Observation::RenewalAsked { member, lease: LeaseId(lease) });
             }
             Event::RenewalAnswered { lease } => {
@@ -390,6 +391,7 @@ impl MemberObserver {
             Event::Fatal { reason } => {
                 self.reported_corruption(reason);
                 self.change(|seen| seen.fatal = Some(reason.to_owned()));
+                self.require_cause_of_exit();
                 self.exited(1);
                 self.run_log.log("fatal", &[node, ("reason", Value::Text(reason))]);
             }

@@ -71,7 +71,14 @@ impl MemberObserver {
             is_alarmed: state.alarms.iter().any(|(_, alarm)| *alarm == AlarmType::Nospace as i32),
             is_learner: state.is_learner,
         };
-        let before = shown.admission.replace(admission).map(|before| Admission { index: admission.index, ..before });
+        drop(shown);
+        self.on_admission(occasion, admission);
+    }
+
+    /// Reports the parts of the state that decide which requests the member accepts.
+    pub fn on_admission(&self, occasion: Occasion, admission: Admission) {
+        let (before, member) = (self.shown.lock().expect("one thread").admission.replace(admission), self.number);
+        let before = before.map(|before| Admission { index: admission.index, ..before });
         if occasion == Occasion::Loaded || before != Some(admission) {
             self.run_log.observe(Observation::Admission { member, state: admission });
         }

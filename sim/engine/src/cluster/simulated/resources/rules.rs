@@ -147,6 +147,8 @@ pub(super) fn tasks_due(file: &str, is_leader: bool, start_records: usize) -> us
         "server/src/peers/snapshot/receive.rs" => 1,
         // A task passes each start record on to the other members.
         "server/src/cluster/started.rs" => start_records,
+        // Without relaying, followers query each other up to twice a second, and a lost query takes 8 s.
+        "server/src/cluster/peer_check.rs" => 17,
         _ => 0,
     }
 }

@@ -8,12 +8,14 @@
 use std::io::Write;
 use std::time::Duration;
 
+use evenkeel_scenario::Scenario;
 use evenkeel_sim_base::catalog::mutants::{CATALOG, MutantInfo, Origin};
 use evenkeel_sim_base::error::Error;
 use evenkeel_sim_base::record::World;
 
 use crate::cli::output::progress::Progress;
 use crate::cli::output::table::{Table, duration};
+use crate::generate::scenario::ENDS;
 use crate::search::mutant_trial::{CheckerMode, Effort, Source, run_seeds, run_trials};
 
 /// The maximum number of runs for one bug. The limit counts runs and not CPU time, so that the result does not depend
@@ -29,10 +31,11 @@ const CANARY_RUNS: u64 = 3;
 pub fn gate(
     only: &[&MutantInfo],
     parallel: usize,
-    source: Source<'_>,
+    scenarios: &dyn Fn(u64) -> Scenario,
     world: &World,
     out: &mut dyn Write,
 ) -> Result<bool, Error> {
+    let source = Source::Seeds(scenarios);
     let mut table = Table::new(&["mutant", "must", "result", "by", ">runs", ">CPU time"]);
     let is_checked = |info: &&MutantInfo| info.gate.is_some() || matches!(info.origin, Origin::Benign | Origin::Canary);
     if let Some(info) = only.iter().find(|info| !is_checked(info)) {
@@ -51,7 +54,13 @@ pub fn gate(
             Origin::Known { .. } | Origin::Own => {
                 let Some((first, expected)) = info.gate else { continue };
                 let effort = Effort { trials: 1, budget: Duration::MAX, runs: RUNS, first, parallel };
-                let score = run_trials(info, CheckerMode::White, effort, source, world)?;
+                // A member that notices the bug and exits must not end the run before the expected check can fail.
+                let seeds = |seed| {
+                    let mut scenario = scenarios(seed);
+                    scenario.expects.retain(|expect| expect.id != ENDS || expected == ENDS);
+                    scenario
+                };
+                let score = run_trials(info, CheckerMode::White, effort, Source::Seeds(&seeds), world)?;
                 let (spent, find) = &score.trials[0];
                 let by = find.as_ref().map_or(String::new(), |find| match find.seed == first {
                     true => find.by.clone(),

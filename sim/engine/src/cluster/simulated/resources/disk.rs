@@ -1,0 +1,41 @@
+//! Compares the state in a member's memory with the one that its checkpoint and its WAL imply.
+//!
+//! A member reads its files only when it starts, so without this check, wrong files would show only after a restart.
+
+use evenkeel::offline::Directory;
+use evenkeel::offline::check::Verdict;
+use evenkeel_proto::store::CheckpointMeta;
+
+use super::{Machine, SimHost, inspector};
+use crate::env::disk::SimDisk;
+use crate::observe::copies::Contents;
+
+/// `copy` must be a copy of the member's disk at this moment. Returns false if the two cannot be compared.
+pub async fn agrees_with_disk(machine: &Machine<SimHost>, copy: SimDisk) -> Result<bool, String> {
+    let Some(inspector) = inspector(machine).filter(|_| machine.disk.counters().silent_faults == 0) else {
+        return Ok(false);
+    };
+    let memory = evenkeel::state::State::clone(&inspector.shared().state());
+    let directory = Directory::read(copy.mount()).await?;
+    // The member may be writing or applying an entry.
+    if directory.last().await?.index.0 != memory.store.applied().0 {
+        return Ok(false);
+    }
+    let report = directory.check(|_| {}).await?;
+    if Verdict::Harmless < report.verdict {
+        return Err(report.problems.join("; "));
+    }
+    // The replay skips the configuration entries.
+    let (mut stored, logged) = (directory.replay().await?, directory.cluster());
+    stored.change_cluster(|cluster| (cluster.configuration, cluster.removed) = (logged.configuration, logged.removed));
+    let [ours, theirs] = [&stored, &memory].map(|state| {
+        // The hash that a compaction records covers the configuration at that time.
+        CheckpointMeta { compaction: None, ..state.cluster().to_proto() }
+    });
+    match Contents::of_state(&stored).difference(&Contents::of_state(&memory), false) {
+        Some(difference) => Err(format!("the stored state {difference}")),
+        None if ours != theirs => Err(format!("the stored cluster is {ours:?} instead of {theirs:?}")),
+        None if stored.data_hash() != memory.data_hash() => Err("the stored state has another hash".to_owned()),
+        None => Ok(true),
+    }
+}
