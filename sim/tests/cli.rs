@@ -40,7 +40,7 @@ const TOY: World = World {
 const LATE: usize = 5;
 
 fn toy(input: RunInput) -> RunEnd {
-    let RunInput { resolved, mut decisions, recorder, metrics } = input;
+    let RunInput { resolved, mut decisions, recorder, metrics, .. } = input;
     let is_enabled = |name: &str| resolved.cluster.mutants.0.iter().any(|mutant| mutant.name == name);
     let odd = resolved.seed % 2 == 1;
     let salt = u64::from(evenkeel_sim::os::fork::salt());

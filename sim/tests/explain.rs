@@ -64,6 +64,21 @@ fn a_step_for_a_program_is_a_usage_error() {
 }
 
 #[test]
+fn the_previous_release_needs_its_own_simulator() {
+    let text = sim("run", &CLUSTER.replace("nodes = 3", "build = 'either'"), &[]);
+    assert!(text.contains("use scripts/sim-mixed"), "{text}");
+}
+
+#[test]
+fn a_failure_about_a_key_is_told_without_the_operations_on_other_keys() {
+    let ops = r#"['2s n1 put wanted', '2100ms n1 put other', '4s n1 put wanted', '5s n1 watch wanted rev=1']"#;
+    let scenario =
+        format!("scn = 2\nname = 'key'\ncluster.mutants = ['watch-from-now']\nclient = [{{ id = 'w', ops = {ops} }}]");
+    let text = sim("explain", &scenario, &[]);
+    assert!(text.contains("check fails") && text.contains("put wanted = c1") && !text.contains("put other"), "{text}");
+}
+
+#[test]
 fn the_liveness_check_finds_a_member_that_is_stuck_until_a_fault_ends() {
     // The seed and the ID of the step decide the quorum.
     let lasting = CLUSTER

@@ -109,6 +109,8 @@ pub struct RunInput {
     pub decisions: Decisions,
     /// The event log.
     pub recorder: SharedRecorder,
+    /// The simulated time after which the verdict is of no use. The run may then end with a panic.
+    pub time_limit: Option<Duration>,
 }
 
 /// The result that the world returns for a run.

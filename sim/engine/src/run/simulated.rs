@@ -50,12 +50,12 @@ fn relevant(line: &str) -> bool {
 
 /// Executes one simulated run.
 pub fn run(input: RunInput, drills: Drills) -> RunEnd {
-    let RunInput { resolved, metrics, decisions, recorder } = input;
+    let RunInput { resolved, metrics, decisions, recorder, time_limit } = input;
     if let Some(message) = builds::unsupported(&resolved) {
         let (simulated, outcomes, metrics, counters, coverage) = Default::default();
         return RunEnd { verdict: Verdict::Error { message }, simulated, outcomes, metrics, counters, coverage };
     }
-    let limit = resolved.run.at_most().saturating_add(OVERTIME_MAX);
+    let limit = time_limit.unwrap_or(resolved.run.at_most().saturating_add(OVERTIME_MAX));
     let options = RuntimeOptions { seed: resolved.seed, limit };
     let log = recorder.clone();
     let programs = PROGRAMS.lock().expect("one thread").clone();

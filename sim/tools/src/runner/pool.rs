@@ -98,10 +98,10 @@ pub fn run_attempts<T>(
     run_changed(attempts, &|_| {}, parallel, wall, extras, world, done);
 }
 
-/// Like [`run_attempts`], but applies `change` to each resolved scenario.
+/// Like [`run_attempts`], but applies `change` to the input of each run.
 pub fn run_changed<T>(
     attempts: impl IntoIterator<Item = (T, Attempt)>,
-    change: &dyn Fn(&mut evenkeel_scenario::Resolved),
+    change: &dyn Fn(&mut RunInput),
     parallel: usize,
     wall: Duration,
     extras: &Extras,
@@ -110,7 +110,7 @@ pub fn run_changed<T>(
 ) {
     let work = |(_, attempt): &(T, Attempt)| match check(&attempt.text, &attempt.file, world) {
         Ok(scenario) => run_decided(&scenario, &scenario.cells()[0], attempt.decisions.clone(), extras, |mut input| {
-            change(&mut input.resolved);
+            change(&mut input);
             (world.run)(input)
         }),
         Err(found) => unfinished(&attempt.file, &Cell::default(), attempt.decisions.seed(), render_problems(&found)),
@@ -158,7 +158,13 @@ fn run_decided(
     let options = RecorderOptions { trace, window: extras.window.clone(), ..RecorderOptions::default() };
     let recorder = Arc::new(Mutex::new(Recorder::new(options)));
     let resolved = generate::resolve(scenario, cell, &mut decisions);
-    let input = RunInput { metrics: scenario.metrics(&resolved), resolved, decisions, recorder: recorder.clone() };
+    let input = RunInput {
+        metrics: scenario.metrics(&resolved),
+        resolved,
+        decisions,
+        recorder: recorder.clone(),
+        time_limit: None,
+    };
     let end = catch_unwind(AssertUnwindSafe(|| run(input)));
 
     // The world may have panicked while it held the lock. The event log is still complete up to that point.

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use evenkeel_scenario::client::ClientKnobs;
 use evenkeel_scenario::ops::{CompareTarget, Guard, Op, Ops, Relation, RevisionSpec, ScriptedRequest, Txn};
 use evenkeel_scenario::step::{Step, Trigger};
+use evenkeel_scenario::verb::{Boot, Restart};
 use evenkeel_scenario::{Action, Client, Link, Nanos, Resolved, Selector, Spread};
 use evenkeel_sim_base::record::events::Event;
 
@@ -190,6 +191,16 @@ pub fn unrolled(resolved: &Resolved, events: &[Event], taken: Taken) -> Resolved
     Resolved { steps, ..resolved.clone() }
 }
 
+/// Whether unrolling would leave the step's time and members as they are.
+pub fn is_explicit(step: &Step) -> bool {
+    let is_pinned = match &step.action {
+        Action::Restart(restart) => matches!(restart.node, Selector::Node(_)),
+        Action::Attrition(_) => false,
+        action => pinned(action, &[]).len() == 1,
+    };
+    is_pinned && step.repeat.is_none() && matches!(step.trigger, Trigger::At(_))
+}
+
 fn free(id: &str, taken: &BTreeSet<String>) -> String {
     let mut names = (2..).map(|number| format!("{id}_{number}"));
     names.find(|name| !taken.contains(name)).expect("some number is free")
@@ -203,7 +214,7 @@ fn firings(step: &Step, events: &[Event]) -> Vec<(u64, Action)> {
     for (place, start) in starts.iter().enumerate() {
         let end = starts.get(place + 1).copied().unwrap_or(own.len());
         let (at, during) = (own[*start].at_ns, &own[*start..end]);
-        if let Action::Restart(restart) = &step.action {
+        if let Some(restart) = as_restart(&step.action) {
             for down in during.iter().filter(|event| event.kind == "down") {
                 let mut restart = restart.clone();
                 restart.node = Selector::Node(down.number("node"));
@@ -218,6 +229,17 @@ fn firings(step: &Step, events: &[Event]) -> Vec<(u64, Action)> {
         firings.extend(pinned(&step.action, &chosen).into_iter().map(|action| (at, action)));
     }
     firings
+}
+
+fn as_restart(action: &Action) -> Option<Restart> {
+    match action {
+        Action::Restart(restart) => Some(restart.clone()),
+        Action::Attrition(it) => {
+            let (node, zero) = (it.node.clone(), Spread::fixed(Nanos::ZERO));
+            Some(Restart { node, kind: it.kind, down: zero.clone(), stagger: zero, boot: Boot::Same, build: None })
+        }
+        _ => None,
+    }
 }
 
 fn members(text: &str) -> Vec<u64> {

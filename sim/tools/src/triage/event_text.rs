@@ -78,6 +78,8 @@ pub fn describe_event(kind: &str, line: &Line) -> String {
         "lease_expired" if line.event.as_deref() == Some("lease_expired") => {
             format!("finds that lease {} has expired", line.get("lease"))
         }
+        "keep_alive" => format!("receives a keep-alive for lease {}", line.get("lease")),
+        "previous_build" => "runs the previous release".to_owned(),
         "compacting" => format!("auto-compacts the history up to r{}", number("revision")),
         "cluster_version" => format!("cluster version {}, downgrade {}", text("version"), text("downgrade")),
         "storage_migrating" => format!("migrates its data from {} to {}", text("from"), text("to")),

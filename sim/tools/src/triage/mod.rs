@@ -15,6 +15,7 @@ pub mod explain;
 pub mod failure_curve;
 pub mod faults;
 pub mod nearest_pass;
+mod placeholder;
 pub mod replay;
 pub mod shrink;
 pub mod step_text;

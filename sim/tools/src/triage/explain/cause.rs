@@ -52,6 +52,8 @@ pub struct Cause {
     pub effect_ns: u64,
     /// The indexes of the trace lines of the steps that it names.
     pub(super) steps: BTreeSet<usize>,
+    /// The members whose own process, disk or clock has one of the faults that it names.
+    pub(super) members: BTreeSet<u64>,
 }
 
 /// A fault or step that may be the cause.
@@ -122,7 +124,7 @@ pub(super) fn likely(
     let (negligible, suspects): (Vec<_>, Vec<_>) = suspects(&faults, steps, focus, &Members::at(trace, focus.at_ns))
         .into_iter()
         .filter(|it| it.from_ns <= onset_ns && focus.awaited_start.is_none())
-        .filter(|it| it.step.is_none_or(|step| !setup.cleared_steps.contains(step.line.text("step"))))
+        .filter(|it| it.step.map_or(!setup.tests_causes, |step| !setup.cleared_steps.contains(step.line.text("step"))))
         .partition(|it| it.is_negligible(focus));
     let has_severe = suspects.iter().any(|it| focus.at_ns <= it.until_ns && !it.is_mild(focus));
     let wait_began_ns = focus.at_ns - focus.wait_ns / 2;
@@ -183,6 +185,12 @@ pub(super) fn likely(
         place: (!focus.is_contradiction).then_some(start.unwrap_or(effect)),
         is_disturbance: start.is_some(),
         effect_ns: focus.at_ns,
+        members: named
+            .iter()
+            .filter_map(|it| it.fault)
+            .filter(|it| it.links.is_empty())
+            .flat_map(|it| it.nodes.clone())
+            .collect(),
         steps: named.iter().filter_map(|it| Some(it.step?.place)).collect(),
     })
 }

@@ -1,7 +1,6 @@
 //! Tests the suspected causes of a failure by repeating the run without them.
 
-use evenkeel_scenario::verb::{Mark, Name};
-use evenkeel_scenario::{Action, Resolved};
+use evenkeel_scenario::Resolved;
 use evenkeel_sim_base::record::signature::Signature;
 use evenkeel_sim_base::record::trace_reader::Line;
 use evenkeel_sim_base::record::{RunReport, Verdict, World};
@@ -9,6 +8,7 @@ use evenkeel_sim_base::record::{RunReport, Verdict, World};
 use super::{Setup, explain};
 use crate::runner::attempt::Attempt;
 use crate::runner::pool::{Extras, WALL_LIMIT, run_changed};
+use crate::triage::placeholder::disarm;
 
 /// The maximum number of steps that are tested. The others are then not named.
 const STEPS_MAX: usize = 12;
@@ -30,6 +30,7 @@ pub fn tested_setup(
         let verdict = repeat(attempt, change, world);
         !matches!(verdict, Verdict::Error { .. }) && Signature::of(&verdict).as_ref() != Some(&signature)
     };
+    setup.tests_causes = true;
     setup.mutants_are_cleared =
         !resolved.cluster.mutants.0.is_empty() && !is_cured_by(&|it| it.cluster.mutants.0.clear());
     let mut confirmed = Vec::new();
@@ -53,18 +54,14 @@ pub fn tested_setup(
 fn repeat(attempt: &Attempt, change: &dyn Fn(&mut Resolved), world: &World) -> Verdict {
     let extras = Extras::default();
     let mut verdict = None;
-    run_changed([((), attempt.clone())], change, 1, WALL_LIMIT, &extras, world, |(), report| {
-        verdict = Some(report.verdict)
-    });
+    run_changed(
+        [((), attempt.clone())],
+        &|input| change(&mut input.resolved),
+        1,
+        WALL_LIMIT,
+        &extras,
+        world,
+        |(), report| verdict = Some(report.verdict),
+    );
     verdict.expect("one attempt has one report")
-}
-
-/// Replaces a step by a marker of the same length, so that triggers and expectations that name its ID keep their times.
-fn disarm(resolved: &mut Resolved, id: &str) {
-    for step in resolved.steps.iter_mut().filter(|step| step.id == id) {
-        if matches!(step.action, Action::Users(_)) {
-            resolved.clients.iter_mut().for_each(|group| (group.knobs.user, group.knobs.permissions) = (None, None));
-        }
-        step.action = Action::Mark(Mark { name: Name("removed".to_owned()), hold: step.action.hold() });
-    }
 }

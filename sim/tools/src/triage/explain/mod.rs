@@ -2,7 +2,8 @@
 //!
 //! The timeline starts with the cluster size and the mutants. The `tell` module then turns each event before the
 //! failure into a fact with a weight. Anything that the failure names has the highest weight, followed by faults,
-//! leader changes and client operations. The `facts` module merges repeated facts and selects the most important ones.
+//! leader changes and client operations. If the failure has an `object`, operations on others are left out.
+//! The `facts` module merges repeated facts and selects the most important ones.
 //!
 //! The timeline ends with the check that failed and what it observed. `diagnosis` adds the client groups and members
 //! that the failure is about, using `evidence`, `clients` and `members`, and `cause` names the likely cause,
@@ -17,6 +18,7 @@ mod evidence;
 mod facts;
 mod leadership;
 mod members;
+mod object;
 mod program;
 mod setup;
 mod steps;
@@ -37,6 +39,7 @@ pub use self::counterfactual::tested_setup;
 use self::evidence::Evidence;
 use self::leadership::Leadership;
 use self::members::Members;
+use self::object::Objects;
 pub use self::setup::Setup;
 use self::tell::FactCollector;
 use crate::runner::attempt::Attempt;
@@ -49,6 +52,8 @@ const SENTENCES: usize = 15;
 /// The bounds of the limit on the facts between the opening sentences and the closing ones.
 const FACTS_MIN: usize = 8;
 const FACTS_MAX: usize = 11;
+/// The limit for a timeline that follows an object, and has no unrelated operations.
+const OBJECT_FACTS_MAX: usize = 18;
 
 /// Returns the property that the checker or default expectation named `what` verifies.
 pub fn property(what: &str) -> Option<&'static str> {
@@ -80,7 +85,10 @@ const PROMISES: &[(&str, &str)] = &[
     ("rejections", "every error has a cause, and a request that must be rejected is rejected"),
     ("locks", "a lock has one holder at a time and is passed on, and a session ends before its lease does"),
     ("detection", "corruption is detected and repaired in time, by the member that has it"),
-    ("resources", "a member keeps its limits, and releases all resources after the clients have left"),
+    (
+        "resources",
+        "a member keeps its limits, stores what it has in memory, and releases all resources after the clients have left",
+    ),
     ("inspection", "a member reports its status, the membership and its health correctly"),
     ("recovery", "the members and the offline tools handle an incident as the manual says"),
     ("protocol", "a member follows HTTP/2 and gRPC, and a misbehaving client cannot block the others"),
@@ -166,12 +174,20 @@ pub fn explain(trace: &[Line], report: &RunReport, setup: &Setup) -> Explanation
     let mut sentences = vec![opening(setup)];
     sentences.extend(setup.deviations());
     let (reads_matter, facts) = (what == "linearizable", Vec::new());
-    let collector = FactCollector { setup, focus: &focus, named, is_stuck, reads_matter, is_expectation, facts };
+    let objects =
+        if focus.is_contradiction { Objects::of(trace, message, &named, &focus.members) } else { Objects::default() };
+    let most = match objects.is_empty() {
+        true => SENTENCES.saturating_sub(sentences.len() + end.len()).clamp(FACTS_MIN, FACTS_MAX),
+        false => OBJECT_FACTS_MAX,
+    };
+    let collector =
+        FactCollector { setup, objects, focus: &focus, named, is_stuck, reads_matter, is_expectation, facts };
     let facts = collector.told(&before, &steps, &cause.as_ref().map(|it| it.steps.clone()).unwrap_or_default());
-    let most = SENTENCES.saturating_sub(sentences.len() + end.len()).clamp(FACTS_MIN, FACTS_MAX);
     sentences.extend(facts::chosen(facts, report.verdict.passed(), most));
     sentences.extend(end);
-    Explanation { sentences, cause, members: focus.members, groups: focus.groups }
+    // The member that served a slow request may be healthy.
+    let faulty = cause.as_ref().map(|it| it.members.clone()).filter(|it| focus.is_about_latency && !it.is_empty());
+    Explanation { sentences, cause, members: faulty.unwrap_or(focus.members), groups: focus.groups }
 }
 
 /// Returns the identifiers that a message mentions, such as `n2`, `op17` and `t3`.
@@ -339,11 +355,9 @@ mod tests {
         expect![[r#"
             The cluster starts.
             At 0.900 s n1 becomes the leader of term 2.
-            At 1.000 s a client sends `put k` (op1) to n1; it succeeds 20 ms later, at revision 2.
             At 1.100 s messages are dropped between n1 and others until the run fails 600 ms later.
             At 1.200 s n2 loses power and is down for 310 ms.
             At 1.510 s n2 restarts with term 2 and last log index 0.
-            At 1.600 s a client sends `get k` (op2) to n2; it is still pending at the end of this timeline.
             At 1.700 s the `ledger` check fails. It requires that data is durable before anything depends on it.
             Two observations conflict. First: n2 accepts entries up to i1.
             Second: only i0 are durable.

@@ -64,7 +64,14 @@ pub(super) fn explain(
             let place = trace.iter().rposition(is_named).or(faults.last().map(|(place, _)| *place));
             let effect_ns = place.map_or(at_ns, |place| trace[place].at_ns);
             let (text, steps) = (message.clone(), Default::default());
-            explanation.cause = Some(Cause { text, place, is_disturbance: place.is_some(), effect_ns, steps });
+            explanation.cause = Some(Cause {
+                text,
+                place,
+                is_disturbance: place.is_some(),
+                effect_ns,
+                steps,
+                members: Default::default(),
+            });
             sentences.push(message.clone());
         }
         Verdict::Panic { message, .. } | Verdict::Error { message } => {

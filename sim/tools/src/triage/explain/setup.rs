@@ -35,7 +35,9 @@ pub struct Setup {
     pub(super) bandwidths: Vec<(&'static str, u64)>,
     /// The IDs of the steps that must not be called a cause, because no run without them has passed.
     pub(super) cleared_steps: BTreeSet<String>,
-    /// The same for the mutants.
+    /// Whether the run is repeated without each suspect, so that only steps and mutants can be suspects.
+    pub(super) tests_causes: bool,
+    /// Whether the run also fails without the mutants.
     pub(super) mutants_are_cleared: bool,
     /// The number of initial members, or 0 if it is unknown.
     pub(super) members: u64,
@@ -68,6 +70,7 @@ impl Setup {
         Setup {
             bandwidths: bandwidths.into_iter().filter_map(|(key, bytes)| Some((key, bytes?.0))).collect(),
             cleared_steps: BTreeSet::new(),
+            tests_causes: false,
             mutants_are_cleared: false,
             members: resolved.cluster.nodes,
             value_bytes_max: resolved.clients.iter().map(|group| group.knobs.value_size.high.0).max().unwrap_or(0),
@@ -141,7 +144,9 @@ impl Setup {
         let is_benign = |it: &MutantSelection| mutants::find(&it.name).is_some_and(|it| it.origin == Origin::Benign);
         self.mutants
             .iter()
-            .filter(move |it| !self.mutants_are_cleared && !is_benign(it) && !changed_nothing(it))
+            .filter(move |it| {
+                !self.mutants_are_cleared && !is_benign(it) && (self.tests_causes || !changed_nothing(it))
+            })
             .map(|it| format!("the mutant `{}`", it.name))
     }
 }

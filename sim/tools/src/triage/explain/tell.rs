@@ -8,8 +8,10 @@ use super::diagnosis::Focus;
 use super::duration;
 use super::facts::{Fact, Group, Noun};
 use super::leadership::PreVotePeriod;
+use super::object::Objects;
 use super::setup::Setup;
 use super::steps::Step;
+use crate::triage::placeholder::REMOVED;
 
 /// The weight of anything that the failure message names.
 const NAMED: u32 = 10;
@@ -27,6 +29,7 @@ const NONE: Noun = ("", "");
 pub(super) struct FactCollector<'a> {
     pub setup: &'a Setup,
     pub focus: &'a Focus,
+    pub objects: Objects,
     /// The identifiers in the failure message, such as `n2`, `op17` and `watch1`.
     pub named: BTreeSet<String>,
     /// Whether a liveness check failed.
@@ -46,6 +49,9 @@ impl FactCollector<'_> {
         self.members(events);
         self.asking(events);
         self.script(events, steps, causes);
+        for (event, text) in self.objects.history(events) {
+            self.tell(event, NAMED - 1, text);
+        }
         if self.focus.is_contradiction {
             self.prefer_members_in_question(events, steps);
         }
@@ -93,7 +99,9 @@ impl FactCollector<'_> {
     /// Whether `text` mentions a lease that the failure message names.
     fn names_lease_of(&self, text: &str) -> bool {
         let leases = self.named.iter().filter_map(|name| name.strip_prefix("lease"));
-        leases.into_iter().any(|id| text.contains(&format!("L{id}")))
+        leases
+            .into_iter()
+            .any(|id| text.split(|c: char| !c.is_ascii_alphanumeric()).any(|word| word.strip_prefix('L') == Some(id)))
     }
 
     fn operations(&mut self, events: &[&Line]) {
@@ -120,6 +128,9 @@ impl FactCollector<'_> {
                 "pending" => 3,
                 _ => 1,
             };
+            if weight < TOUCHED && !self.objects.is_empty() && !self.objects.are_changed_by(what) {
+                continue;
+            }
             let text = format!("a client{of} sends `{what}` (op{op}) to {}; {}", asked(call), ended.words);
             let is_expectation = self.is_expectation;
             let fact = self.tell(call, weight, text);
@@ -178,7 +189,7 @@ impl FactCollector<'_> {
             let is_related =
                 named || self.is_expectation && owners.get(&watch).is_some_and(|it| self.focus.groups.contains(*it));
             match event.kind() {
-                _ if !is_related && (self.is_expectation || self.is_stuck || in_message.iter().any(is_object)) => {}
+                _ if !is_related && (self.is_expectation || self.is_stuck || !self.objects.is_empty()) => {}
                 "watch" if event.number("resumes") > 0 => {
                     let original = originals.get(&event.number("resumes")).copied().unwrap_or(event.number("resumes"));
                     originals.insert(watch, original);
@@ -225,7 +236,7 @@ impl FactCollector<'_> {
     }
 
     fn members(&mut self, events: &[&Line]) {
-        let mut booted = BTreeSet::new();
+        let (mut booted, mut previous) = (BTreeSet::new(), BTreeSet::new());
         let mut leader = BTreeMap::new();
         for event in events {
             let (node, term) = (event.number("node"), event.number("term"));
@@ -268,9 +279,22 @@ impl FactCollector<'_> {
                     let many = format!("n{node} installs {{count}} snapshots{{numbers}}");
                     fact.alike = group(format!("snapshots {node}"), many, ENTRIES);
                 }
+                "starting" if event.get("previous") == !previous.contains(&node) => {
+                    let is_upgrade = previous.remove(&node);
+                    previous.extend((!is_upgrade).then_some(node));
+                    let build = if is_upgrade { "the current source" } else { "the previous release" };
+                    let fact = self.tell(event, 7 + about, format!("n{node} starts {build}"));
+                    fact.alike = group(build.to_owned(), format!("members change to {build} {{count}} times"), NONE);
+                }
+                "distrusted" => {
+                    _ = self.tell(event, 7 + about, format!("n{node} finds corrupt data: {}", event.text("reason")))
+                }
                 "lease_expired" => {
                     let lease = format!("L{}", signed(event, "lease"));
                     let named = self.names_lease_of(&lease);
+                    if !named && !self.objects.is_empty() {
+                        continue;
+                    }
                     let weight = if named { NAMED } else { 3 };
                     let fact = self.tell(event, weight, format!("n{node} finds that lease {lease} has expired"));
                     if !named {
@@ -332,22 +356,25 @@ impl FactCollector<'_> {
                 _ => "is killed",
             };
             let down = down_for(event, &events[place + 1..]);
-            let fact = self.tell(event, 8, format!("n{node} {how} and is down {down}"));
+            let weight = if self.objects.is_empty() || self.focus.members.contains(&node) { 8 } else { 6 };
+            let fact = self.tell(event, weight, format!("n{node} {how} and is down {down}"));
             let many = format!("n{node} {how} {{count}} times");
             fact.alike = Some(Group { key: format!("{how} {node}"), many, noun: NONE });
         }
         for step in steps.iter().filter(|step| step.line.text("verb") != "restart") {
             let verb = step.line.text("verb");
-            let fact = self.tell(step.line, if causes.contains(&step.place) { 9 } else { 8 }, step.words.clone());
+            let weight = match causes.contains(&step.place) {
+                _ if verb == "mark" && step.line.text("arguments").contains(REMOVED) => continue,
+                true => 9,
+                false if self.objects.is_empty() => 8,
+                false if self.setup.cleared_steps.contains(step.line.text("step")) => continue,
+                false => 6,
+            };
+            let fact = self.tell(step.line, weight, step.words.clone());
             let many = format!("the scenario runs a `{verb}` step {{count}} times");
             fact.alike = Some(Group { key: format!("does {verb}"), many, noun: NONE });
         }
     }
-}
-
-/// Whether an identifier in a failure message stands for an operation, a lease or a watch.
-fn is_object(name: impl AsRef<str>) -> bool {
-    ["op", "lease", "watch"].iter().any(|prefix| name.as_ref().starts_with(prefix))
 }
 
 fn signed(line: &Line, name: &str) -> i64 {

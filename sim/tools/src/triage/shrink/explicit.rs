@@ -1,27 +1,18 @@
-//! Makes a case explicit, by replacing its random workload and its triggered steps with timed lists. This is the first
-//! shrinking pass. If it succeeds only in part, it is repeated once the case is smaller.
+//! Makes a case explicit, by replacing its random workload and its triggered steps with timed lists. If this
+//! pass succeeds only in part, it is repeated once the case is smaller.
 
-use evenkeel_scenario::step::Trigger;
 use evenkeel_scenario::{Resolved, RunLength};
 use evenkeel_sim_base::record::events::Event;
 
 use super::{Case, Shrinker, passes};
-use crate::triage::concrete::{Taken, listed, unrolled};
+use crate::triage::concrete::{Taken, is_explicit, listed, unrolled};
 
 /// The number of seeds tried for the most explicit form, which gains the most. The other forms get `TRIES_OTHERS`.
 const TRIES: u64 = 24;
 const TRIES_OTHERS: u64 = TRIES / 4;
 
 impl Shrinker<'_> {
-    /// Makes the case as explicit as possible while it still fails. The fallback only ends the run soon after its
-    /// failure.
-    pub(super) fn make_explicit(&mut self, events: &[Event]) {
-        let mut forms = self.forms(events);
-        forms.push(self.best.resolved.clone());
-        self.first_form(forms);
-    }
-
-    /// Tries again to make the remaining parts explicit: random workloads, and steps that wait for a trigger.
+    /// Makes as much of the case explicit as possible: random workloads and selections, and steps that wait for a trigger.
     pub(super) fn more_explicit(&mut self) -> bool {
         let drawn = self.drawn(&self.best.resolved);
         if drawn == 0 || self.is_late() {
@@ -37,7 +28,7 @@ impl Shrinker<'_> {
     /// Counts the client groups and steps that could still be made explicit.
     fn drawn(&self, resolved: &Resolved) -> usize {
         let random = resolved.clients.iter().filter(|client| self.explicit && client.knobs.ops.0.is_empty());
-        let tied = resolved.steps.iter().filter(|step| !matches!(step.trigger, Trigger::At(_)));
+        let tied = resolved.steps.iter().filter(|step| !is_explicit(step));
         random.count() + tied.count()
     }
 

@@ -1,7 +1,7 @@
 //! Shrinking: minimizes a failing run while it still fails with the same signature and the same mutants.
 //!
-//! The shrinker first makes the run explicit (`explicit`), so that a case is a list of operations and steps from which
-//! items can be removed. It then drops everything that happens long before the failure. Each round tries, in this
+//! The shrinker first removes `faults`. Next, it makes the run explicit (`explicit`), so that a case is a list of operations
+//! and steps from which items can be removed. It then drops everything that happens long before the failure. Each round tries, in this
 //! order: an earlier end, fewer members, fewer operations and steps (delta debugging), default settings, lower
 //! thresholds, less load, shorter gaps, simpler steps and operations, and rounder times. Finally, it simplifies the
 //! `schedule`. Candidates run in parallel, each in its own process, and the first one that still fails becomes the
@@ -19,6 +19,7 @@
 #![allow(clippy::disallowed_methods, reason = "uses real time in the parent process, outside every run")]
 
 mod explicit;
+mod faults;
 mod items;
 mod needed;
 mod passes;
@@ -33,13 +34,14 @@ use evenkeel_scenario::{Decisions, Resolved, Scenario};
 use evenkeel_sim_base::os::interrupt;
 use evenkeel_sim_base::record::events::Event;
 use evenkeel_sim_base::record::signature::Signature;
-use evenkeel_sim_base::record::{RunReport, Verdict, World};
+use evenkeel_sim_base::record::{RunInput, RunReport, Verdict, World};
 
 use self::needed::Needed;
 use super::explain::timeline;
+use super::placeholder::is_placeholder;
 use crate::generate;
 use crate::runner::attempt::Attempt;
-use crate::runner::pool::{Extras, run_attempts};
+use crate::runner::pool::{Extras, run_changed};
 use crate::runner::repro_file::{Build, Chain, Failure, Played, Repro, Shrunk, Size, Today, VERSION};
 
 /// The number of seeds tried for each of the first shortened cases.
@@ -48,6 +50,11 @@ const START_TRIES: u64 = 12;
 const TRIES: [u64; 3] = [1, 3, 8];
 /// The maximum number of rounds for each value of `TRIES`. A limit is needed because rounding can lengthen times again.
 const ROUNDS_MAX: usize = 6;
+/// The shares of the remaining time that the first removal of faults, and any later pass, may take.
+const FAULTS_SHARE: f64 = 0.6;
+const PASS_SHARE: f64 = 0.3;
+/// The simulated time that a candidate gets to report its failure, beyond twice what the original run needed for that.
+const DETECTION_SLACK_NS: u64 = 500_000_000;
 /// The timeout of a candidate is this multiple of the original run's wall-clock time, plus `TIMEOUT_SLACK`.
 const TIMEOUT_FACTOR: u32 = 4;
 const TIMEOUT_SLACK: Duration = Duration::from_secs(5);
@@ -140,6 +147,8 @@ struct Shrinker<'s> {
     best: Case,
     /// The simulated time at which the best case fails.
     at_ns: u64,
+    /// How long after the latest acceptable failure a candidate is abandoned.
+    detection_ns: u64,
     tell: &'s mut dyn FnMut(&str),
 }
 
@@ -200,6 +209,7 @@ pub fn shrink_resolved(
         cores_ns: report.cpu_ns,
         best: case,
         at_ns,
+        detection_ns: 2 * report.simulated_ns.saturating_sub(at_ns) + DETECTION_SLACK_NS,
         tell: limits.tell,
     };
     if events.iter().any(|event| event.kind == evenkeel_sim_base::record::INSTANCE) {
@@ -207,11 +217,15 @@ pub fn shrink_resolved(
         return shrinker.finish(from, &report, build);
     }
     shrinker.try_without_faults();
-    shrinker.only_its_expectation();
-    shrinker.make_explicit(&events);
-    shrinker.keep_what_it_needs();
     shrinker.tries = START_TRIES;
-    shrinker.later_start();
+    shrinker.limited(PASS_SHARE, Shrinker::only_its_expectation);
+    shrinker.tries = 1;
+    shrinker.keep_what_it_needs();
+    shrinker.limited(FAULTS_SHARE, Shrinker::fewer_faults);
+    shrinker.tries = START_TRIES;
+    shrinker.limited(PASS_SHARE, Shrinker::no_placeholders);
+    shrinker.limited(PASS_SHARE, Shrinker::more_explicit);
+    shrinker.limited(PASS_SHARE, Shrinker::later_start);
     for tries in TRIES {
         shrinker.tries = tries;
         (0..ROUNDS_MAX).take_while(|_| shrinker.round() && !shrinker.is_late()).for_each(drop);
@@ -305,10 +319,9 @@ impl Shrinker<'_> {
 
     /// Works like `improve`, and returns the index of the candidate.
     fn improve_at(&mut self, what: &str, mut candidates: Vec<Case>) -> Option<usize> {
-        let first = self.best.decisions.seed();
-        let places = candidates.len();
+        let seeds = || candidates.iter().map(|case| case.decisions.seed()).enumerate();
         // Try every candidate once before trying any with a second seed.
-        let tries = (0..self.tries).flat_map(|more| (0..places).map(move |place| (place, first + more)));
+        let tries = (0..self.tries).flat_map(|more| seeds().map(move |(place, seed)| (place, seed + more)));
         let mut tries: Vec<(usize, u64)> =
             tries.filter(|(place, _)| self.needed.is_in(&candidates[*place].resolved)).collect();
         tries.reverse();
@@ -338,23 +351,25 @@ impl Shrinker<'_> {
         let (deadline, signature, latest) = (self.deadline, &self.signature, self.latest_failure());
         let jobs = std::iter::from_fn(|| {
             let (place, seed) = if found.get() || is_over(deadline) { None } else { tries.pop() }?;
-            Some(((place, seed), candidates[place].attempt(&self.file, seed)))
+            Some(((tries.len(), place, seed), candidates[place].attempt(&self.file, seed)))
         });
         let (mut first, mut runs, mut cores_ns) = (None, 0, 0);
-        run_attempts(jobs, self.parallel, self.timeout, &Extras::default(), self.world, |(place, seed), report| {
+        // Most candidates pass, and would spend most of their time in the recovery and the final checks.
+        let time_limit = latest.checked_add(self.detection_ns).map(Duration::from_nanos);
+        let (limit, extras) = (|input: &mut RunInput| input.time_limit = time_limit, Extras::default());
+        run_changed(jobs, &limit, self.parallel, self.timeout, &extras, self.world, |(left, place, seed), report| {
             runs += 1;
             cores_ns += report.cpu_ns;
             let is_it = Signature::of(&report.verdict).as_ref() == Some(signature);
             // Of parallel runs, the earliest try wins, so that the result does not depend on which one ends first.
-            let is_earlier = first.is_none_or(|(best_place, best_seed, _)| (seed, place) < (best_seed, best_place));
-            if is_earlier && is_it && failed_at(&report.verdict) <= latest {
+            if is_it && failed_at(&report.verdict) <= latest {
                 found.set(true);
-                first = Some((place, seed, failed_at(&report.verdict)));
+                first = first.max(Some((left, (place, seed, failed_at(&report.verdict)))));
             }
         });
         self.runs += runs;
         self.cores_ns += cores_ns;
-        first
+        first.map(|(_, found)| found)
     }
 
     /// The latest acceptable failure time. With a random workload, a case that fails much later is not smaller.
@@ -377,7 +392,7 @@ impl Shrinker<'_> {
         let line = format!(
             "{:5.1} s: {} steps, {} operations, {} members, {:.1} s simulated ({what}, {} runs)",
             self.began.elapsed().as_secs_f64(),
-            resolved.steps.len(),
+            resolved.steps.iter().filter(|step| !is_placeholder(step)).count(),
             resolved.clients.iter().map(|client| client.knobs.ops.0.len()).sum::<usize>(),
             resolved.cluster.nodes,
             self.at_ns as f64 / 1e9,
@@ -388,19 +403,33 @@ impl Shrinker<'_> {
 
     /// Runs one round of all passes, and returns whether any of them improved the case.
     fn round(&mut self) -> bool {
-        let mut helped = self.earlier_end();
-        helped |= self.fewer_members();
-        helped |= self.fewer_items();
-        helped |= self.earlier_end();
-        helped |= self.plain_settings();
-        helped |= self.lower_thresholds();
-        helped |= self.less_load();
-        helped |= self.more_explicit();
-        helped |= self.shorter_gaps();
-        helped |= self.plain_steps();
-        helped |= self.plain_operations();
-        helped |= self.round_times();
-        helped
+        let passes = [
+            Self::only_its_expectation,
+            Self::earlier_end,
+            Self::fewer_members,
+            Self::fewer_faults,
+            Self::no_placeholders,
+            Self::fewer_items,
+            Self::earlier_end,
+            Self::plain_settings,
+            Self::lower_thresholds,
+            Self::less_load,
+            Self::more_explicit,
+            Self::shorter_gaps,
+            Self::plain_steps,
+            Self::plain_operations,
+            Self::round_times,
+        ];
+        passes.into_iter().fold(false, |helped, pass| self.limited(PASS_SHARE, pass) | helped)
+    }
+
+    /// Gives a pass at most `share` of the remaining time, so that one without success cannot starve the others.
+    fn limited<T>(&mut self, share: f64, pass: impl FnOnce(&mut Self) -> T) -> T {
+        let (deadline, now) = (self.deadline, Instant::now());
+        self.deadline = now + deadline.saturating_duration_since(now).mul_f64(share);
+        let result = pass(self);
+        self.deadline = deadline;
+        result
     }
 
     fn finish(self, from: Size, first: &RunReport, build: Build) -> Result<Outcome, ShrinkError> {

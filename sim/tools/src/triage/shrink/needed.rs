@@ -10,6 +10,8 @@ use std::collections::BTreeSet;
 use evenkeel_scenario::expr::{Expr, ExprNode};
 use evenkeel_scenario::{Action, Expect, Resolved};
 
+use crate::triage::placeholder::is_placeholder;
+
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
@@ -81,7 +83,7 @@ impl Needed {
     /// Whether a case contains everything that is needed.
     pub fn is_in(&self, resolved: &Resolved) -> bool {
         let steps = || resolved.steps.iter();
-        self.steps.iter().all(|id| steps().any(|step| step.id == *id))
+        self.steps.iter().all(|id| steps().any(|step| step.id == *id && !is_placeholder(step)))
             && self.verbs.iter().all(|verb| steps().any(|step| step.action.verb() == verb))
             && (self.faults.is_empty()
                 || steps().filter_map(|step| kind(&step.action)).any(|kind| self.faults.contains(&kind)))

@@ -45,7 +45,7 @@ fn rounded(value: Nanos, to: i64) -> Nanos {
 }
 
 impl Shrinker<'_> {
-    fn edit(&self, change: impl FnOnce(&mut Case)) -> Case {
+    pub(super) fn edit(&self, change: impl FnOnce(&mut Case)) -> Case {
         let mut case = self.best.clone();
         change(&mut case);
         case
@@ -53,20 +53,25 @@ impl Shrinker<'_> {
 
     /// Removes all of the scenario's expectations except the one that failed. If a removed expectation replaced a
     /// default one, the default is disabled too: it would otherwise apply again, with a shorter timeout.
-    pub(super) fn only_its_expectation(&mut self) {
+    ///
+    /// As long as an expectation counts the steps of some kind, a case without them is invalid.
+    pub(super) fn only_its_expectation(&mut self) -> bool {
         let name = self.signature.as_str().to_owned();
         let is_it = |id: &str| id == name || [id, &name].iter().all(|name| ABOUT_LOAD.contains(name));
         let (kept, gone): (Vec<_>, Vec<_>) =
             self.best.resolved.expects.iter().cloned().partition(|expect| is_it(&expect.id));
         if gone.is_empty() {
-            return;
+            return false;
         }
         let replaced = gone.into_iter().map(|expect| expect.id).filter(|id| opt_outs().any(|default| default == id));
         let bare = self.edit(|case| {
             case.resolved.expects = kept;
             case.resolved.opt_out.extend(replaced);
         });
-        self.improve("removed other expectations", vec![bare]);
+        // A run with `settle` ends when no expectation is pending, which may now be before its failure.
+        let mut unsettled = bare.clone();
+        (unsettled.resolved.settle, unsettled.resolved.run) = (None, RunLength::For(just_after(self.at_ns)));
+        self.improve("removed other expectations", vec![bare, unsettled])
     }
 
     /// Whether the failure is one of the scenario's own expectations, rather than a check that applies to every run.
@@ -165,6 +170,7 @@ impl Shrinker<'_> {
                 mutants: now.mutants.clone(),
                 switches: now.switches.clone(),
                 release: now.release,
+                build: now.build,
                 indirect_paths: now.indirect_paths,
                 ..whole
             };

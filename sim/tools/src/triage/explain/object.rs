@@ -1,0 +1,105 @@
+//! Finds the keys, leases and log entries that a failure is about, and the events that concern them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use evenkeel_scenario::ops::{Keys, ScriptedRequest};
+use evenkeel_sim_base::record::trace_reader::Line;
+
+/// The objects of a failure.
+#[derive(Default)]
+pub(super) struct Objects {
+    keys: Vec<Keys>,
+    leases: BTreeSet<i64>,
+    indexes: BTreeSet<u64>,
+    members: BTreeSet<u64>,
+}
+
+fn numbered<T: std::str::FromStr + Ord>(named: &BTreeSet<String>, prefix: &str) -> BTreeSet<T> {
+    named.iter().filter_map(|name| name.strip_prefix(prefix)?.parse().ok()).collect()
+}
+
+/// Returns the keys that a request writes, and with `or_reads` also those that it reads.
+fn keys_of(request: ScriptedRequest, or_reads: bool) -> Vec<Keys> {
+    match request {
+        ScriptedRequest::Put { key, .. } => vec![Keys::one(&key)],
+        ScriptedRequest::Delete { keys, .. } => vec![keys],
+        ScriptedRequest::Read(read) if or_reads => vec![read.keys],
+        ScriptedRequest::Watch(watch) if or_reads => vec![watch.keys],
+        ScriptedRequest::Txn(txn) => {
+            txn.then.into_iter().chain(txn.otherwise).flat_map(|it| keys_of(it, or_reads)).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+fn contains(keys: &Keys, key: &[u8]) -> bool {
+    keys.from == key || *keys.from < *key && (keys.to == b"\0" || *key < *keys.to)
+}
+
+impl Objects {
+    /// `named` has the identifiers in the failure's `message`, and `members` the members in question.
+    pub fn of(trace: &[Line], message: &str, named: &BTreeSet<String>, members: &BTreeSet<u64>) -> Objects {
+        let is_named = |line: &&Line| match line.kind() {
+            "call" => named.contains(&format!("op{}", line.number("op"))),
+            kind => kind == "watch" && named.contains(&format!("watch{}", line.number("watch"))),
+        };
+        let requests = trace.iter().filter(is_named).filter_map(|line| ScriptedRequest::parse(line.text("what")).ok());
+        let asked = Vec::from_iter(requests.flat_map(|request| keys_of(request, true)));
+        // A key in the message is more precise than the range that a client has asked for.
+        let quoted = message.split('"').skip(1).step_by(2).filter(|text| !text.contains('\\')).map(str::as_bytes);
+        let quoted = Vec::from_iter(quoted.filter(|key| asked.iter().any(|keys| contains(keys, key))).map(Keys::one));
+        let keys = if quoted.is_empty() { asked } else { quoted };
+        let mut indexes = numbered(named, "i");
+        if indexes.is_empty() {
+            // A message about a watch ends with the event that was due, as in `b"key" at r7`.
+            let due = message.rsplit_once("\" at r").and_then(|(_, rest)| rest.split(' ').next()?.parse().ok());
+            let wanted = due.or(numbered::<u64>(named, "r").pop_last()).filter(|revision| 1 < *revision);
+            let creates = |line: &&Line| line.kind() == "applied" && Some(line.number("revision")) == wanted;
+            indexes.extend(trace.iter().find(creates).map(|line| line.number("index")));
+        }
+        Objects { keys, leases: numbered(named, "lease"), indexes, members: members.clone() }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.keys.is_empty() && self.leases.is_empty() && self.indexes.is_empty()
+    }
+
+    /// Whether the request with this text can change one of the keys, or their history.
+    pub fn are_changed_by(&self, request: &str) -> bool {
+        let overlaps = |keys: &Keys| self.keys.iter().any(|own| contains(own, &keys.from) || contains(keys, &own.from));
+        !self.keys.is_empty()
+            && ScriptedRequest::parse(request)
+                .is_ok_and(|it| matches!(it, ScriptedRequest::Compact(_)) || keys_of(it, false).iter().any(overlaps))
+    }
+
+    /// Returns the last event of each kind with which a member has handled an entry or a lease, and its description.
+    pub fn history<'a>(&self, trace: &[&'a Line]) -> Vec<(&'a Line, String)> {
+        let (mut last, mut reached) = (BTreeMap::new(), BTreeMap::new());
+        let index = self.indexes.last().copied().unwrap_or(u64::MAX);
+        for &line in trace {
+            let (kind, node, own) = (line.kind(), line.number("node"), line.number("index"));
+            let is_member = self.members.is_empty() || self.members.contains(&node);
+            let mut passes = || reached.insert((kind, node), own).unwrap_or(0) < index && index <= own;
+            let text = match kind {
+                "keep_alive" if line.get("lease").as_i64().is_some_and(|it| self.leases.contains(&it)) => {
+                    format!("receives, as the leader, its last keep-alive for lease L{}", line.get("lease"))
+                }
+                _ if !is_member => continue,
+                "appended" if (line.number("first")..=line.number("last")).contains(&index) => {
+                    format!("appends {}", line.text("text").replace(char::is_control, "?"))
+                }
+                "durable" if 0 < own && passes() => format!("has i{index} on disk"),
+                "applied" if own == index => {
+                    format!("applies i{index}, and is at revision {}", line.number("revision"))
+                }
+                "booted" if index <= line.number("applied") => {
+                    format!("loads a checkpoint at i{}", line.number("applied"))
+                }
+                "checkpoint" if passes() => format!("writes a checkpoint at i{own}"),
+                _ => continue,
+            };
+            last.insert((kind, if self.members.is_empty() { 0 } else { node }), (line, format!("n{node} {text}")));
+        }
+        last.into_values().collect()
+    }
+}
