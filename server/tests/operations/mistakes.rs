@@ -32,6 +32,12 @@ async fn put(node: &Node, key: &str) {
     call(node, "KV/Put", &format!("key: '{key}'")).await;
 }
 
+async fn term(node: &Node) -> u64 {
+    let status = call(node, "Maintenance/Status", "").await;
+    let rest = status.split_once("raftTerm:").expect(&status).1.trim_start();
+    rest.split(|c: char| !c.is_ascii_digit()).next().unwrap().parse().unwrap()
+}
+
 async fn keys(node: &Node) -> String {
     let response = call(node, "KV/Range", r"key: '\0' range_end: '\0'").await;
     Vec::from_iter(response.split('"').skip(1).step_by(2)).join(" ")
@@ -220,13 +226,19 @@ async fn a_majority_on_old_copies_does_not_overwrite_the_member_that_returns() {
     cluster.nodes.iter().zip(&copies).for_each(|(node, to)| copy(node.data(), to));
     cluster.start();
     put(&cluster.nodes[2], "b").await;
+    kill(&mut cluster.nodes[..2]);
+    let newest_term = term(&cluster.nodes[2]).await;
     cluster.nodes[2].terminate();
     for (node, from) in cluster.nodes.iter_mut().zip(&copies) {
-        node.kill();
         node.wipe();
         copy(from, node.data());
     }
     start(&mut cluster.nodes[..2]);
+    // With a higher term, the third member would become the leader, and these two would stop instead.
+    while term(&cluster.nodes[0]).await < newest_term {
+        kill(&mut cluster.nodes[..2]);
+        start(&mut cluster.nodes[..2]);
+    }
     put(&cluster.nodes[0], "c").await;
     cluster.nodes[2].start();
     fails_with(&mut cluster.nodes[2], "the leader lacks entries");

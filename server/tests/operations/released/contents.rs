@@ -72,7 +72,13 @@ async fn history_of(channel: &Channel, hash: &pb::HashKvResponse) -> Vec<String>
         }
     };
     tokio::time::timeout(TIMEOUT, applied).await.expect("the member gets to the newest revision");
-    let status = MaintenanceClient::new(channel.clone()).status(pb::StatusRequest {}).await.unwrap().into_inner();
+    // A restored member serves before the cluster has set its version.
+    let mut status = pb::StatusResponse::default();
+    crate::support::until("the member has a storage version", async || {
+        status = MaintenanceClient::new(channel.clone()).status(pb::StatusRequest {}).await.unwrap().into_inner();
+        !status.storage_version.is_empty()
+    })
+    .await;
     let mut lines = vec![format!("storage {}", status.storage_version)];
     let mut before: Vec<mvccpb::KeyValue> = Vec::new();
     for revision in hash.compact_revision..=hash.hash_revision {
