@@ -31,6 +31,7 @@ use crate::integrity::rejoin::{ASIDE, Plan};
 use crate::integrity::wal;
 use crate::member::incarnation::{Record, SUPERSEDED};
 use crate::member::{Ids, failpoint, space};
+use crate::offline::older_copy::OlderCopy;
 use crate::release::{self, Release};
 use crate::state::{Cluster, State};
 
@@ -284,6 +285,17 @@ async fn open_wal(
     found: &checkpoint::Loaded,
     has_peers: bool,
 ) -> Result<(Wal, Recovered, Option<MissingEntries>), ServeError> {
+    if !has_peers
+        && survey.entries().is_empty()
+        && Index(1) < found.start.index
+        && let Some(OlderCopy { revision, .. }) = Box::pin(OlderCopy::search(&env.disk)).await
+    {
+        let advice = format!(
+            "the WAL ends before the newest checkpoint, so an older copy was probably written over this directory. To return \
+             to that copy, which is at revision {revision}, run `evenkeel util accept-loss`"
+        );
+        return Err(damaged(config, advice));
+    }
     if let Some(refusal) = wal::refusal(&survey, &found.state, has_peers) {
         return Err(damaged(config, refusal));
     }

@@ -2,6 +2,7 @@
 //! again after data loss. [`salvage`] reads a directory that is too damaged for that.
 
 pub mod check;
+pub mod older_copy;
 pub mod salvage;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -119,6 +119,9 @@ async fn a_copy_that_was_written_over_a_newer_directory_is_intact_once_the_loss_
         }
         node.terminate();
         assert!(support::run(Command::new("cp").arg("-aT").arg(&copy).arg(node.data())).status.success());
+        node.start();
+        let (status, log) = node.ends();
+        assert!(!status.success() && log.contains("an older copy was probably written over"), "{log}");
         let announced = offline::json(node, &["check"], 1)["lostEntries"].clone();
         let accepted = if changes_roles {
             offline::util(&["accept-loss", node.data().to_str().unwrap()], 1);

@@ -4,13 +4,13 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use evenkeel::offline::check::{Report, Verdict};
+use evenkeel::offline::older_copy::OlderCopy;
 use evenkeel::offline::{Directory, NO_WAL, auth_warning};
 use evenkeel_storage::wal::LossKind;
 use evenkeel_storage::without_advice;
 use serde_json::json;
 
 use super::directory::{fields, open};
-use super::older_copy::OlderCopy;
 use super::status::Format;
 use super::table::{Align, printable, table};
 use super::{print, print_stderr};

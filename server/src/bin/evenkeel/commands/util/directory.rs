@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::{fs, io};
 
 use evenkeel::offline::check::CONTRADICTED;
+use evenkeel::offline::older_copy::OlderCopy;
 use evenkeel::offline::{Accepted, Directory, auth_warning};
 use evenkeel_raft::Position;
 use evenkeel_storage::real::{FILE_SYSTEM, OpenError, RealDisk};
 use evenkeel_storage::{Disk, without_advice};
 use serde_json::{Value, json};
 
-use super::older_copy::OlderCopy;
 use super::print;
 use super::status::Format;
 use super::table::{Align, printable, table};

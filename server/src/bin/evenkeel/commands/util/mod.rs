@@ -12,7 +12,6 @@ mod connection;
 mod directory;
 mod export;
 mod manual;
-mod older_copy;
 mod preflight;
 mod prepare;
 mod reachability;

@@ -6,12 +6,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use evenkeel::offline::check::Verdict;
-use evenkeel::offline::{Accepted, Directory, auth_warning};
-use evenkeel::state::State;
 use evenkeel_mvcc::Store;
 use evenkeel_storage::checkpoint::CHECKPOINT_DIR;
 use evenkeel_storage::{Disk, File, OpenMode, Pending};
+
+use super::check::Verdict;
+use super::{Accepted, Directory, auth_warning};
+use crate::state::State;
 
 /// An intact copy below a newer checkpoint.
 pub struct OlderCopy {
@@ -25,9 +26,7 @@ pub struct OlderCopy {
 impl OlderCopy {
     /// `directory` must have been read from `disk`.
     pub async fn find(disk: &Arc<dyn Disk>, directory: &Directory) -> Option<OlderCopy> {
-        let mut names = disk.list(CHECKPOINT_DIR).await.ok()?;
-        names.retain(|name| name.ends_with(".ckpt"));
-        names.sort_unstable();
+        let names = checkpoints(&**disk).await;
         // Each of the two directories may have had more than one checkpoint.
         for kept in (1..names.len()).rev() {
             let disk = Arc::new(Without { disk: disk.clone(), checkpoints: names[kept..].to_vec() });
@@ -36,6 +35,14 @@ impl OlderCopy {
             }
         }
         None
+    }
+
+    /// Works like [`OlderCopy::find`], but reads the directory only if it has several checkpoints.
+    pub(crate) async fn search(disk: &Arc<dyn Disk>) -> Option<OlderCopy> {
+        if checkpoints(&**disk).await.len() < 2 {
+            return None;
+        }
+        OlderCopy::find(disk, &Directory::read(disk.clone()).await.ok()?).await
     }
 
     async fn read(disk: Arc<Without>, directory: &Directory) -> Option<OlderCopy> {
@@ -73,6 +80,14 @@ impl OlderCopy {
         }
         Ok(self.loss)
     }
+}
+
+/// The names of the checkpoints, oldest first.
+async fn checkpoints(disk: &dyn Disk) -> Vec<String> {
+    let mut names = disk.list(CHECKPOINT_DIR).await.unwrap_or_default();
+    names.retain(|name| name.ends_with(".ckpt"));
+    names.sort_unstable();
+    names
 }
 
 /// The part of the state's hash that covers users and roles.
