@@ -49,6 +49,7 @@ struct Round {
     first_start: FirstStart,
     /// This member has joined, but has received nothing yet.
     is_joining: bool,
+    is_log_empty: bool,
 }
 
 impl PeerCheck {
@@ -103,8 +104,13 @@ impl PeerCheck {
         }
         // Only a member that has caught up knows all others.
         let may_found = record.is_unknown() && !context.lifecycle.is_starting();
-        let round =
-            Round { context: context.clone(), shared: shared.clone(), first_start: first_start.clone(), is_joining };
+        let round = Round {
+            context: context.clone(),
+            shared: shared.clone(),
+            first_start: first_start.clone(),
+            is_joining,
+            is_log_empty: raft.last_index().0 == 0,
+        };
         tokio::spawn(async move {
             let supporters = join_all(targets.iter().map(|(url, is_configured)| round.ask(url, *is_configured))).await;
             if may_found && members.iter().all(|member| supporters.contains(&Some(member.0))) {
@@ -152,9 +158,13 @@ impl Round {
             return self.adopt(theirs).await;
         }
         // The other founders have begun with an earlier release, or with etcd.
-        if theirs.is_unknown() && is_expected && own.follows_from_cluster_id() && !join::knows_start(answer, member) {
-            incarnation::replace(context, |_| (!self.first_start.is_done()).then(|| theirs.clone())).await;
-            return;
+        if theirs.is_unknown() && is_expected && own.follows_from_cluster_id() {
+            let is_blank = self.is_blank(answer).await;
+            if is_blank || !join::knows_start(answer, member) {
+                let may_follow = |own: Record| !self.first_start.is_done() || is_blank && own.id().nonces.len() == 1;
+                incarnation::replace(context, |own| may_follow(own).then(|| theirs.clone())).await;
+                return;
+            }
         }
         // In these cases the peer may be about to change its incarnation. If it cannot, its own query is reported.
         let may_adopt = theirs.is_unknown() && self.first_start.is_done();
@@ -172,6 +182,14 @@ impl Round {
             tracing::error!(url, remote_incarnation = %theirs, "a peer reports a recovery from this cluster");
             incarnation::stop_for(context, &theirs).await;
         }
+    }
+
+    /// Whether this founder has done nothing but report its start, which an earlier release records without an incarnation.
+    /// It has no entry, the responder has not seen its name, and no peer can adopt its incarnation.
+    async fn is_blank(&self, answer: &QueryAnswer) -> bool {
+        self.is_log_empty
+            && answer.members.iter().any(|member| member.id == self.context.ids.member && member.name.is_empty())
+            && started::recorded(&self.context).await.is_ok_and(|started| started.is_empty())
     }
 
     /// Whether the responder's own cluster has a member at `url`. A rehearsal may merely listen on all addresses.

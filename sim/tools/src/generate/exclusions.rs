@@ -26,8 +26,7 @@
 //! | Clients of particular members, and the removal of a member | The clients may have no endpoint left | Any member |
 //! | Strict expectations, and a mutation of their scenario | They hold only for the original fault | General ones only |
 //! | A ban on all failed exits, and a disk failure or a membership change | Both are valid reasons to exit | Each exit needs its own cause |
-//! | A change of the build, and an unfinished bootstrap | A founder without entries can look like one that has lost its disk, and is refused | The change waits |
-//! | The previous release, and the features that it cannot be checked with | See `builds.rs` of the engine | Not drawn |
+//! | The previous release, and the features that it cannot be checked with | See `builds.rs` of the scenario crate | Not drawn |
 //!
 //! A run from `single_fault` keeps its own cluster settings. Some further combinations are never drawn: see `Frame::draw`,
 //! `knobs::limits`, `operations` and `recovery`.

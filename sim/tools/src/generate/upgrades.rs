@@ -3,9 +3,9 @@
 use evenkeel_scenario::Selector::{All, Random};
 
 use super::choice::Choices;
-use super::draft::{Draft, table};
+use super::draft::{Draft, Table};
 use super::knobs::Frame;
-use super::value::{ms, ms_range};
+use super::value::ms_range;
 use super::verb::Verb;
 
 /// The maximum number of upgrades and rollbacks in a run.
@@ -15,17 +15,17 @@ const COMPLETE: f64 = 0.7;
 /// The fraction of changes after which the members choose a build at each start.
 const EITHER: f64 = 0.25;
 
-/// Adds rolling restarts that alternate between the builds. They wait only for the bootstrap, and `quiesce` may interrupt the last.
+/// Adds rolling restarts that alternate between the builds. `quiesce` may interrupt the last.
 pub(super) fn add(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
     let mut build = choices.weighted("build", &[("previous", 5.0), ("current", 2.0)]);
-    draft.cluster.set("build", build);
+    draft.cluster.set("build", if choices.chance("build/founders", EITHER) { "either" } else { build });
     let changes = choices.range("build/changes", 1, CHANGES_MAX);
     for change in 0..changes {
         build = if build == "current" { "previous" } else { "current" };
         let period = (frame.until_ms - frame.from_ms) / changes as f64;
         let delay = period * (change as f64 + choices.unit("build/at") / 2.0);
         let some = Random(choices.range("build/members", 1, frame.nodes));
-        let mut step = table! { when = "min(applied) >= 1", delay = ms(delay), do = Verb::Restart };
+        let mut step = Table::step(frame.from_ms + delay, Verb::Restart);
         step.set("build", if choices.chance("build/either", EITHER) { "either" } else { build });
         step.set("node", if choices.chance("build/complete", COMPLETE) { All } else { some });
         step.set("kind", choices.pick("build/kind", &["clean", "clean", "kill", "power_loss"]));
