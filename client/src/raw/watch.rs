@@ -44,6 +44,7 @@ struct WatchControl {
 struct WatchRequests {
     sender: Option<Sender>,
     wants_progress: bool,
+    interruptions: u64,
 }
 
 impl WatchRequests {
@@ -65,6 +66,11 @@ impl Watcher {
     /// Returns the header of the creation response, which identifies the member and its revision.
     pub fn header(&self) -> &pb::ResponseHeader {
         &self.header
+    }
+
+    /// Returns how often the watch's stream has failed.
+    pub fn interruptions(&self) -> u64 {
+        locked(&self.steering.wishes).interruptions
     }
 
     /// Requests a progress notification: a response without events that confirms that all events up to its revision
@@ -249,6 +255,7 @@ impl Watch {
         let channel = self.receiver.channel.clone();
         let balancer = &channel.balancer;
         self.receiver.exchange.sender.cancel();
+        locked(&self.watcher.steering.wishes).interruptions += 1;
         if self.lasted_at <= balancer.clock.now() {
             self.failures = 0;
         }

@@ -583,6 +583,10 @@ mutant_table! {
     UnsentResponseUncounted = 182, "unsent-response-uncounted", Own,
         "a response that waits for its client does not count against the memory budget",
         gate(4, "recovery");
+    LaneGivesUp = 183, "lane-gives-up", Own,
+        "a member never reconnects to a peer whose process it has seen exit";
+    LanesOutliveLink = 184, "lanes-outlive-link", Own,
+        "a member keeps connecting to a peer that has been removed";
     BenignSmallBatches = 54, "benign-small-batches", Benign,
         "a group commit omits the one pending write that is queued behind it";
     BenignExtraHeartbeat = 55, "benign-extra-heartbeat", Benign,

@@ -8,11 +8,9 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::task::{Context, Poll, Waker};
 
 use evenkeel_raft::Index;
+use evenkeel_types::thresholds;
 
 use crate::error::RequestError;
-
-/// The maximum number of reads in a group. This many reads are always allowed to wait.
-const GROUP_MAX: usize = 64;
 
 #[derive(Default)]
 struct Group {
@@ -43,7 +41,7 @@ impl Newest {
     pub(super) fn join(&self) -> Option<Reader> {
         let group = self.0.lock().expect("not poisoned").upgrade()?;
         let mut open = lock(&group);
-        let place = Some(open.wakers.len()).filter(|place| !open.is_closed && *place < GROUP_MAX)?;
+        let place = Some(open.wakers.len()).filter(|place| !open.is_closed && *place < thresholds::READ_GROUP.get())?;
         open.wakers.push(None);
         drop(open);
         Some(Reader { group, place })

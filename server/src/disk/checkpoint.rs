@@ -12,6 +12,7 @@ use evenkeel_storage::checkpoint::{
 };
 use evenkeel_storage::wal::Identity;
 use evenkeel_storage::{CheckpointHeader, CheckpointWriter, Disk, LogStart};
+use evenkeel_types::thresholds;
 
 use super::log::WeakLog;
 use super::pauses::PausePermit;
@@ -23,8 +24,6 @@ use crate::release::{Release, Version};
 use crate::state::State;
 use crate::util::duty_cycle::DutyCycle;
 
-/// The number of records to write before yielding to other tasks.
-const RECORDS_PER_TURN: usize = 1_024;
 /// The limit for the total of one checkpoint's pauses, which add to the entries that a restart has to replay.
 const DELAY_MAX: Duration = Duration::from_secs(5);
 
@@ -225,7 +224,7 @@ pub(super) async fn seal_at(
             writer.flush().await?;
             began = now();
         }
-        if count % RECORDS_PER_TURN == RECORDS_PER_TURN - 1 {
+        if count % thresholds::CHECKPOINT_RECORDS_PER_TURN.get() == thresholds::CHECKPOINT_RECORDS_PER_TURN.get() - 1 {
             match &running {
                 Some((context, permit)) => {
                     context.pace(&mut cycle, began, !permit.as_ref().is_some_and(PausePermit::is_valid)).await

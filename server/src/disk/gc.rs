@@ -10,7 +10,7 @@
 //! watch event or a pinned copy of the store, looks up the new one in the latest state (`state/to_wire.rs`). An
 //! outgoing Raft snapshot keeps its segments from being freed.
 //!
-//! The work is bounded by `collect_segments` per round, `BATCH_BYTES` in memory and `BYTES_PER_SECOND` of disk writes.
+//! The work is bounded by `collect_segments` per round, `collected_bytes` in memory and `BYTES_PER_SECOND` of disk writes.
 //! Each round scans the key index and causes a checkpoint, so the rounds of a large store have more segments.
 //! On a full disk, one segment is collected at a time, and only if its values need a small part of the remaining WAL
 //! space. Raft entries, such as a compaction that would free space, take priority.
@@ -29,6 +29,7 @@ use evenkeel_mvcc::{Store, ValueRef};
 use evenkeel_raft::{Term, mutant};
 use evenkeel_storage::wal::{segment_capacity, space_for_values};
 use evenkeel_storage::{Purpose, SegmentUse, ValueError};
+use evenkeel_types::thresholds;
 
 use super::checkpointer::size_factor;
 use super::log::{Log, WeakLog};
@@ -46,14 +47,10 @@ const SKIPPED_ROUNDS: u32 = 60;
 /// While a round leaves work undone, the next one follows after this fraction of the usual interval. Otherwise the
 /// limit of a round would limit the rate of collection, and a log that grows faster would grow without bound.
 const BACKLOG_SPEEDUP: u32 = 50;
-/// The size at which a batch of values is moved. A single larger value is not split.
-const BATCH_BYTES: usize = 1024 * 1024;
 /// The rate limit for moving values.
 const BYTES_PER_SECOND: u64 = 16 * 1024 * 1024;
 /// On a full disk, collection may use the remaining WAL space divided by this number.
 const SHARE_WHEN_FULL: u64 = 4;
-/// The number of versions to visit before yielding to other tasks.
-const VERSIONS_PER_TURN: usize = 4_096;
 /// The limit for the total of one scan's pauses. With a backlog or a full disk, a scan does not pause.
 const DELAY_MAX: Duration = Duration::from_secs(2);
 
@@ -164,7 +161,7 @@ impl Round<'_> {
                 batch_bytes += from.len as usize;
                 bytes += u64::from(from.len);
                 batch.push(Move { row, from });
-                if BATCH_BYTES <= batch_bytes || config.limits.collect_values <= batch.len() {
+                if thresholds::COLLECTED_BYTES.get() <= batch_bytes || config.limits.collect_values <= batch.len() {
                     moved += self.relocate(std::mem::take(&mut batch), batch_bytes).await?;
                     (batch_bytes, began) = (0, self.stored.context.now());
                 }
@@ -182,7 +179,7 @@ impl Round<'_> {
 
     /// Lets other tasks run if version number `count` ends a step of a scan, which started at `began`.
     async fn turn(&self, count: usize, cycle: &mut DutyCycle, began: &mut Duration) {
-        if count % VERSIONS_PER_TURN == VERSIONS_PER_TURN - 1 {
+        if count % thresholds::COLLECTED_VERSIONS_PER_TURN.get() == thresholds::COLLECTED_VERSIONS_PER_TURN.get() - 1 {
             self.stored.context.pace(cycle, *began, self.is_behind || is_full(self.stored)).await;
             *began = self.stored.context.now();
         }
@@ -263,7 +260,7 @@ impl LiveValues {
     /// The values of any two collected segments therefore fit into one, so collection ends. If headers, padding or the reserve
     /// for votes were ignored, each moved batch could get a segment of its own, look like garbage again, and be moved forever.
     fn space_if_moved(&self, file_bytes: u64, batch_values: u64) -> Option<u64> {
-        let batches = self.count.div_ceil(batch_values) + self.bytes / BATCH_BYTES as u64;
+        let batches = self.count.div_ceil(batch_values) + self.bytes / thresholds::COLLECTED_BYTES.get() as u64;
         Some(space_for_values(self.count, self.bytes, batches))
             .filter(|space| 2 * space <= segment_capacity(file_bytes))
     }

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use evenkeel_mvcc::{LEASE_TTL_SECONDS_MAX, Revision, VersionKind, VersionRow};
 use evenkeel_storage::value_crc;
+use evenkeel_types::thresholds;
 
 use super::source::Database;
 use super::{DATABASE, Files};
@@ -21,15 +22,14 @@ use crate::state::auth::stored;
 
 /// The number of revisions that are compared, evenly spread over all revisions.
 const SAMPLES: i64 = 128;
-/// The bytes that are compared at once. They must be read before etcd reuses a page, which takes two of its commits.
-const CHUNK_BYTES: usize = 1 << 20;
 /// How often a chunk is read before a difference counts.
 const ATTEMPTS_MAX: usize = 8;
 
 /// Fails if the database file of a running member has a version that `backup` should have, but lacks.
 pub fn compare_with_live(backup: &Database, files: &dyn Files) -> Result<(), String> {
     let chunk = |file: &super::File, start: &[u8]| {
-        read::rows_from(&**file, start, |_, bytes| CHUNK_BYTES <= bytes).map_err(|fault| fault.to_string())
+        read::rows_from(&**file, start, |_, bytes| thresholds::VERIFIED_BYTES.get() <= bytes)
+            .map_err(|fault| fault.to_string())
     };
     let differs = |Revision(revision)| format!("the snapshot differs from member/{DATABASE} at revision {revision}");
     let compacted = backup.contents.compacted.unwrap_or(Revision::NEVER_COMPACTED);

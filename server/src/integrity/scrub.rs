@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use evenkeel_mvcc::{ValueRef, state_hash_of};
 use evenkeel_raft::mutant;
 use evenkeel_storage::{Purpose, ValueError};
+use evenkeel_types::thresholds;
 
 use super::Integrity;
 use crate::env::block_in_place;
@@ -16,9 +17,6 @@ use crate::state::shared::Move;
 use crate::state::values::{is_damage, values_of};
 use crate::util::rate_limiter::RateLimiter;
 
-/// The limits of one batch: the versions visited before yielding to other tasks, and the bytes read together.
-const BATCH_VERSIONS: usize = 1_024;
-const BATCH_BYTES: usize = 1 << 20;
 /// The scrub's rate limit. Each value counts as at least one page, which is what an isolated value costs the disk.
 const BYTES_PER_SECOND: u64 = 32 << 20;
 const PAGE_BYTES: usize = 4_096;
@@ -48,16 +46,17 @@ impl Integrity {
     async fn scrub(&self) {
         let (store, pace) = (self.shared.view(), RateLimiter::default());
         let versions = store.version_count() as usize;
-        let places = block_in_place(&*self.context.env.clock, BATCH_VERSIONS < versions, move || {
-            let mut places = Vec::with_capacity(versions);
-            places.extend(values_of(&store).map(|(_, place)| place));
-            places.sort_unstable_by_key(|place| (place.segment, place.offset));
-            places
-        });
+        let places =
+            block_in_place(&*self.context.env.clock, thresholds::SCRUBBED_VERSIONS.get() < versions, move || {
+                let mut places = Vec::with_capacity(versions);
+                places.extend(values_of(&store).map(|(_, place)| place));
+                places.sort_unstable_by_key(|place| (place.segment, place.offset));
+                places
+            });
         let (mut start, mut bytes) = (0, 0);
         for (end, place) in (1..).zip(&places) {
             bytes += PAGE_BYTES.max(place.len as usize);
-            if BATCH_BYTES <= bytes || end == places.len() {
+            if thresholds::SCRUBBED_BYTES.get() <= bytes || end == places.len() {
                 let now = self.context.now();
                 self.context.timer(pace.book(bytes, BYTES_PER_SECOND, now) - now).await;
                 self.shared.values().read(&places[start..end], Purpose::Verify).await;
@@ -72,12 +71,12 @@ impl Integrity {
         let mut values = values_of(&store).peekable();
         while values.peek().is_some() {
             let (mut batch, mut bytes) = (Vec::new(), 0);
-            for (row, from) in values.by_ref().take(BATCH_VERSIONS) {
+            for (row, from) in values.by_ref().take(thresholds::SCRUBBED_VERSIONS.get()) {
                 if segments.contains(&from.segment) {
                     bytes += PAGE_BYTES.max(from.len as usize);
                     batch.push(Move { row, from });
                 }
-                if BATCH_BYTES <= bytes {
+                if thresholds::SCRUBBED_BYTES.get() <= bytes {
                     break;
                 }
             }

@@ -13,6 +13,7 @@ use evenkeel_proto::peer::answer::Answer as Said;
 use evenkeel_proto::peer::ask::Question;
 use evenkeel_raft::NodeId;
 use evenkeel_storage::{Purpose, ValueError, value_crc};
+use evenkeel_types::thresholds;
 
 use super::Integrity;
 use super::verdict::Poll;
@@ -21,10 +22,6 @@ use crate::env::Event;
 use crate::member::corruption::Values;
 use crate::state::shared::Move;
 
-/// The limits of one request: the number of values, and the bytes of keys and values (a single value may exceed this).
-/// They are small because these messages share a connection with heartbeats.
-const FETCH_VALUES_MAX: usize = 256;
-const FETCH_BYTES_MAX: usize = 256 << 10;
 /// After this many failed rounds, the member tries to fetch a Raft snapshot instead of individual values.
 const ROUNDS: u32 = 3;
 /// The bounds of the delay between rounds, which doubles after each failed round.
@@ -151,7 +148,8 @@ impl Integrity {
             let row = store.get(&version.key, version.revision.max(store.compacted().0));
             row.filter(|row| version.revision <= row.modified.0).map_or(ValueRef::EMPTY, |row| row.value)
         };
-        let mut places: Vec<ValueRef> = wanted.versions.iter().take(FETCH_VALUES_MAX).map(place).collect();
+        let mut places: Vec<ValueRef> =
+            wanted.versions.iter().take(thresholds::FETCHED_VALUES.get()).map(place).collect();
         places.truncate(fitting(places.iter().map(|at| at.len as usize)));
         let values = self.shared.values().read(&places, Purpose::PassOn).await;
         peer::ValuesGiven { values: values.into_iter().map(Result::unwrap_or_default).collect() }
@@ -160,11 +158,11 @@ impl Integrity {
 
 /// How many items of these sizes fit into one message. The result is at least one.
 fn fitting(sizes: impl Iterator<Item = usize>) -> usize {
-    let sums = sizes.take(FETCH_VALUES_MAX).scan(0, |sum, size| {
+    let sums = sizes.take(thresholds::FETCHED_VALUES.get()).scan(0, |sum, size| {
         *sum += size;
         Some(*sum)
     });
-    sums.take_while(|sum| *sum <= FETCH_BYTES_MAX).count().max(1)
+    sums.take_while(|sum| *sum <= thresholds::FETCHED_BYTES.get()).count().max(1)
 }
 
 /// Describes the error without its advice to the operator, because the repair may need no action.

@@ -18,7 +18,6 @@ mod client;
 pub mod gateway;
 #[doc(hidden)]
 pub mod http;
-#[cfg(not(madsim))]
 pub mod peers;
 #[cfg(not(madsim))]
 mod reflection;
@@ -31,6 +30,9 @@ mod web;
 
 #[cfg(not(madsim))]
 pub use client::{BindError, Listeners, bind, bind_now};
+#[cfg(madsim)]
+#[doc(hidden)]
+pub use simulated::accept_peer;
 #[cfg(madsim)]
 pub use simulated::{BindError, Listeners, bind};
 // The paths under which release 0.2 exported what a caller needs to build a `peers::RealNetwork`.

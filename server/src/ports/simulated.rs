@@ -1,4 +1,4 @@
-//! The client ports in the simulator. They serve the byte streams of the simulated network in the same way as sockets,
+//! The ports in the simulator. They serve the byte streams of the simulated network in the same way as sockets,
 //! but without TLS. The client URLs serve gRPC, and the HTTP URLs serve HTTP/1 and WebSocket.
 //!
 //! Clients that connect before the member is serving are refused, whereas a real socket would let them wait. This keeps
@@ -8,10 +8,12 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use futures_core::future::BoxFuture;
 use futures_util::{StreamExt, stream};
 use tokio::sync::watch;
 use tonic::Extensions;
 
+use super::peers::PeerTransport;
 use super::routes::{client_listener, client_router};
 use super::web::Web;
 use crate::config::Config;
@@ -76,4 +78,19 @@ impl Listeners {
         stop.closed().await;
         Ok(())
     }
+}
+
+/// Returns the function that serves a connection of the peer port.
+pub fn accept_peer(transport: &PeerTransport) -> Box<dyn Fn(Accepted) -> BoxFuture<'static, ()> + Send> {
+    let (listener, stop) = transport.listener();
+    Box::new(move |Accepted { io, .. }| {
+        Box::pin(connection::resume(
+            io,
+            Protocol::Http2,
+            BytesMut::new(),
+            Extensions::new(),
+            listener.clone(),
+            stop.clone(),
+        ))
+    })
 }

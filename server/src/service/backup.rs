@@ -11,6 +11,7 @@ use bytes::Bytes;
 use evenkeel_auth::Caller;
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::mutant;
+use evenkeel_types::thresholds;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
 
@@ -26,8 +27,6 @@ use crate::transport::ResponseAllowance;
 
 /// A backup is aborted if its client reads no chunk for this long.
 const STALL_MAX: Duration = Duration::from_secs(120);
-/// The number of chunks that are prepared before the client reads them.
-const PIECES_AHEAD: usize = 4;
 
 /// Makes backups.
 pub(super) struct Backups {
@@ -63,7 +62,8 @@ impl Backups {
                 allowance.backup(&self.context).await?
             }
         };
-        let ((to, pieces), (ended, outcome)) = (mpsc::channel(PIECES_AHEAD), oneshot::channel());
+        let ((to, pieces), (ended, outcome)) =
+            (mpsc::channel(thresholds::BACKUP_CHUNKS_AHEAD.get()), oneshot::channel());
         tokio::spawn(async move {
             let outcome = tokio::select! {
                 biased;

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use evenkeel_auth::Caller;
 use evenkeel_mvcc::{Interval, Key, RangeQuery, Revision, SortOrder, SortTarget};
 use evenkeel_proto::etcdserverpb as pb;
+use evenkeel_types::thresholds;
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use tokio::sync::OwnedSemaphorePermit;
@@ -179,11 +180,11 @@ impl Source for RangeStream {
         before.encode_raw(&mut bytes);
         let (mut rest, rows_begin) = (list.rows(), bytes.len());
         loop {
-            let some = Vec::from_iter(rest.by_ref().take(rows::ROWS_PER_TURN));
+            let some = Vec::from_iter(rest.by_ref().take(thresholds::ROWS_PER_TURN.get()));
             let Some(last) = some.last() else { break };
             self.query.interval = after(&query.interval, last.key);
             rows::encode_as(rows::KVS, &some, &mut bytes, &self.shared).await?;
-            if some.len() == rows::ROWS_PER_TURN {
+            if some.len() == thresholds::ROWS_PER_TURN.get() {
                 tokio::task::yield_now().await;
             }
         }

@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use evenkeel_proto::etcdserverpb as pb;
+use evenkeel_types::thresholds;
 use prost::Message;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 use tonic::Status;
@@ -11,9 +12,6 @@ use super::middleware::rpc::Source;
 use crate::member::budget::Reservation;
 use crate::state::rows::KVS;
 use crate::transport::call::Encoded;
-
-/// A chunk ends with the row that makes it reach this size.
-const CHUNK_BYTES: usize = 1 << 20;
 
 /// The part of a sorted range that remains to be sent.
 pub(super) struct SortedStream {
@@ -36,7 +34,7 @@ impl Source for SortedStream {
     async fn next(&mut self) -> Result<Option<Encoded>, Status> {
         let Some(fields) = &mut self.fields else { return Ok(None) };
         let mut chunk = Vec::new();
-        while !fields.is_empty() && chunk.len() < CHUNK_BYTES {
+        while !fields.is_empty() && chunk.len() < thresholds::SORTED_CHUNK_BYTES.get() {
             let mut rest = &fields[..];
             let (number, kind) = decode_key(&mut rest).expect("our own encoding");
             skip_field(kind, number, &mut rest, DecodeContext::default()).expect("our own encoding");

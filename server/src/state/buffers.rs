@@ -6,9 +6,8 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
+use evenkeel_types::thresholds;
 
-/// Smaller buffers are not pooled.
-const KEPT_BYTES_MIN: usize = 256 << 10;
 /// The maximum total capacity of the free buffers.
 pub(super) const FREE_BYTES_MAX: usize = 24 << 20;
 
@@ -33,7 +32,7 @@ impl Buffers {
     /// Returns an empty buffer with a capacity of at least `len` bytes. The capacity is at most a quarter larger,
     /// because memory limits count only the contents.
     pub fn take(&self, len: usize) -> Vec<u8> {
-        if len < KEPT_BYTES_MIN {
+        if len < thresholds::REUSED_BUFFER_BYTES.get() {
             return Vec::with_capacity(len);
         }
         let mut free = self.free();
@@ -45,7 +44,7 @@ impl Buffers {
 
     /// Converts the buffer to `Bytes`. It returns to the pool when the last reference is dropped.
     pub fn lend(&self, buffer: Vec<u8>) -> Bytes {
-        match (KEPT_BYTES_MIN..=FREE_BYTES_MAX / 4).contains(&buffer.capacity()) {
+        match (thresholds::REUSED_BUFFER_BYTES.get()..=FREE_BYTES_MAX / 4).contains(&buffer.capacity()) {
             true => Bytes::from_owner(PooledBuffer { buffer, home: self.clone() }),
             false => buffer.into(),
         }

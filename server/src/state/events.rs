@@ -4,6 +4,7 @@ use bytes::Bytes;
 use evenkeel_mvcc::{Event, EventKind, Row};
 use evenkeel_proto::mvccpb::event::EventType;
 use evenkeel_storage::Purpose;
+use evenkeel_types::thresholds;
 
 use super::rows::{self, begin_bytes, bytes_len, moved_value, number, number_len};
 use super::shared::Shared;
@@ -16,10 +17,6 @@ const EVENTS: u8 = 11;
 const TYPE: u8 = 1;
 const KV: u8 = 2;
 const PREV_KV: u8 = 3;
-
-/// The number of events, and the bytes of their keys and values, to encode before yielding to other tasks.
-const EVENTS_PER_TURN: usize = 1_024;
-const BYTES_PER_TURN: usize = 2 << 20;
 
 /// Returns the rows that a watcher receives of an event, each with its field.
 fn rows_of(event: &Event, with_prev: bool) -> impl Iterator<Item = (u8, &Row)> {
@@ -73,7 +70,9 @@ pub(crate) fn encode_from_memory<'a>(
 fn turns<'a>(mut events: &'a [&'a Event], with_prev: bool) -> impl Iterator<Item = &'a [&'a Event]> {
     std::iter::from_fn(move || {
         let (mut count, mut bytes) = (0, 0);
-        while count < events.len().min(EVENTS_PER_TURN) && bytes < BYTES_PER_TURN {
+        while count < events.len().min(thresholds::EVENTS_PER_TURN.get())
+            && bytes < thresholds::EVENT_BYTES_PER_TURN.get()
+        {
             let rows = rows_of(events[count], with_prev);
             bytes += rows.map(|(_, row)| row.key.len() + row.value.len as usize).sum::<usize>();
             count += 1;
@@ -142,10 +141,10 @@ mod tests {
             let event = Event { kind: EventKind::Delete, row: row(0, 0).0, prev: Some(prev) };
             Vec::from_iter(turns(&vec![&event; count], with_prev).map(<[_]>::len))
         };
-        assert_eq!(lengths(EVENTS_PER_TURN + 1, 1, true), [EVENTS_PER_TURN, 1]);
-        assert_eq!(lengths(5, BYTES_PER_TURN / 2, true), [2, 2, 1]);
-        assert_eq!(lengths(5, BYTES_PER_TURN / 2, false), [5]);
-        assert_eq!(lengths(2, 2 * BYTES_PER_TURN, true), [1, 1]);
+        assert_eq!(lengths(thresholds::EVENTS_PER_TURN.get() + 1, 1, true), [thresholds::EVENTS_PER_TURN.get(), 1]);
+        assert_eq!(lengths(5, thresholds::EVENT_BYTES_PER_TURN.get() / 2, true), [2, 2, 1]);
+        assert_eq!(lengths(5, thresholds::EVENT_BYTES_PER_TURN.get() / 2, false), [5]);
+        assert_eq!(lengths(2, 2 * thresholds::EVENT_BYTES_PER_TURN.get(), true), [1, 1]);
         assert!(lengths(0, 1, true).is_empty());
     }
 

@@ -14,6 +14,7 @@ mod combine;
 
 use bytes::Bytes;
 use evenkeel_mvcc::{Interval, LeaseId, RangeQuery, Revision, Store, ValueRef, VersionKind, VersionRow};
+use evenkeel_types::thresholds;
 use prost::encoding::{self, WireType};
 
 use super::Bump;
@@ -21,9 +22,6 @@ use super::lookup::NoValues;
 use super::to_wire::{self, Fetch, ValueRequest};
 use crate::error::RequestError;
 pub(crate) use cache::CompactionHashCache;
-
-/// The number of versions to hash before yielding to other tasks.
-const VERSIONS_PER_TURN: usize = 256;
 
 const BUCKET: &[u8] = b"key";
 /// The last two fields of a `mvccpb.KeyValue`.
@@ -57,7 +55,7 @@ pub(crate) async fn hash_kv(
     let (nothing_lives, mut versions) = values.work(store.usage().versions as usize, in_order);
     let (nothing_lives, mut hasher) = (nothing_lives && !bump.exists_at(revision), Hasher::new(bump));
     loop {
-        let some: Vec<VersionRow> = versions.by_ref().take(VERSIONS_PER_TURN).collect();
+        let some: Vec<VersionRow> = versions.by_ref().take(thresholds::HASHED_VERSIONS_PER_TURN.get()).collect();
         if some.is_empty() {
             break;
         }
@@ -69,7 +67,7 @@ pub(crate) async fn hash_kv(
         for (version, value) in counting.into_iter().zip(values.fetch(&shown).await?) {
             hasher.version(version, value);
         }
-        if some.len() == VERSIONS_PER_TURN {
+        if some.len() == thresholds::HASHED_VERSIONS_PER_TURN.get() {
             tokio::task::yield_now().await;
         }
     }

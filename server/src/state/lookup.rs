@@ -14,12 +14,12 @@ use evenkeel_mvcc::{
     SortOrder, SortTarget, Store, Txn, ValueRef, Values,
 };
 use evenkeel_storage::{Purpose, ValueError};
+use evenkeel_types::thresholds;
 
 use super::values::ValueReader;
 
-/// The limits of one batch of compared values: the number of keys, and their bytes (a single value may exceed this).
+/// The maximum number of keys in one batch of compared values.
 const COMPARED_KEYS: i64 = 1_024;
-pub(crate) const COMPARED_BYTES: usize = 4 << 20;
 
 /// The values in memory: those in the cache, and those read for the current operation.
 pub struct Memory<'a> {
@@ -180,7 +180,7 @@ async fn holds(store: &Store, compare: &Compare, memory: &Memory<'_>) -> Result<
         let mut bytes = 0;
         let fits = found.iter().position(|row| {
             bytes += row.value.len as usize;
-            COMPARED_BYTES < bytes
+            thresholds::COMPARED_BYTES.get() < bytes
         });
         found.truncate(fits.unwrap_or(found.len()).max(1));
         let Some(last) = found.last() else {
@@ -244,7 +244,7 @@ pub fn values_to_prefetch(store: &Store, txn: &Txn) -> Vec<ValueRef> {
     let mut bytes = 0;
     let fits = values.iter().position(|value| {
         bytes += value.len as usize;
-        COMPARED_BYTES < bytes
+        thresholds::COMPARED_BYTES.get() < bytes
     });
     values.truncate(fits.unwrap_or(COMPARED_KEYS as usize));
     values

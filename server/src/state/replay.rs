@@ -6,6 +6,7 @@ use bytes::Bytes;
 use evenkeel_mvcc::Command;
 use evenkeel_raft::{Entry, Index, Mutants, Payload};
 use evenkeel_storage::{Purpose, ValueError, ValueLocation};
+use evenkeel_types::thresholds;
 
 use super::entry::{self, Effect, MutantInputs};
 use super::format::{self, Unreadable};
@@ -14,9 +15,6 @@ use super::values::ValueReader;
 use super::{State, from_wire};
 use crate::error::RequestError;
 use crate::release::Release;
-
-/// The number of entries to apply before yielding to other tasks.
-const ENTRIES_PER_TURN: usize = 256;
 
 /// An entry that cannot be applied.
 #[derive(Debug)]
@@ -43,7 +41,7 @@ pub async fn replay(
     let applied = state.store.applied().0;
     for (count, (entry, place)) in entries.iter().filter(|(entry, _)| applied < entry.index.0).enumerate() {
         apply(&mut state, entry, *place, values).await?;
-        if count % ENTRIES_PER_TURN == ENTRIES_PER_TURN - 1 {
+        if count % thresholds::REPLAYED_ENTRIES_PER_TURN.get() == thresholds::REPLAYED_ENTRIES_PER_TURN.get() - 1 {
             tokio::task::yield_now().await;
         }
     }

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use evenkeel_mvcc::{Key, Row};
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_storage::{Purpose, ValueError};
+use evenkeel_types::thresholds;
 use prost::encoding::{WireType, encoded_len_varint, message};
 
 use super::shared::Shared;
@@ -29,25 +30,8 @@ const VERSION: u8 = 4;
 const VALUE: u8 = 5;
 const LEASE: u8 = 6;
 
-/// The number of rows to encode before yielding to other tasks.
-pub const ROWS_PER_TURN: usize = 2_048;
-/// The number of rows whose values are read together. If the values are small, they all fit into the CPU cache.
-const ROWS_PER_FILL: usize = 512;
-/// From this average value size on, a system call for each value costs less than reading neighboring values together
-/// and copying them.
-const LARGE_VALUE_BYTES: usize = 1_536;
-/// The bytes of large values to read before yielding to other tasks. This takes about a millisecond.
-const LARGE_BYTES_PER_TURN: usize = 2_560 << 10;
-/// After this many large values of one batch were not in the page cache, the others are not tried. A failed attempt
-/// starts a disk read, which belongs on the disk's threads.
-const MISSES_MAX: usize = 32;
-/// Large values that come from the disk are cached only if a batch has at most this many. More would only evict others.
-const CACHED_MISSES_MAX: usize = 16;
-/// The maximum number of rows and of bytes to copy while holding the value cache's lock.
+/// The maximum number of rows to copy while holding the value cache's lock.
 const ROWS_PER_LOOKUP: usize = 32;
-const BYTES_PER_LOOKUP: usize = 64 << 10;
-/// Large values are looked up together until they reach this size.
-const LARGE_BYTES_PER_LOOKUP: usize = 256 << 10;
 /// The number of CPU cache lines to prefetch for each value. The hardware prefetcher loads the rest.
 const LINES_AHEAD: usize = 8;
 const LINE_BYTES: usize = 64;
@@ -150,11 +134,13 @@ pub(super) fn append(field: u8, row: &Row<&Key>, value: &[u8], out: &mut Vec<u8>
 
 /// Appends any number of rows as the repeated `field`, yielding to other tasks periodically.
 pub async fn encode_as(field: u8, rows: &[Row<&Key>], out: &mut Vec<u8>, shared: &Shared) -> Result<(), RequestError> {
-    for (fill_number, mut rest) in rows.chunks(ROWS_PER_FILL).enumerate() {
-        if 0 < fill_number && fill_number.is_multiple_of(ROWS_PER_TURN / ROWS_PER_FILL) {
+    for (fill_number, mut rest) in rows.chunks(thresholds::ROWS_PER_FILL.get()).enumerate() {
+        if 0 < fill_number
+            && fill_number.is_multiple_of(thresholds::ROWS_PER_TURN.get().div_ceil(thresholds::ROWS_PER_FILL.get()))
+        {
             tokio::task::yield_now().await;
         }
-        if LARGE_VALUE_BYTES * rest.len() <= rest.iter().map(|row| row.value.len as usize).sum() {
+        if thresholds::LARGE_VALUE_BYTES.get() * rest.len() <= rest.iter().map(|row| row.value.len as usize).sum() {
             Box::pin(append_large(field, rest, out, shared)).await?;
             continue;
         }
@@ -181,7 +167,7 @@ fn append_from_memory(field: u8, rows: &[Row<&Key>], out: &mut Vec<u8>, shared: 
     if rows.is_empty() {
         return 0;
     }
-    let (memory, end) = (shared.values().in_memory(), out.len() + BYTES_PER_LOOKUP);
+    let (memory, end) = (shared.values().in_memory(), out.len() + thresholds::BYTES_PER_LOOKUP.get());
     let mut values = [None; ROWS_PER_LOOKUP];
     values.iter_mut().zip(rows).for_each(|(value, row)| *value = memory.get(&row.value));
     fetch(values.iter().flatten().copied());
@@ -199,16 +185,16 @@ fn append_from_memory(field: u8, rows: &[Row<&Key>], out: &mut Vec<u8>, shared: 
 /// Appends rows with large values. A value that needs the disk leaves a gap, and all gaps are filled at the end.
 async fn append_large(field: u8, rows: &[Row<&Key>], out: &mut Vec<u8>, shared: &Shared) -> Result<(), RequestError> {
     let (mut gaps, mut turn_start, mut rest) = (Vec::new(), out.len(), rows);
-    while !rest.is_empty() && gaps.len() < MISSES_MAX {
-        if LARGE_BYTES_PER_TURN <= out.len() - turn_start {
+    while !rest.is_empty() && gaps.len() < thresholds::LARGE_MISSES.get() {
+        if thresholds::LARGE_BYTES_PER_TURN.get() <= out.len() - turn_start {
             tokio::task::yield_now().await;
             turn_start = out.len();
         }
         let (mut values, mut bytes) = (Vec::with_capacity(ROWS_PER_LOOKUP), 0);
-        for row in rest.iter().take(ROWS_PER_LOOKUP.min(MISSES_MAX - gaps.len())) {
+        for row in rest.iter().take(ROWS_PER_LOOKUP.min(thresholds::LARGE_MISSES.get() - gaps.len())) {
             values.push(wanted(&row.value));
             bytes += row.value.len as usize;
-            if LARGE_BYTES_PER_LOOKUP <= bytes {
+            if thresholds::LARGE_BYTES_PER_LOOKUP.get() <= bytes {
                 break;
             }
         }
@@ -223,7 +209,7 @@ async fn append_large(field: u8, rows: &[Row<&Key>], out: &mut Vec<u8>, shared: 
         gaps.extend(missed.into_iter().map(|(position, gap)| (&batch[position], gap)));
     }
     for row in rest {
-        if LARGE_BYTES_PER_TURN <= out.len() - turn_start {
+        if thresholds::LARGE_BYTES_PER_TURN.get() <= out.len() - turn_start {
             tokio::task::yield_now().await;
             turn_start = out.len();
         }
@@ -238,7 +224,7 @@ async fn append_large(field: u8, rows: &[Row<&Key>], out: &mut Vec<u8>, shared: 
     }
     shared.values().read_ahead(gaps.iter().map(|(row, _)| &row.value));
     let wanted = Vec::from_iter(gaps.iter().map(|(row, _)| wanted(&row.value)));
-    let purpose = if gaps.len() <= CACHED_MISSES_MAX { Purpose::List } else { Purpose::PassOn };
+    let purpose = if gaps.len() <= thresholds::CACHED_MISSES.get() { Purpose::List } else { Purpose::PassOn };
     let gathered = shared.values().gather(&wanted, purpose).await;
     for (number, (row, gap)) in gaps.into_iter().enumerate() {
         match gathered.get(number) {

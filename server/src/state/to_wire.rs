@@ -7,6 +7,7 @@ use bytes::Bytes;
 use evenkeel_mvcc::{Key, Response, Revision, Row, ValueRef, VersionKind, VersionRow};
 use evenkeel_proto::{etcdserverpb as pb, mvccpb};
 use evenkeel_storage::{Purpose, ValueError};
+use evenkeel_types::thresholds;
 use pb::response_op::Response as PbOp;
 use prost::Message;
 
@@ -17,12 +18,9 @@ use crate::error::RequestError;
 /// The suffix of a tombstone's key in etcd's bucket.
 pub const TOMBSTONE: u8 = b't';
 
-/// The number of rows to fetch or convert before yielding to other tasks.
-const ROWS_PER_TURN: usize = 256;
-
 /// Runs `work` on `rows` rows. If there are many, it does so without blocking other tasks on this thread.
 pub fn block_in_place<A>(shared: &Shared, rows: usize, work: impl FnOnce() -> A) -> A {
-    env::block_in_place(shared.clock(), ROWS_PER_TURN < rows, work)
+    env::block_in_place(shared.clock(), thresholds::CONVERTED_ROWS_PER_TURN.get() < rows, work)
 }
 
 /// Identifies a value that a response includes: the one that `key` was given at revision `modified`.
@@ -127,7 +125,7 @@ struct Values(std::vec::IntoIter<Bytes>);
 impl Values {
     async fn of(shown: &[ValueRequest<'_>], source: &impl Fetch) -> Result<Values, RequestError> {
         let mut values = Vec::new();
-        for (turn, shown) in shown.chunks(ROWS_PER_TURN).enumerate() {
+        for (turn, shown) in shown.chunks(thresholds::CONVERTED_ROWS_PER_TURN.get()).enumerate() {
             if turn > 0 {
                 tokio::task::yield_now().await;
             }

@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,6 +10,19 @@ use evenkeel_auth::Caller;
 use tonic::{Extensions, Request};
 
 use super::ResponseAllowance;
+
+/// Records whether a connection on the peer port has identified itself as a member. Attached to each request.
+#[derive(Clone, Debug, Default)]
+pub struct UnidentifiedPeer {
+    pub(super) is_member: Arc<AtomicBool>,
+}
+
+impl UnidentifiedPeer {
+    /// Marks the connection as a member's. Called when it opens a peer stream, which only members do.
+    pub fn mark_as_member(&self) {
+        self.is_member.store(true, Ordering::Relaxed);
+    }
+}
 
 /// What the listener knows about the remote end of a connection. It is attached to each request.
 #[derive(Clone, Debug, Default)]

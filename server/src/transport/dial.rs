@@ -78,6 +78,16 @@ pub async fn connect(url: &str, tls: Option<&Tls>) -> io::Result<Stream> {
     open(url, tls, UNLIMITED).await
 }
 
+/// Opens byte streams to peers, with the timeouts of [`dial_peer`].
+pub(crate) struct PeerConnector(pub Option<Tls>);
+
+impl evenkeel_client::Connector for PeerConnector {
+    fn connect(&self, url: &str) -> BoxFuture<'static, io::Result<Stream>> {
+        let (url, tls) = (url.to_owned(), self.0.clone());
+        Box::pin(async move { open(&url, tls.as_ref(), TO_PEER).await })
+    }
+}
+
 async fn open(url: &str, tls: Option<&Tls>, timeouts: Timeouts) -> io::Result<Stream> {
     let url = Url::of(url);
     let stream: Stream = if url.is_unix {

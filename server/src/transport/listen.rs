@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -22,6 +22,7 @@ use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::timeout;
 
+pub use super::UnidentifiedPeer;
 use super::connection::{self, ListenerConfig, Protocol};
 use super::handshake::{Handshake, Handshakes};
 use super::http1::HEADER_TIMEOUT;
@@ -150,19 +151,6 @@ fn is_http1(input: &[u8]) -> bool {
     let line = input.split(u8::is_ascii_control).next().unwrap_or_default();
     let names_version = line.windows(5).any(|word| word == b"HTTP/") && !PREFACE.starts_with(line);
     names_version || line.is_empty() || FIRST_LINE_BYTES_MAX <= line.len()
-}
-
-/// Records whether a connection on the peer port has identified itself as a member. Attached to each request.
-#[derive(Clone, Debug, Default)]
-pub struct UnidentifiedPeer {
-    is_member: Arc<AtomicBool>,
-}
-
-impl UnidentifiedPeer {
-    /// Marks the connection as a member's. Called when it opens a peer stream, which only members do.
-    pub fn mark_as_member(&self) {
-        self.is_member.store(true, Ordering::Relaxed);
-    }
 }
 
 /// Unidentified connections on the peer port. The oldest is closed when another connection is waiting for a permit, so

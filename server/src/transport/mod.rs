@@ -27,6 +27,6 @@ pub mod socket;
 #[cfg(not(madsim))]
 pub mod tls;
 
-pub use call_info::{CallInfo, Origin};
+pub use call_info::{CallInfo, Origin, UnidentifiedPeer};
 pub(crate) use call_info::{ClientName, Transport};
 pub use response_allowance::ResponseAllowance;

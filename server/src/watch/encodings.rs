@@ -11,15 +11,13 @@ use bytes::Bytes;
 use evenkeel_mvcc::{Batch, Event, RevisionEvents};
 use evenkeel_raft::{Mutants, mutant};
 use evenkeel_storage::Purpose;
+use evenkeel_types::thresholds;
 
 use crate::error::RequestError;
 use crate::member::resources::Usage;
 use crate::state::events;
 use crate::state::shared::Shared;
 
-/// The limits of the cache. The oldest buffers are evicted first.
-const EVENTS_MAX: usize = 4_096;
-const BYTES_MAX: usize = 8 << 20;
 /// The distance between the slots of one revision's events. It is odd, so that they never share a slot.
 const SLOT_STRIDE: usize = 2_531;
 
@@ -54,7 +52,7 @@ struct Slot {
 }
 
 fn slot_of((source, index): Place<'_>) -> usize {
-    (source.revision.0 as usize).wrapping_add(index.wrapping_mul(SLOT_STRIDE)) % EVENTS_MAX
+    (source.revision.0 as usize).wrapping_add(index.wrapping_mul(SLOT_STRIDE)) % thresholds::ENCODED_EVENTS.get()
 }
 
 fn events_at<'a>(places: &[Place<'a>]) -> Vec<&'a Event> {
@@ -96,7 +94,7 @@ impl Cache {
     }
 
     fn insert(&mut self, places: &[Place<'_>], with_prev: bool, encoded: &Bytes) {
-        if EVENTS_MAX < places.len() || BYTES_MAX < encoded.len() {
+        if thresholds::ENCODED_EVENTS.get() < places.len() || thresholds::ENCODED_EVENT_BYTES.get() < encoded.len() {
             return;
         }
         let (slots, buffer) = (&mut self.slots[usize::from(with_prev)], self.evicted + self.buffers.len() as u64);
@@ -112,7 +110,7 @@ impl Cache {
         assert_eq!(range.end, encoded.len(), "the buffer must consist of these events");
         (self.events, self.bytes) = (self.events + places.len(), self.bytes + encoded.len());
         self.buffers.push_back((encoded.clone(), places.len()));
-        while EVENTS_MAX < self.events || BYTES_MAX < self.bytes {
+        while thresholds::ENCODED_EVENTS.get() < self.events || thresholds::ENCODED_EVENT_BYTES.get() < self.bytes {
             let (oldest, events) = self.buffers.pop_front().expect("a cache over its limit is not empty");
             (self.events, self.bytes) = (self.events - events, self.bytes - oldest.len());
             self.evicted += 1;
@@ -141,7 +139,7 @@ impl Encodings {
         };
         let Some((oldest, _)) = rest.first() else { return Ok(prefix) };
         // The events of a lagging watcher must not evict recent ones. Their values are cached instead.
-        let is_recent = batch.head.0 - oldest.revision.0 < EVENTS_MAX as i64;
+        let is_recent = batch.head.0 - oldest.revision.0 < thresholds::ENCODED_EVENTS.get() as i64;
         let purpose = if is_recent { Purpose::PassOn } else { Purpose::Serve };
         // Box the future, because it would otherwise enlarge the future of every stream.
         let new = Box::pin(events::encode(&events_at(rest), with_prev, purpose, shared)).await?;
@@ -182,7 +180,7 @@ impl Encodings {
 
     /// Returns the cache's entry in the member's inventory of resources.
     pub fn usage(&self) -> Usage {
-        Usage::of("encoded_event_bytes", self.bytes()).at_most(BYTES_MAX)
+        Usage::of("encoded_event_bytes", self.bytes()).at_most(thresholds::ENCODED_EVENT_BYTES.get())
     }
 
     fn lock(&self) -> MutexGuard<'_, Cache> {
@@ -215,7 +213,11 @@ mod tests {
             cache.insert(rest, with_prev, &new);
         }
         let joined = join(&cached, new);
-        assert!(joined == encode(places) && cache.bytes <= BYTES_MAX && cache.buffers.len() <= EVENTS_MAX);
+        assert!(
+            joined == encode(places)
+                && cache.bytes <= thresholds::ENCODED_EVENT_BYTES.get()
+                && cache.buffers.len() <= thresholds::ENCODED_EVENTS.get()
+        );
         (joined, places.len() - rest.len())
     }
 
@@ -234,16 +236,22 @@ mod tests {
 
     #[test]
     fn other_events_with_the_same_revision_or_slot_are_not_found() {
-        let (mut cache, large) = (Cache::default(), revision(7, EVENTS_MAX + 1, 1));
-        for place in [(&revision(7, 1, 2), 0), (&revision(7 + EVENTS_MAX, 1, 2), 0), (&large, 0), (&large, EVENTS_MAX)]
-        {
+        let (mut cache, large) = (Cache::default(), revision(7, thresholds::ENCODED_EVENTS.get() + 1, 1));
+        for place in [
+            (&revision(7, 1, 2), 0),
+            (&revision(7 + thresholds::ENCODED_EVENTS.get(), 1, 2), 0),
+            (&large, 0),
+            (&large, thresholds::ENCODED_EVENTS.get()),
+        ] {
             assert_eq!([(); 2].map(|()| through(&mut cache, &[place], false).1), [0, 1]);
         }
     }
 
     #[test]
     fn the_oldest_buffers_are_evicted_by_count_and_by_size() {
-        for (count, key_bytes) in [(EVENTS_MAX + 1, 1), (8, BYTES_MAX / 8)] {
+        for (count, key_bytes) in
+            [(thresholds::ENCODED_EVENTS.get() + 1, 1), (8, thresholds::ENCODED_EVENT_BYTES.get() / 8)]
+        {
             let (mut cache, all) =
                 (Cache::default(), Vec::from_iter((1..=count).map(|number| revision(number, 1, key_bytes))));
             all.iter().for_each(|source| _ = through(&mut cache, &[(source, 0)], false));

@@ -20,6 +20,7 @@ use evenkeel_mvcc::{
     Batch, Missed, Pull, PullLimit, Revision, RevisionEvents, Slots, Store, WatchSpec, WatcherId, Watchers,
 };
 use evenkeel_raft::{Mutants, mutant};
+use evenkeel_types::thresholds;
 use futures_util::task::AtomicWaker;
 use tokio::sync::Semaphore;
 
@@ -38,9 +39,6 @@ mod mutants;
 
 /// Work on more watchers than this runs in `block_in_place`, so that it does not delay other tasks.
 const MANY: usize = 16_384;
-/// A pull ends after this many watchers, or as soon as their events reach `PULLED_BYTES_MAX`.
-const PULLED_MAX: usize = 64;
-const PULLED_BYTES_MAX: usize = 32 << 10;
 
 /// The registry to which the apply task publishes events, and from which streams pull them.
 pub struct Hub {
@@ -389,7 +387,7 @@ impl Inner {
         let Some(stream) = self.streams.get_mut(id.0) else { return Vec::new() };
         stream.subscription.iter_mut().for_each(|subscription| subscription.rests_on = None);
         // Serve each watcher at most once, because handling its delivery may cancel it.
-        let turns = stream.ready.len().min(PULLED_MAX);
+        let turns = stream.ready.len().min(thresholds::PULLED_WATCHERS.get());
         let (mut pulled, mut bytes) = (Vec::with_capacity(turns), 0);
         for _ in 0..turns {
             let watcher = stream.ready.pop_front().expect("the number of turns is at most the queue's length");
@@ -423,7 +421,7 @@ impl Inner {
                 }
                 Ok(Pull::Gone) => unreachable!("a cancelled watcher leaves the queue"),
             }
-            if PULLED_BYTES_MAX <= bytes {
+            if thresholds::PULLED_EVENT_BYTES.get() <= bytes {
                 break;
             }
         }

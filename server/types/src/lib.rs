@@ -9,3 +9,4 @@ pub mod failpoints;
 pub mod ids;
 pub mod limits;
 pub mod release;
+pub mod thresholds;

@@ -6,8 +6,7 @@
 //! ([`Limits::check`]). Where the minimum is above 1, a lower value would not just be slow: the member would reject or
 //! lose requests that a healthy cluster must serve.
 //!
-//! Limits that reject bad input (request sizes, watchers per stream) and time slices for fairness are not listed here,
-//! because a simulation cannot distinguish their values.
+//! The sizes that only split work or select a code path are in [`crate::thresholds`].
 
 use std::time::Duration;
 
@@ -100,7 +99,7 @@ limits! {
     /// In-flight append messages to one follower.
     inflight_appends: usize = 512, least 1;
     /// Payload bytes in flight to one follower. They must fit several times into the send queue of a connection
-    /// (`ports/peers/link.rs`); otherwise one disconnect causes a follower that is far behind to be sent the same
+    /// (`peer_queue_bytes`); otherwise one disconnect causes a follower that is far behind to be sent the same
     /// entries repeatedly.
     inflight_bytes: usize = 16 << 20, least 1;
     /// Uncommitted payload bytes above which a leader rejects proposals; one proposal is always accepted. Forwarded

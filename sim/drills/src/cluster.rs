@@ -2,6 +2,7 @@
 
 mod clients;
 mod monitoring;
+mod observer;
 mod scripted_peer;
 
 use std::fmt::Display;
@@ -13,7 +14,7 @@ use bytes::Bytes;
 use evenkeel::Server;
 use evenkeel::cluster::bootstrap::initial_members;
 use evenkeel::config::{ClusterState, Config};
-use evenkeel::env::{Event, InjectedFault, Observer};
+use evenkeel::env::InjectedFault;
 use evenkeel_client::raw::Call;
 use evenkeel_client::{GetOptions, MemberAddOptions};
 use evenkeel_disk_model::{Crash, Keep};
@@ -26,6 +27,7 @@ use evenkeel_sim_engine::nemesis::side_cluster::{MACHINES, QUICK_DISK, SideClust
 use futures_util::future::BoxFuture;
 
 pub use self::clients::PROMPT;
+use self::observer::{DrillObserver, History};
 pub use self::scripted_peer::ScriptedPeer;
 
 /// The time within which the cluster must react to an action.
@@ -49,29 +51,18 @@ fn label(member: usize) -> String {
     name(MACHINES[member])
 }
 
-/// Injects a fault once.
-#[derive(Default)]
-struct Injector(Mutex<Option<InjectedFault>>);
-
-impl Observer for Injector {
-    fn observe(&self, _: Event<'_>) {}
-
-    fn injects(&self, fault: InjectedFault) -> bool {
-        self.0.lock().expect("one thread").take_if(|armed| *armed == fault).is_some()
-    }
-}
-
 struct Member {
     id: NodeId,
     config: Config,
     disk: SimDisk,
-    injector: Arc<Injector>,
+    observer: Arc<DrillObserver>,
     server: Option<Server>,
 }
 
 pub struct DrillCluster<'a> {
     side: &'a SideCluster<'a>,
     members: Vec<Member>,
+    history: Arc<Mutex<History>>,
 }
 
 impl<'a> DrillCluster<'a> {
@@ -96,7 +87,7 @@ impl<'a> DrillCluster<'a> {
 
     /// This is not generic, so that it is compiled once and not for every drill.
     async fn bootstrap_with(side: &'a SideCluster<'a>, configs: Vec<Config>) -> Result<Self, String> {
-        let (mut cluster, size) = (DrillCluster { side, members: Vec::new() }, configs.len());
+        let (mut cluster, size) = (DrillCluster { side, members: Vec::new(), history: Arc::default() }, configs.len());
         for (machine, config) in MACHINES.into_iter().zip(configs) {
             let id = NodeId(initial_members(&config).map_err(|error| error.to_string())?.0.member);
             cluster.prepare(machine, id, config);
@@ -148,7 +139,8 @@ impl<'a> DrillCluster<'a> {
     fn prepare(&mut self, machine: u8, id: NodeId, config: Config) {
         self.side.add(machine, id);
         let disk = SimDisk::new(&name(machine), &self.side.nemesis.draws, QUICK_DISK);
-        self.members.push(Member { id, config, disk, injector: Arc::default(), server: None });
+        let observer = DrillObserver::new(machine, &self.history, &self.side.nemesis.run_log);
+        self.members.push(Member { id, config, disk, observer, server: None });
     }
 
     pub async fn transfer(&self, leader: usize, successor: usize) -> Result<(), String> {
@@ -199,8 +191,9 @@ impl<'a> DrillCluster<'a> {
 
     async fn start_with(&mut self, member: usize, config: Config) -> Result<(), String> {
         self.log(member, "starts");
-        let Member { id, disk, injector, server, .. } = &mut self.members[member];
-        let started = self.side.serve((MACHINES[member], *id), config, disk, injector.clone()).await;
+        let Member { id, disk, observer, server, .. } = &mut self.members[member];
+        observer.starting(config.force_new_cluster, disk.is_altered());
+        let started = self.side.serve((MACHINES[member], *id), config, disk, observer.clone()).await;
         *server = Some(started.map_err(|error| format!("{} does not start: {error}", label(member)))?);
         Ok(())
     }
@@ -268,7 +261,7 @@ impl<'a> DrillCluster<'a> {
     /// Makes the member apply the next suitable entry wrongly.
     pub fn inject(&self, member: usize, fault: InjectedFault) {
         self.log(member, &format!("will apply an entry wrongly ({fault:?})"));
-        *self.members[member].injector.0.lock().expect("one thread") = Some(fault);
+        self.members[member].observer.inject(fault);
     }
 
     /// Stops a member, and inverts the last byte of each of its checkpoints.

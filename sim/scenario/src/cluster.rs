@@ -44,6 +44,17 @@ words! {
 }
 
 words! {
+    /// How members exchange messages.
+    #[non_exhaustive]
+    pub enum Transport, "transport" {
+        /// The simulated network carries each message separately.
+        Messages = "messages",
+        /// The server's peer transport runs over simulated connections.
+        Connections = "connections",
+    }
+}
+
+words! {
     /// The type of authentication token that a login returns.
     pub enum Tokens, "token type" {
         /// A random token, which members learn from the Raft log.
@@ -137,6 +148,10 @@ section! {
         /// The code that members run until a `restart` changes it: the current source, which is the default, the previous
         /// release of Evenkeel, or either at random for each start. The previous release needs `scripts/sim-mixed`.
         build: Option<Build> = unset(),
+        /// How members exchange messages: separately, which is the default, or through the server's own peer transport.
+        /// With connections, a fault of the link `a -> b` affects both directions of the connections that `a` opens, as a
+        /// firewall does. Messages can still be dropped, but not duplicated, reordered or delayed by their type.
+        transport: Option<Transport> = unset(),
         /// Size of a WAL segment.
         segment_bytes: Bytes = Some(Bytes(1 << 20)),
         /// Number of applied entries between checkpoints. The smaller of this value and `snapshot_count` is used.

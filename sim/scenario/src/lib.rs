@@ -14,6 +14,7 @@
 //! The crate does not use an async runtime, a clock, a source of entropy or the file system. The caller supplies the
 //! text and the seed.
 
+mod builds;
 pub mod campaign;
 pub mod client;
 pub mod cluster;

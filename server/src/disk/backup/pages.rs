@@ -4,6 +4,7 @@ use bytes::Bytes;
 use evenkeel_mvcc::{ByRevision, Store, ValueRef, VersionKind};
 use evenkeel_storage::bbolt::{Layout, Writer};
 use evenkeel_storage::{Purpose, ValueError};
+use evenkeel_types::thresholds;
 use prost::Message;
 use sha2::{Digest, Sha256};
 
@@ -13,9 +14,6 @@ use crate::state::{State, to_wire};
 
 /// The versions are sorted by revision in at most this many slices, each of which requires a scan of the key index.
 const SLICES_MAX: usize = 16;
-const SLICE_VERSIONS_MIN: usize = 1 << 16;
-/// The bytes of keys and values that are read and written at once.
-pub(super) const STEP_BYTES: usize = 4 << 20;
 
 /// The pages of a database file, in order.
 pub(crate) struct Pages<'a> {
@@ -40,7 +38,7 @@ impl<'a> Pages<'a> {
             rows.iter().for_each(|(key, value)| writer.put(key, value));
             writer.close_bucket(name);
         }
-        let slice = SLICE_VERSIONS_MIN.max(store.version_count() as usize / SLICES_MAX);
+        let slice = thresholds::EXPORT_SLICE_VERSIONS.get().max(store.version_count() as usize / SLICES_MAX);
         let versions = Some(ByRevision::new(store.revision(), slice));
         Pages { store, values, writer, versions, keyless: KeylessRows::of(state), layout }
     }
@@ -50,7 +48,7 @@ impl<'a> Pages<'a> {
         let Some(versions) = &mut self.versions else { return Ok(None) };
         versions.scan(self.store, usize::MAX);
         let (mut rows, mut places, mut bytes, mut encoded) = (Vec::new(), Vec::new(), 0, Vec::new());
-        while bytes < STEP_BYTES
+        while bytes < thresholds::EXPORT_STEP_BYTES.get()
             && let Some(row) = versions.take()
         {
             let place = if let VersionKind::Put(at) = row.kind { at } else { ValueRef::EMPTY };

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 use evenkeel_mvcc::{Command, Header, Key, LeaseId, LeaseRecord, Revision, Store, VersionKind, VersionRow, restore};
 use evenkeel_storage::Purpose;
+use evenkeel_types::thresholds;
 
-use super::pages::STEP_BYTES;
 use crate::state::lookup::NoValues;
 use crate::state::values::ValueReader;
 
@@ -51,7 +51,7 @@ pub async fn drop_unreadable(store: &mut Store, values: &ValueReader) -> Vec<Key
     let mut rows = with_successors(&source).peekable();
     while rows.peek().is_some() {
         let (mut group, mut places, mut bytes) = (Vec::new(), Vec::new(), 0);
-        while let Some((row, successor)) = rows.next_if(|_| bytes < STEP_BYTES) {
+        while let Some((row, successor)) = rows.next_if(|_| bytes < thresholds::EXPORT_STEP_BYTES.get()) {
             if let VersionKind::Put(at) = row.kind {
                 bytes += size_of::<VersionRow>() + at.len as usize;
                 places.push(at);

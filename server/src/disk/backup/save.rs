@@ -14,6 +14,7 @@ use evenkeel_mvcc::{ByRevision, Revision, Store, ValueRef, VersionKind, VersionR
 use evenkeel_raft::mutant;
 use evenkeel_storage::bbolt::{Layout, Writer};
 use evenkeel_storage::{Hold, Purpose};
+use evenkeel_types::thresholds;
 use prost::Message;
 
 use super::schema::{self, KeylessRows, Lease, Rows};
@@ -26,9 +27,6 @@ use crate::util::blocking_drop::BlockingDrop;
 
 /// Each slice of versions requires a scan of the key index, so the store is split into at most this many slices.
 const SLICES_MAX: usize = 16;
-/// The number of keys to visit before yielding to other tasks.
-const KEYS_PER_TURN: usize = 16_384;
-const LEASES_PER_TURN: usize = 4_096;
 /// The approximate size of a row, excluding its key and value.
 const ROW_BYTES: usize = 64;
 
@@ -130,7 +128,7 @@ impl Backup {
                 self.next = Next::Leases(0);
             }
             Next::Leases(done) if *done < self.leases.len() => {
-                for lease in self.leases[*done..].iter().take(LEASES_PER_TURN) {
+                for lease in self.leases[*done..].iter().take(thresholds::BACKUP_LEASES_PER_TURN.get()) {
                     self.writer.put(&lease.id.to_be_bytes(), &lease.encode_to_vec());
                     *done += 1;
                 }
@@ -142,7 +140,7 @@ impl Backup {
                 self.next = Next::Versions(ByRevision::new(self.revision, slice));
             }
             Next::Versions(versions) if !versions.is_done() => {
-                versions.scan(&self.pinned.0, KEYS_PER_TURN);
+                versions.scan(&self.pinned.0, thresholds::BACKUP_KEYS_PER_TURN.get());
                 let (mut rows, mut bytes) = (Vec::new(), 0);
                 while bytes < self.context.config.snapshot_piece_bytes
                     && let Some(row) = versions.take()

@@ -10,15 +10,11 @@ use evenkeel_mvcc::ValueRef;
 use evenkeel_raft::Index;
 use evenkeel_storage::Purpose;
 use evenkeel_storage::checkpoint::BlockEncoder;
+use evenkeel_types::thresholds;
 
 use super::window::Chunk;
 use crate::disk::records::Record;
 use crate::state::values::ValueReader;
-
-/// The maximum number of records whose values are read in one batch.
-const RECORDS_MAX: usize = 256;
-/// The number of batches that the disk reads ahead.
-const BATCHES_AHEAD: usize = 8;
 
 /// Up to one chunk's worth of records, and the locations of their values.
 type Batch<'a> = (Vec<Record<'a>>, Vec<ValueRef>);
@@ -53,7 +49,7 @@ impl<'a, I: Iterator<Item = Record<'a>>> Stream<'a, I> {
 
     /// Returns the next batch, which is empty after the last record.
     fn next_batch(&mut self, reader: &ValueReader) -> Batch<'a> {
-        while self.ahead.len() <= BATCHES_AHEAD {
+        while self.ahead.len() <= thresholds::SNAPSHOT_BATCHES_AHEAD.get() {
             let batch = self.some_records();
             reader.read_ahead(&batch.1);
             self.ahead.push_back(batch);
@@ -64,7 +60,7 @@ impl<'a, I: Iterator<Item = Record<'a>>> Stream<'a, I> {
     fn some_records(&mut self) -> Batch<'a> {
         let (mut records, mut places, mut bytes) = (Vec::new(), Vec::new(), 0);
         while bytes < self.piece_bytes
-            && records.len() < RECORDS_MAX
+            && records.len() < thresholds::SNAPSHOT_RECORDS.get()
             && let Some(record) = self.records.next()
         {
             let value = record.value();

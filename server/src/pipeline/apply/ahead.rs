@@ -5,14 +5,13 @@
 use evenkeel_mvcc::{FETCHED_KEYS_MAX, Store, ValueRef};
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::{Entry, Payload};
+use evenkeel_types::thresholds;
 use prost::Message;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 
 use crate::state::shared::Shared;
 use crate::state::{from_wire, lookup};
 
-/// The number of values at which prefetching stops. A single entry may exceed it.
-const READ_AHEAD_MAX: usize = 1_024;
 /// Prefetching fewer keys than this has no benefit.
 const FETCHED_KEYS_MIN: usize = 3;
 
@@ -22,7 +21,7 @@ const KEY_PATHS: [(u32, &[u32]); 3] = [(4, &[1]), (5, &[1]), (6, &[1, 3])];
 /// Appends to `values` the values that `entries` are going to compare.
 pub(super) fn values(store: &Store, mut values: Vec<ValueRef>, entries: &[Entry]) -> Vec<ValueRef> {
     for data in entries.iter().filter_map(data) {
-        if READ_AHEAD_MAX <= values.len() {
+        if thresholds::READ_AHEAD_VALUES.get() <= values.len() {
             break;
         }
         if let Ok(pb::InternalRaftRequest { txn: Some(txn), .. }) = pb::InternalRaftRequest::decode(data)

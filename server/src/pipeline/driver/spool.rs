@@ -18,6 +18,7 @@ use evenkeel_raft::message::{Body, Message};
 use evenkeel_raft::ready::Input as RaftInput;
 use evenkeel_raft::{Index, NodeId, Payload, Raft, mutant};
 use evenkeel_storage::{Purpose, ValueError, value_crc, without_advice};
+use evenkeel_types::thresholds;
 use tokio::task::JoinHandle;
 
 use crate::disk::log::Log;
@@ -30,9 +31,8 @@ use crate::pipeline::Parts;
 use crate::state::shared::Shared;
 use crate::state::values::{Pin, ValueReader};
 
-/// The limits of one write to the spool. A single larger entry is not split.
+/// The maximum size of one write to the spool. A single larger entry is not split.
 const BATCH_BYTES: usize = 2 << 20;
-const BATCH_ENTRIES: usize = 16_384;
 /// The spool logs its size when it starts, and whenever it has grown by this much.
 const REPORT_BYTES: u64 = 128 << 20;
 
@@ -140,7 +140,7 @@ impl Spool {
                 bytes += data.len();
                 batch.push((index, Bytes::from_owner(data.clone())));
             }
-            if excess <= bytes || BATCH_ENTRIES <= batch.len() {
+            if excess <= bytes || thresholds::SPOOLED_ENTRIES.get() <= batch.len() {
                 break;
             }
         }

@@ -3,15 +3,12 @@
 //! The items of a repeated field must be adjacent, as in every message that a member encodes.
 
 use bytes::{Buf, Bytes};
+use evenkeel_types::thresholds;
 use prost::encoding::{DecodeContext, decode_key, decode_varint, skip_field};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 use tonic::Status;
 
 use super::json;
-
-/// A larger message is converted one field at a time, because the reflected form of many small rows takes over ten times the memory
-/// of their encoding.
-const WHOLE_BYTES_MAX: usize = 64 << 10;
 
 /// The conversion of one message.
 pub(super) struct Converter {
@@ -86,7 +83,7 @@ impl Converter {
     pub fn write(&mut self, out: &mut Vec<u8>, most: usize) -> Result<bool, Status> {
         while let Some(object) = self.objects.last_mut() {
             let (left, before) = (object.end.saturating_sub(self.offset), self.input.len());
-            if !object.is_open && left <= before.min(WHOLE_BYTES_MAX) {
+            if !object.is_open && left <= before.min(thresholds::JSON_WHOLE_BYTES.get()) {
                 json::write(&object.descriptor, self.input.split_to(left), out)?;
                 self.objects.pop();
             } else if !std::mem::replace(&mut object.is_open, true) {
@@ -151,7 +148,11 @@ mod tests {
             |n: usize| mvccpb::KeyValue { key: n.to_string().into(), value: vec![7; n].into(), ..Default::default() };
         let header = Some(pb::ResponseHeader::default());
         let range = |rows: Vec<_>| pb::RangeResponse { header, count: rows.len() as i64, kvs: rows, more: false };
-        let ranges = [range((0..400).map(row).collect()), range(Vec::new()), range(vec![row(WHOLE_BYTES_MAX)])];
+        let ranges = [
+            range((0..400).map(row).collect()),
+            range(Vec::new()),
+            range(vec![row(thresholds::JSON_WHOLE_BYTES.get())]),
+        ];
         let responses =
             ranges.map(|it| pb::ResponseOp { response: Some(pb::response_op::Response::ResponseRange(it)) });
         let txn = pb::TxnResponse { header, succeeded: true, responses: responses.into() };

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use evenkeel_types::thresholds;
 use futures_core::future::BoxFuture;
 use futures_util::future::OptionFuture;
 use futures_util::{StreamExt, stream};
@@ -25,8 +26,6 @@ use crate::release::Release;
 use crate::transport::CallInfo;
 use crate::transport::call::{Encoded, Piece, Work};
 
-/// The text of an incomplete message is sent once it has this size.
-const PART_BYTES_MIN: usize = 32 << 10;
 /// A message is sent in one part if its text has at most this size, and at most twice that of its protobuf, which handlers reserve.
 const PART_BYTES_MAX: usize = 4 << 20;
 
@@ -124,7 +123,7 @@ impl Writer {
     /// Returns the next part of the body, or `None` after the last.
     async fn next_part(&mut self) -> Result<Option<(Vec<u8>, Reservation)>, Status> {
         let ([before, after], mut text) = (self.format.envelope(), Vec::new());
-        while text.len() < PART_BYTES_MIN {
+        while text.len() < thresholds::JSON_PART_BYTES.get() {
             let Some(message) = self.message.as_mut().filter(|message| !message.is_starved()) else {
                 // The handler may wait for this memory.
                 self.memory = Reservation::default();
@@ -138,8 +137,8 @@ impl Writer {
                 continue;
             };
             // Once a message needs several parts, small ones keep the turns of the connection short.
-            let bytes = if message.is_whole() { message.buffered() } else { PART_BYTES_MIN };
-            let most = (2 * bytes).clamp(PART_BYTES_MIN, PART_BYTES_MAX);
+            let bytes = if message.is_whole() { message.buffered() } else { thresholds::JSON_PART_BYTES.get() };
+            let most = (2 * bytes).clamp(thresholds::JSON_PART_BYTES.get(), PART_BYTES_MAX);
             text.reserve(most.min(bytes / 2 * 3 + 256));
             if block_in_place(&*self.context.env.clock, QUICKLY_CONVERTED_BYTES < bytes, || {
                 message.write(&mut text, most)

@@ -1,34 +1,32 @@
 //! The peer port. It receives the streams of other members, and serves `/version`, `/members` and `/downgrade/enabled`
 //! over plain HTTP.
-#![allow(clippy::disallowed_methods, reason = "this is where the real clocks are read")]
 
 use std::sync::{Arc, Mutex, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use evenkeel_http2::Headers;
 use evenkeel_proto::peer::peer_server::{Peer, PeerServer};
 use evenkeel_proto::peer::{Frame, StreamEnd, Subscription};
-use evenkeel_raft::NodeId;
+use evenkeel_raft::{Mutants, NodeId};
+use evenkeel_types::thresholds;
 use futures_core::Stream;
 use futures_core::future::BoxFuture;
 use futures_core::stream::BoxStream;
 use futures_util::{StreamExt, stream};
-use hyper::{Request, Response};
 use prost::Message as _;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tonic::codegen::http::{Request, Response};
 use tonic::{Status, Streaming};
 
-use crate::env::Inbound;
 use crate::env::queue::Sender;
-use crate::env::real::clock::RealClock;
+use crate::env::{Clock, Inbound};
 use crate::metrics::{PeerIn, PeerMetrics};
 use crate::ports::http::{Surface, plain};
 use crate::service::inspect::Inspect;
 use crate::transport::call::{Encoded, Piece, Route, Work};
 use crate::transport::connection::{ClientInfo, HttpHandler, ListenerConfig, Router};
-use crate::transport::generated;
-use crate::transport::listen::UnidentifiedPeer;
+use crate::transport::{UnidentifiedPeer, generated};
 use crate::util::poll_on_wake::PollOnWake;
 
 /// The maximum message size. It is well above a batch of entries or one record of the maximum size.
@@ -38,8 +36,7 @@ const STREAMS_MAX: u32 = 64;
 /// Both ends ping an idle connection, and close it if the ping times out.
 pub(super) const PING_INTERVAL: Duration = Duration::from_secs(2);
 pub(super) const PING_TIMEOUT: Duration = Duration::from_secs(3);
-/// The flow-control window of a peer stream.
-const WINDOW_BYTES: u32 = 4 << 20;
+pub(super) const RECEIVE_PATH: &str = "/evenkeel.peer.Reverse/Receive";
 /// At most one rejected stream is logged per interval.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -65,7 +62,9 @@ pub(super) struct Own {
     /// Whether a connection may carry messages in both directions.
     pub(super) is_two_way: bool,
     pub(super) metrics: PeerMetrics,
-    pub(super) refusal_logged: Arc<Mutex<Option<Instant>>>,
+    pub(super) refusal_logged: Arc<Mutex<Option<Duration>>>,
+    pub(super) clock: Arc<dyn Clock>,
+    pub(super) mutants: Mutants,
 }
 
 impl Own {
@@ -90,36 +89,43 @@ impl Own {
     }
 
     fn log_refusal(&self, status: &Status) {
-        let mut logged = self.refusal_logged.lock().expect("not poisoned");
-        if logged.is_none_or(|at| at.elapsed() >= REFUSAL_LOG_INTERVAL) {
-            *logged = Some(Instant::now());
+        let (mut logged, now) = (self.refusal_logged.lock().expect("not poisoned"), self.clock.monotonic());
+        if logged.is_none_or(|at| at + REFUSAL_LOG_INTERVAL <= now) {
+            *logged = Some(now);
             tracing::warn!(reason = status.message(), "rejected connection on peer endpoint");
         }
     }
 
     /// Passes the messages of a stream to the member.
-    pub(super) async fn receive(
+    async fn receive(&self, mut frames: impl Stream<Item = Result<Frame, Status>> + Unpin) -> Result<(), Status> {
+        let mut sender = None;
+        while let Some(frame) = frames.next().await.transpose()? {
+            self.deliver(frame, &mut sender)?;
+        }
+        Ok(())
+    }
+
+    /// Passes a message to the member. `sender` is that of the stream's previous message, with its counters.
+    pub(super) fn deliver(
         &self,
-        mut frames: impl Stream<Item = Result<Frame, Status>> + Unpin,
+        Frame { envelope }: Frame,
+        sender: &mut Option<(NodeId, PeerIn)>,
     ) -> Result<(), Status> {
-        let mut counters: Option<(NodeId, PeerIn)> = None;
-        while let Some(Frame { envelope }) = frames.next().await.transpose()? {
-            let from = self.check(&envelope).inspect_err(|status| self.log_refusal(status))?;
-            let (_, counters) = match &mut counters {
-                Some(counters) if counters.0 == from => counters,
-                other => {
-                    // Deployment scripts wait for this line to learn that the cluster still accepts the member.
-                    tracing::info!(remote_peer_id = %from, "established TCP streaming connection with remote peer");
-                    self.arrivals.notify_waiters();
-                    other.insert((from, self.metrics.inbound(from.0)))
-                }
-            };
-            counters.received_bytes.inc_by(envelope.len() as u64);
-            match self.inbox.try_send(Inbound::Message { from, bytes: envelope }) {
-                Ok(()) => {}
-                Err(mpsc::error::TrySendError::Full(_)) => counters.failures.inc(),
-                Err(mpsc::error::TrySendError::Closed(_)) => return Err(Status::unavailable("the member has stopped")),
+        let from = self.check(&envelope).inspect_err(|status| self.log_refusal(status))?;
+        let (_, counters) = match sender {
+            Some(counters) if counters.0 == from => counters,
+            other => {
+                // Deployment scripts wait for this line to learn that the cluster still accepts the member.
+                tracing::info!(remote_peer_id = %from, "established TCP streaming connection with remote peer");
+                self.arrivals.notify_waiters();
+                other.insert((from, self.metrics.inbound(from.0)))
             }
+        };
+        counters.received_bytes.inc_by(envelope.len() as u64);
+        match self.inbox.try_send(Inbound::Message { from, bytes: envelope }) {
+            Ok(()) => {}
+            Err(mpsc::error::TrySendError::Full(_)) => counters.failures.inc(),
+            Err(mpsc::error::TrySendError::Closed(_)) => return Err(Status::unavailable("the member has stopped")),
         }
         Ok(())
     }
@@ -218,13 +224,17 @@ impl Peer for Receiver {
 }
 
 /// Builds the routes, HTTP endpoints and limits of the peer port.
-pub(super) fn listener_config(receiver: Receiver, inspect: Arc<OnceLock<Arc<dyn Inspect>>>) -> ListenerConfig {
+pub(super) fn listener_config(
+    receiver: Receiver,
+    inspect: Arc<OnceLock<Arc<dyn Inspect>>>,
+    clock: Arc<dyn Clock>,
+) -> ListenerConfig {
     let handler = PeerHttpHandler(inspect, receiver.contacted.clone());
-    let mut listener_config = ListenerConfig::new(Arc::new(RealClock::new()), Some(Arc::new(handler)));
+    let mut listener_config = ListenerConfig::new(clock, Some(Arc::new(handler)));
     listener_config.router = Some(Box::new(Arc::new(receiver)));
     listener_config.message_bytes_max = FRAME_BYTES_MAX;
     listener_config.limits.streams = STREAMS_MAX;
-    listener_config.limits.stream_window = WINDOW_BYTES;
+    listener_config.limits.stream_window = thresholds::PEER_WINDOW_BYTES.get() as u32;
     listener_config.limits.ping_interval = Some(PING_INTERVAL);
     listener_config.limits.ping_timeout = PING_TIMEOUT;
     listener_config
@@ -249,7 +259,7 @@ impl HttpHandler for PeerHttpHandler {
 
 impl Router for Arc<Receiver> {
     fn route(&self, path: &[u8], headers: &Headers, client_info: &ClientInfo) -> Route {
-        if path == b"/evenkeel.peer.Reverse/Receive" {
+        if path == RECEIVE_PATH.as_bytes() {
             let receiver = self.clone();
             // As a streaming call, it may send its headers before the first message.
             return Route::Stream(Box::new(|requests| {

@@ -11,43 +11,40 @@
 //! each pair needs to be able to connect. The lane subscribes to them with `Reverse.Receive`. The response to that call
 //! also confirms that the connection reaches the right member. Until then, the lane prefers the stream that the peer has
 //! offered, because an address may accept connections and then drop their data.
-#![allow(clippy::disallowed_methods, reason = "this is where the real clocks are read")]
 
-use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
+use evenkeel_client::Connector;
 use evenkeel_proto::health::HealthCheckRequest;
-use evenkeel_proto::health::health_client::HealthClient;
-use evenkeel_proto::peer::peer_client::PeerClient;
-use evenkeel_proto::peer::reverse_client::ReverseClient;
 use evenkeel_proto::peer::{Frame, Subscription};
+use evenkeel_raft::{Mutants, mutant};
+use evenkeel_types::thresholds;
 use futures_core::Stream;
 use futures_util::StreamExt;
+use prost::Message;
 use tokio::task::JoinHandle;
-use tonic::Code;
-use tonic::transport::{Channel, Endpoint};
+use tonic::{Code, Status};
 
-use super::inbound::{FRAME_BYTES_MAX, Own, PING_INTERVAL, PING_TIMEOUT};
+use super::connection::{Connection, Response};
+use super::inbound::{FRAME_BYTES_MAX, Own, PING_INTERVAL, PING_TIMEOUT, RECEIVE_PATH};
 use super::lane::{Push, Queue};
 use crate::env::queue::{Limits, Sender};
-use crate::env::{Inbound, MessageKind, Peer};
+use crate::env::{Clock, Inbound, MessageKind, Peer};
 use crate::metrics::PeerOut;
-use crate::transport::dial::dial_peer;
-use crate::transport::tls::Tls;
 
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// A refused attempt costs little, and a process that starts at the address must soon hear of this cluster.
 const REFUSED_PAUSE_MAX: Duration = Duration::from_millis(100);
 const ROUND_TRIP_INTERVAL: Duration = Duration::from_secs(2);
-const WINDOW_BYTES: u32 = 16 << 20;
+/// The maximum size of the response to a unary call.
+const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
 const URGENT: Limits = Limits { items: 4_096, bytes: 4 << 20 };
-const BULK: Limits = Limits { items: 8_192, bytes: 64 << 20 };
 
 /// Both lanes to one member. Dropping it ends both lanes.
 pub(super) struct Link {
@@ -57,6 +54,7 @@ pub(super) struct Link {
     lanes: [JoinHandle<()>; 2],
     inbox: Sender<Inbound>,
     activity: Arc<Activity>,
+    mutants: Mutants,
 }
 
 struct Activity {
@@ -66,15 +64,16 @@ struct Activity {
 }
 
 impl Link {
-    pub(super) fn open(peer: Peer, tls: Option<&Tls>, own: &Own, counters: PeerOut) -> Link {
+    pub(super) fn open(peer: Peer, connector: &Arc<dyn Connector>, own: &Own, counters: PeerOut) -> Link {
         let inbox = own.inbox.clone();
-        let (urgent, bulk) = (Queue::new(URGENT), Queue::new(BULK));
+        let bulk = Limits { items: thresholds::PEER_QUEUE.get(), bytes: thresholds::PEER_QUEUE_BYTES.get() };
+        let (urgent, bulk) = (Queue::new(URGENT), Queue::new(bulk));
         let activity = Arc::new(Activity { counters, open: AtomicUsize::new(0) });
         let lane = |queue: &Arc<Queue>, name| {
             let lane = Lane {
                 name,
                 peer: peer.clone(),
-                tls: tls.cloned(),
+                connector: connector.clone(),
                 queue: Arc::clone(queue),
                 own: own.clone(),
                 activity: Arc::clone(&activity),
@@ -82,7 +81,7 @@ impl Link {
             tokio::spawn(lane.run())
         };
         let lanes = [lane(&urgent, "urgent"), lane(&bulk, "bulk")];
-        Link { peer, urgent, bulk, lanes, inbox, activity }
+        Link { peer, urgent, bulk, lanes, inbox, activity, mutants: own.mutants }
     }
 
     /// Returns whether at least one lane has an open stream.
@@ -121,6 +120,7 @@ impl Link {
 impl Drop for Link {
     fn drop(&mut self) {
         for lane in &self.lanes {
+            mutant!(self.mutants, LanesOutliveLink => continue);
             lane.abort();
         }
         self.urgent.end_reverse();
@@ -131,7 +131,7 @@ impl Drop for Link {
 struct Lane {
     name: &'static str,
     peer: Peer,
-    tls: Option<Tls>,
+    connector: Arc<dyn Connector>,
     queue: Arc<Queue>,
     own: Own,
     activity: Arc<Activity>,
@@ -146,12 +146,6 @@ struct Broken {
     /// The address belongs to a different member or cluster.
     mistaken: bool,
     reason: String,
-}
-
-impl Broken {
-    fn unconnected(error: &(dyn std::error::Error + 'static)) -> Broken {
-        Broken { lived: None, refused: is_refusal(error), mistaken: false, reason: chain(error) }
-    }
 }
 
 impl Lane {
@@ -189,12 +183,17 @@ impl Lane {
             } else if pause == PAUSE_MAX && !std::mem::replace(&mut reported_reverse, true) {
                 tracing::warn!(%peer, url, lane = self.name, %reason, "cannot connect to a peer; using its connection instead");
             }
+            mutant!(self.own.mutants, LaneGivesUp, when has_exited => return);
             was_up = lived.is_some();
             if !held {
                 let arrival = self.own.arrivals.notified();
-                tokio::time::sleep(PAUSE_MIN).await;
+                self.own.clock.sleep(PAUSE_MIN).await;
                 let limit = if refused { REFUSED_PAUSE_MAX } else { PAUSE_MAX };
-                _ = tokio::time::timeout(pause.min(limit) - PAUSE_MIN, arrival).await;
+                tokio::select! {
+                    biased;
+                    () = arrival => {}
+                    () = self.own.clock.sleep(pause.min(limit) - PAUSE_MIN) => {}
+                }
                 pause = (pause * 2).min(PAUSE_MAX);
                 let next = urls.next().expect("the URL cycle is endless");
                 was_up &= next == url;
@@ -205,86 +204,103 @@ impl Lane {
 
     /// Connects and sends queued messages until the stream fails.
     async fn stream(&self, url: &str) -> Broken {
-        let tune = |endpoint: Endpoint| {
-            endpoint
-                .initial_stream_window_size(WINDOW_BYTES)
-                .initial_connection_window_size(WINDOW_BYTES)
-                .http2_keep_alive_interval(PING_INTERVAL)
-                .keep_alive_timeout(PING_TIMEOUT)
-                .keep_alive_while_idle(true)
-        };
-        let channel = match dial_peer(url, self.tls.as_ref(), tune).await {
-            Ok(channel) => channel,
-            Err(error) => return Broken::unconnected(&error),
-        };
-        let connected = Instant::now();
-        let _open = Open::new(&self.activity);
-        let mut client = PeerClient::new(channel.clone()).max_encoding_message_size(usize::MAX);
-        let ended = tokio::select! {
-            biased;
-            ended = client.stream(self.queue.drain()) => ended,
-            never = self.receive(channel.clone()), if self.own.is_two_way => match never {},
-            never = self.measure(channel), if self.name == "urgent" => match never {},
-        };
-        let (mistaken, reason) = match ended {
-            Ok(_) => (false, "the peer ended the stream".to_owned()),
-            // The receiver detects a cluster or member ID mismatch on the first message.
-            Err(status) => {
-                (status.code() == Code::FailedPrecondition, format!("{:?}: {}", status.code(), error_message(&status)))
+        let io = match self.connector.connect(url).await {
+            Ok(io) => io,
+            Err(error) => {
+                let refused = error.kind() == io::ErrorKind::ConnectionRefused;
+                return Broken { lived: None, refused, mistaken: false, reason: error.to_string() };
             }
         };
-        Broken { lived: Some(connected.elapsed()), refused: false, mistaken, reason }
+        let (clock, _open) = (&self.own.clock, Open::new(&self.activity));
+        let limits = evenkeel_http2::Limits {
+            stream_window: thresholds::PEER_WINDOW_BYTES.get() as u32,
+            ping_interval: Some(PING_INTERVAL),
+            ping_timeout: PING_TIMEOUT,
+            preface_timeout: PING_INTERVAL + PING_TIMEOUT,
+            ..Default::default()
+        };
+        let connected = clock.monotonic();
+        let (mistaken, reason) = match self.exchange(Connection::new(io, url, limits, clock.clone())).await {
+            Ok(status) if status.code() == Code::Ok => (false, "the peer ended the stream".to_owned()),
+            // The receiver detects a cluster or member ID mismatch on the first message.
+            Ok(status) => {
+                (status.code() == Code::FailedPrecondition, format!("{:?}: {}", status.code(), status.message()))
+            }
+            Err(error) => (false, error.to_string()),
+        };
+        Broken { lived: Some(clock.monotonic() - connected), refused: false, mistaken, reason }
     }
 
-    /// Receives the messages that the peer cannot send on its own connection.
-    async fn receive(&self, channel: Channel) -> Infallible {
-        let mut client = ReverseClient::new(channel).max_decoding_message_size(FRAME_BYTES_MAX);
-        let (Own { me, cluster, .. }, mut pause) = (&self.own, PAUSE_MIN);
+    /// Sends the lane's messages, receives those that the peer cannot send on its own connection, and measures round-trip
+    /// times. Returns the status with which the peer has ended the stream.
+    async fn exchange(&self, mut connection: Connection) -> io::Result<Status> {
+        let Own { me, cluster, clock, is_two_way, .. } = &self.own;
         let subscription =
             Subscription { cluster_id: *cluster, from: me.0, to: self.peer.id.0, is_bulk: self.name == "bulk" };
+        let outgoing = connection.stream("/evenkeel.peer.Peer/Stream", self.queue.drain());
+        let after = |pause| Some(clock.monotonic() + pause);
+        let (mut reverse, mut subscribe_at) = (None, is_two_way.then_some(Duration::ZERO));
+        let (mut probe, mut probe_at) = (None, after(ROUND_TRIP_INTERVAL).filter(|_| !subscription.is_bulk));
+        let (mut pause, mut sender) = (PAUSE_MIN, None);
         loop {
-            match client.receive(subscription).await.map_err(|status| status.code()) {
-                Ok(frames) => {
+            let now = clock.monotonic();
+            if subscribe_at.take_if(|at| *at <= now).is_some() {
+                reverse = connection.call(RECEIVE_PATH, &subscription, FRAME_BYTES_MAX);
+            }
+            // The peer port of every release rejects a client RPC immediately, without involving its member.
+            if probe_at.take_if(|at| *at <= now).is_some() {
+                let request = HealthCheckRequest::default();
+                probe = connection.call("/grpc.health.v1.Health/Check", &request, RESPONSE_BYTES_MAX).zip(Some(now));
+            }
+            match connection.next(subscribe_at.into_iter().chain(probe_at).min()).await? {
+                Some((stream, Response::End(status))) if stream == outgoing => return Ok(status),
+                Some((stream, Response::Headers)) if Some(stream) == reverse => {
                     self.queue.set_direct(true);
-                    _ = self.own.receive(frames.into_inner()).await;
                     pause = PAUSE_MIN;
                 }
-                // The peer has not learned of this member yet.
-                Err(Code::NotFound) => _ = self.queue.set_direct(true),
-                Err(Code::Unimplemented) => {
-                    self.queue.set_direct(true);
-                    return std::future::pending().await;
+                Some((stream, Response::Message(frame))) if Some(stream) == reverse => {
+                    if self.own.deliver(Frame::decode(frame)?, &mut sender).is_err() {
+                        connection.cancel(stream);
+                        subscribe_at = after(pause);
+                    }
                 }
-                Err(_) => {}
-            }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(PAUSE_MAX);
-        }
-    }
-
-    /// Measures round-trip times. The peer port of every release rejects a client RPC immediately, without involving
-    /// its member.
-    async fn measure(&self, channel: Channel) -> Infallible {
-        let mut client = HealthClient::new(channel);
-        loop {
-            tokio::time::sleep(ROUND_TRIP_INTERVAL).await;
-            let began = Instant::now();
-            if client
-                .check(HealthCheckRequest::default())
-                .await
-                .is_err_and(|status| status.code() == Code::Unimplemented)
-            {
-                self.activity.counters.round_trip.observe(began.elapsed().as_secs_f64());
+                Some((stream, Response::End(status))) if Some(stream) == reverse => {
+                    // The peer has not learned of this member yet, or it offers no reverse stream.
+                    if matches!(status.code(), Code::NotFound | Code::Unimplemented) {
+                        self.queue.set_direct(true);
+                    }
+                    subscribe_at = after(pause).filter(|_| status.code() != Code::Unimplemented);
+                    pause = (pause * 2).min(PAUSE_MAX);
+                }
+                Some((stream, Response::End(status))) => {
+                    let Some((_, began)) = probe.take_if(|(probe, _)| *probe == stream) else { continue };
+                    if status.code() == Code::Unimplemented {
+                        self.activity.counters.round_trip.observe((clock.monotonic() - began).as_secs_f64());
+                    }
+                    probe_at = after(ROUND_TRIP_INTERVAL);
+                }
+                Some(_) | None => {}
             }
         }
     }
 }
 
 /// Sends a peer RPC to the member that listens at `url`, on a new connection.
-pub(super) async fn ask(url: &str, tls: Option<&Tls>, bytes: Bytes) -> Result<Bytes, String> {
-    let channel = dial_peer(url, tls, |endpoint| endpoint).await.map_err(|error| chain(&error))?;
-    let answered = PeerClient::new(channel).ask(Frame { envelope: bytes }).await;
-    answered.map(|answer| answer.into_inner().envelope).map_err(|status| error_message(&status))
+pub(super) async fn ask(
+    connector: &dyn Connector,
+    clock: Arc<dyn Clock>,
+    url: &str,
+    envelope: Bytes,
+) -> io::Result<Bytes> {
+    let mut connection = Connection::new(connector.connect(url).await?, url, Default::default(), clock);
+    connection.call("/evenkeel.peer.Peer/Ask", &Frame { envelope }, RESPONSE_BYTES_MAX);
+    loop {
+        match connection.next(None).await? {
+            Some((_, Response::Message(frame))) => return Ok(Frame::decode(frame)?.envelope),
+            Some((_, Response::End(status))) => return Err(io::Error::other(status.message())),
+            Some((_, Response::Headers)) | None => {}
+        }
+    }
 }
 
 /// A guard that marks the peer as active while any stream to it is open, regardless of how the stream ends.
@@ -307,35 +323,4 @@ impl Drop for Open {
             counters.disconnected.inc();
         }
     }
-}
-
-/// Returns whether the connection was refused, which means that the machine is reachable but nothing is listening.
-fn is_refusal(error: &(dyn std::error::Error + 'static)) -> bool {
-    let mut cause = Some(error);
-    while let Some(error) = cause {
-        if error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
-            return true;
-        }
-        cause = error.source();
-    }
-    false
-}
-
-/// Formats an error with its chain of causes, because tonic's own message is only "transport error".
-fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        let more = error.to_string();
-        if !text.ends_with(&more) {
-            text = format!("{text}: {more}");
-        }
-        cause = error.source();
-    }
-    text
-}
-
-/// Returns the peer's error message, or the transport error if the peer did not respond.
-fn error_message(status: &tonic::Status) -> String {
-    std::error::Error::source(status).map_or_else(|| status.message().to_owned(), chain)
 }

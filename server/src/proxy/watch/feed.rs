@@ -13,6 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::mutant;
+use evenkeel_types::thresholds;
 use tokio::sync::Notify;
 use tonic::Status;
 
@@ -21,8 +22,7 @@ use crate::member::budget::{Account, Reservation};
 use crate::proxy::Proxy;
 use crate::proxy::clients::{Client, Counted, Total};
 
-/// Each watcher adds this much to the buffer of its feed, up to the maximum.
-const BUFFER_BYTES_PER_WATCHER: usize = 64 << 10;
+/// The buffer of a feed grows with its watchers, up to this size.
 const BUFFER_BYTES_MAX: usize = 16 << 20;
 /// The buffers of one client's private feeds, and those of all shared feeds, may take the budget divided by this.
 const PRIVATE_DIVISOR: usize = 16;
@@ -31,8 +31,6 @@ const SHARED_DIVISOR: usize = 4;
 const PRIVATE: u64 = 1 << 63;
 /// The memory of a buffered revision, apart from its events.
 const REVISION_BYTES: usize = 128;
-/// A response combines revisions up to this size.
-const RESPONSE_BYTES: usize = 32 << 10;
 /// The number of feeds that a watcher considers when it looks for one to share.
 const CANDIDATES_MAX: usize = 16;
 
@@ -185,7 +183,8 @@ impl State {
     /// Evicts what exceeds the buffer and has been read. Returns whether there is space for more events.
     pub fn make_space(&mut self, feeds: &Feeds) -> bool {
         let is_short = feeds.account.budget().is_crowded();
-        let most = if is_short { 0 } else { BUFFER_BYTES_MAX.min(BUFFER_BYTES_PER_WATCHER * self.watchers.len()) };
+        let most =
+            if is_short { 0 } else { BUFFER_BYTES_MAX.min(thresholds::PROXY_BUFFER_BYTES.get() * self.watchers.len()) };
         self.evict(most.min(self.total_bytes_max.saturating_sub(self.counted.others())), feeds);
         !self.is_full
     }
@@ -219,11 +218,13 @@ impl State {
         let first = self.revisions.partition_point(|(revision, _)| *revision < cursor);
         let mut due = self.revisions.range(first..).take_while(|(revision, _)| *revision <= limit).peekable();
         let (mut last, events) = due.next()?.clone();
-        if due.peek().is_none() || RESPONSE_BYTES <= events.len() {
+        if due.peek().is_none() || thresholds::PROXY_RESPONSE_BYTES.get() <= events.len() {
             return Some((last, events));
         }
         let mut joined = events.to_vec();
-        while let Some((revision, events)) = due.next_if(|(_, events)| joined.len() + events.len() <= RESPONSE_BYTES) {
+        while let Some((revision, events)) =
+            due.next_if(|(_, events)| joined.len() + events.len() <= thresholds::PROXY_RESPONSE_BYTES.get())
+        {
             joined.extend_from_slice(events);
             last = *revision;
         }

@@ -7,10 +7,10 @@
 use std::cell::OnceCell;
 
 use evenkeel_mvcc::{CompareTarget, End, Interval, Op, RangeQuery, Row, SortTarget, Store, Txn};
+use evenkeel_types::thresholds;
 
 use crate::env::block_in_place;
 use crate::member::Context;
-use crate::state::lookup::COMPARED_BYTES;
 use crate::state::shared::Shared;
 
 /// A row, and the spare capacity of its vector or the scratch space of a sort.
@@ -19,8 +19,6 @@ const ROW_BYTES: usize = 2 * size_of::<Row>();
 const VALUE_COPIES: usize = 2;
 /// Scanning more keys than this takes a millisecond or longer.
 const QUICKLY_WALKED_KEYS: usize = 16_384;
-/// For a range with a limit up to this, the limit is used instead of counting the keys.
-const UNCOUNTED_ROWS: usize = 32;
 
 /// Adds up the needs of one request.
 pub(super) struct Demand<'a> {
@@ -48,7 +46,7 @@ impl<'a> Demand<'a> {
     }
 
     pub fn bytes(&self) -> usize {
-        self.bytes + VALUE_COPIES * self.compared_bytes.min(COMPARED_BYTES)
+        self.bytes + VALUE_COPIES * self.compared_bytes.min(thresholds::COMPARED_BYTES.get())
     }
 
     pub fn range(&mut self, query: &RangeQuery) -> &mut Self {
@@ -59,7 +57,7 @@ impl<'a> Demand<'a> {
         let limit = usize::try_from(query.limit).ok().filter(|limit| 0 < *limit && !query.needs_all());
         let limit = limit.map_or(usize::MAX, |limit| limit.saturating_add(1));
         let all = RangeQuery { revision: query.revision, ..RangeQuery::all(query.interval.clone()) };
-        let rows = if limit <= UNCOUNTED_ROWS { limit } else { limit.min(self.count(&all)) };
+        let rows = if limit <= thresholds::UNCOUNTED_ROWS.get() { limit } else { limit.min(self.count(&all)) };
         self.bytes += rows * ROW_BYTES;
         if holds_values && self.bytes <= self.most {
             self.bytes += rows * ROW_BYTES + VALUE_COPIES * self.value_bytes(&all, rows);
@@ -75,7 +73,7 @@ impl<'a> Demand<'a> {
     /// Both branches count: the values that they sort are read before the branch is known.
     pub fn txn(&mut self, txn: &Txn) -> &mut Self {
         for compare in txn.compare.iter().filter(|compare| matches!(compare.target, CompareTarget::Value(_))) {
-            if self.compared_bytes < COMPARED_BYTES {
+            if self.compared_bytes < thresholds::COMPARED_BYTES.get() {
                 self.compared_bytes +=
                     self.value_bytes(&RangeQuery::all(compare.interval.clone()), QUICKLY_WALKED_KEYS);
             }

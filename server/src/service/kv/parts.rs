@@ -18,6 +18,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use evenkeel_mvcc::{Key, RangeQuery, Row, Store};
 use evenkeel_storage::ValueLocation;
+use evenkeel_types::thresholds;
 use futures_util::{StreamExt, stream};
 use prost::encoding::WireType;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
@@ -209,7 +210,7 @@ impl<'a> Chunk<'a> {
         let field = rest.peek().expect("the rows are as long as they were measured").0;
         let (mut rows, mut len) = (Vec::new(), 0);
         while let Some((_, row)) =
-            rest.next_if(|next| next.0 == field && len < most && rows.len() < rows::ROWS_PER_TURN)
+            rest.next_if(|next| next.0 == field && len < most && rows.len() < thresholds::ROWS_PER_TURN.get())
         {
             len += rows::encoded_len(&row);
             rows.push(row);

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use evenkeel_mvcc::{Response as Applied, Row};
 use evenkeel_proto::etcdserverpb as pb;
+use evenkeel_types::thresholds;
 use prost::Message;
 
 use super::KvService;
@@ -155,7 +156,7 @@ impl KvService {
                 continue;
             }
             let (field, all) = groups.next().expect("each span of rows has its rows");
-            for (turn, some) in all.chunks(rows::ROWS_PER_TURN).enumerate() {
+            for (turn, some) in all.chunks(thresholds::ROWS_PER_TURN.get()).enumerate() {
                 if 0 < turn {
                     tokio::task::yield_now().await;
                 }

@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use evenkeel_mvcc::{ByRevision, Revision, Store};
+use evenkeel_types::thresholds;
 use tokio::sync::watch;
 
 use super::{Bump, HashKv, Hasher, counts};
@@ -26,10 +27,6 @@ const COMPACTIONS_MAX: usize = 10;
 const UNFINISHED_MAX: usize = 2;
 /// The approximate maximum number of scans of the key index for one hash.
 const SLICES_MAX: usize = 16;
-/// An index with at most this many versions is scanned only once.
-const SLICE_VERSIONS_MIN: usize = 1 << 16;
-/// The number of keys to scan, and of versions to hash, before yielding to other tasks.
-const VERSIONS_PER_TURN: usize = 1_024;
 /// The limit for the total of one hash's pauses, because its copy of the key index takes memory.
 const DELAY_MAX: Duration = Duration::from_secs(30);
 
@@ -61,7 +58,11 @@ impl CompactionHashCache {
                 () = found.closed() => {}
                 hash = of_compaction(&context, &before, bump, revision, is_urgent) => { found.send_replace(Some(hash)); }
             }
-            block_in_place(&*context.env.clock, SLICE_VERSIONS_MIN < before.version_count() as usize, || drop(before));
+            block_in_place(
+                &*context.env.clock,
+                thresholds::HASH_SLICE_VERSIONS.get() < before.version_count() as usize,
+                || drop(before),
+            );
         });
     }
 
@@ -89,13 +90,19 @@ async fn of_compaction(
     is_urgent: impl Fn() -> bool,
 ) -> HashKv {
     let (mut hasher, mut cycle) = (Hasher::new(bump), DutyCycle::new(DELAY_MAX));
-    let mut versions = ByRevision::new(revision, SLICE_VERSIONS_MIN.max(before.version_count() as usize / SLICES_MAX));
+    let mut versions = ByRevision::new(
+        revision,
+        thresholds::HASH_SLICE_VERSIONS.get().max(before.version_count() as usize / SLICES_MAX),
+    );
     while !versions.is_done() {
         let began = context.now();
         // In etcd's compaction the set of live versions is never empty: it has at least the tombstones of that
         // revision.
-        versions.scan_where(before, VERSIONS_PER_TURN, |version, lives| counts(before, version, lives));
-        std::iter::from_fn(|| versions.take()).take(VERSIONS_PER_TURN).for_each(|version| hasher.unread(&version));
+        versions
+            .scan_where(before, thresholds::HASH_SCAN_VERSIONS.get(), |version, lives| counts(before, version, lives));
+        std::iter::from_fn(|| versions.take())
+            .take(thresholds::HASH_SCAN_VERSIONS.get())
+            .for_each(|version| hasher.unread(&version));
         if !versions.is_done() {
             context.pace(&mut cycle, began, is_urgent()).await;
         }

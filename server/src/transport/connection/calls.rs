@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use evenkeel_http2::{Error, StreamId};
 use evenkeel_raft::mutant;
+use evenkeel_types::thresholds;
 use futures_core::future::BoxFuture;
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
@@ -26,24 +27,14 @@ use crate::error::RequestError;
 use crate::member::budget::{Reservation, SMALL_BYTES};
 use crate::transport::call::{Piece, Work};
 
-/// The maximum number of calls per turn in each phase: resuming calls, starting calls, and pulling streams.
-const CALLS_PER_TURN: usize = 512;
-/// The time limit of each of those phases.
+/// The time limit of each phase of a turn: resuming calls, starting calls, and pulling streams.
 const TURN: Duration = Duration::from_millis(1);
 /// Calls that begin in one turn while the member is overloaded. Each may start a task.
 const CALLS_PER_SHORT_TURN: usize = 16;
-/// A connection is busy if it has more calls,
-const MANY_CALLS: usize = 256;
-/// if its last turn has read or decompressed more bytes,
-const BUSY_INPUT_BYTES: usize = 64 << 10;
-/// or if it has worked for longer without a pause.
+/// A connection is busy if it has worked for longer without a pause.
 const BUSY_STREAK: Duration = Duration::from_micros(500);
 /// If unread streams occupy all response capacity for this long, they are ended so that other streams can proceed.
 pub(super) const CLOGGED_MAX: Duration = Duration::from_secs(30);
-/// The maximum output that streams may produce ahead of what the socket has accepted.
-const PULLED_BYTES_MAX: usize = 192 << 10;
-/// The output that one stream may produce before the next is polled.
-const STREAM_TURN_BYTES: usize = 32 << 10;
 
 pub(super) struct Call {
     pub(super) asking: RequestState,
@@ -132,8 +123,8 @@ impl Calls {
 
     /// Returns whether a turn may use its full time limit. Busy connections queue for their turns.
     pub(super) fn is_busy(&self) -> bool {
-        MANY_CALLS < self.open.len()
-            || BUSY_INPUT_BYTES < self.read_bytes + self.inflated_bytes
+        thresholds::BUSY_CALLS.get() < self.open.len()
+            || thresholds::BUSY_INPUT_BYTES.get() < self.read_bytes + self.inflated_bytes
             || BUSY_STREAK < self.streak
     }
 
@@ -154,7 +145,7 @@ impl Calls {
     /// Drops one turn's worth of calls after the connection has ended.
     pub(super) fn forget_some(&mut self) {
         (self.read_bytes, self.inflated_bytes, self.streak) = (0, 0, Duration::ZERO);
-        for stream in Vec::from_iter(self.open.keys().copied().take(MANY_CALLS)) {
+        for stream in Vec::from_iter(self.open.keys().copied().take(thresholds::BUSY_CALLS.get())) {
             self.forget(stream);
         }
     }
@@ -191,7 +182,7 @@ impl Calls {
     pub(super) fn advance(&mut self) {
         self.ready.take().into_iter().for_each(|stream| self.wake(stream));
         self.poll_each(self.woken.len(), |calls| calls.woken.pop_front());
-        let most = if self.listener.is_overloaded() { CALLS_PER_SHORT_TURN } else { CALLS_PER_TURN };
+        let most = if self.listener.is_overloaded() { CALLS_PER_SHORT_TURN } else { thresholds::CALLS_PER_TURN.get() };
         self.poll_each(self.waiting.len().min(most), |calls| {
             let stream = calls.may_begin().then(|| calls.waiting.pop_first())??;
             calls.begin(stream);
@@ -202,7 +193,9 @@ impl Calls {
         for feeds in [self.feeds_first, !self.feeds_first] {
             match feeds {
                 true => self.feed(),
-                false => self.poll_each(CALLS_PER_TURN, |calls| calls.may_pull().then(|| calls.pulled.pop_front())?),
+                false => self.poll_each(thresholds::CALLS_PER_TURN.get(), |calls| {
+                    calls.may_pull().then(|| calls.pulled.pop_front())?
+                }),
             }
         }
         self.admit_large_requests();
@@ -229,7 +222,7 @@ impl Calls {
 
     fn poll_each(&mut self, most: usize, next: impl Fn(&mut Calls) -> Option<StreamId>) {
         let mut began = None;
-        for _ in 0..most.min(CALLS_PER_TURN) {
+        for _ in 0..most.min(thresholds::CALLS_PER_TURN.get()) {
             let Some(stream) = next(self) else { return };
             self.poll(stream);
             let now = self.listener.clock.monotonic();
@@ -261,7 +254,11 @@ impl Calls {
     }
 
     pub(super) fn response_capacity(&self) -> usize {
-        if self.in_flight.takes_responses() { PULLED_BYTES_MAX.saturating_sub(self.pulled_bytes) } else { 0 }
+        if self.in_flight.takes_responses() {
+            thresholds::PULLED_RESPONSE_BYTES.get().saturating_sub(self.pulled_bytes)
+        } else {
+            0
+        }
     }
 
     /// Records that the socket accepted `bytes`, and returns whether the output is now empty. `input_bytes` is the
@@ -359,7 +356,7 @@ impl Calls {
                     break true;
                 }
             }
-            if STREAM_TURN_BYTES <= given || *is_pulled && !self.in_flight.takes_responses() {
+            if thresholds::STREAM_TURN_BYTES.get() <= given || *is_pulled && !self.in_flight.takes_responses() {
                 *is_listed = true;
                 if *is_pulled { &mut self.pulled } else { &mut self.woken }.push_back(stream);
                 break false;
@@ -430,7 +427,7 @@ impl Calls {
             self.forget_upload(stream);
         }
         for listed in [&mut self.woken, &mut self.pulled] {
-            if CALLS_PER_TURN + 2 * self.open.len() < listed.len() {
+            if thresholds::CALLS_PER_TURN.get() + 2 * self.open.len() < listed.len() {
                 listed.retain(|stream| self.open.contains_key(stream));
             }
         }

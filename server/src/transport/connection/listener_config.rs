@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use evenkeel_http2::{Error, Headers, Limits};
+use evenkeel_types::thresholds;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::codegen::http::header::HOST;
 use tonic::codegen::http::{Extensions, HeaderName, HeaderValue, Method, Request, Uri};
@@ -24,10 +25,6 @@ const CLIENT_STREAMS_MAX: u32 = 1 << 21;
 /// The maximum number of concurrent streams on any other connection.
 const STREAMS_MAX: u32 = 128;
 const HEADER_LIST_BYTES: u32 = 1 << 20;
-/// The maximum number of busy connections that are running or scheduled to run.
-const FULL_TURNS_MAX: usize = 8;
-/// With more busy connections waiting for their turn, the member is overloaded.
-const QUEUED_MAX: usize = 32;
 /// The keepalive defaults of grpc-go.
 const DEFAULT_PING_INTERVAL: Duration = Duration::from_secs(2 * 60 * 60);
 const DEFAULT_PING_TIMEOUT: Duration = Duration::from_secs(20);
@@ -90,7 +87,7 @@ impl ListenerConfig {
             budget: Budget::unlimited(),
             clock,
             context: None,
-            full_turns: Arc::new(Semaphore::new(FULL_TURNS_MAX)),
+            full_turns: Arc::new(Semaphore::new(thresholds::BUSY_CONNECTIONS.get())),
             queued: AtomicUsize::new(0),
             suspects_uploads_until: AtomicU64::new(0),
             suspects_responses_until: AtomicU64::new(0),
@@ -132,7 +129,7 @@ impl ListenerConfig {
 
     /// Whether busy connections take fewer and shorter turns, so that the others are still answered quickly.
     pub(super) fn is_overloaded(&self) -> bool {
-        QUEUED_MAX < self.queued.load(Ordering::Relaxed)
+        thresholds::OVERLOAD_CONNECTIONS.get() < self.queued.load(Ordering::Relaxed)
     }
 
     /// Waits until a busy connection may take a turn.

@@ -33,6 +33,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
+use evenkeel_types::thresholds;
 use futures_core::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::watch;
@@ -55,9 +56,6 @@ const LINGER: Duration = Duration::from_secs(1);
 const LINGER_BYTES: u64 = 1 << 20;
 /// The minimum and maximum size of a read. The size adapts to recent reads.
 const READ_BYTES: (usize, usize) = (2 << 10, 128 << 10);
-/// A turn keeps writing until it has written this much, which is about as much as it can build. If it wrote less, large
-/// responses would pile up in memory while newer calls overtake them.
-const WRITE_BYTES: usize = 4 << 20;
 /// While the member is overloaded, a turn reads about this much.
 const SHORT_READ_BYTES: usize = 8 << 10;
 /// Buffers that have grown beyond [`SHORT_READ_BYTES`] are freed after this long without a large read.
@@ -233,7 +231,7 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> Serving<Io> {
         loop {
             let written = self.write(cx)?;
             total += written;
-            let is_last = written == 0 || WRITE_BYTES <= total || self.listener.is_overloaded();
+            let is_last = written == 0 || thresholds::WRITE_TURN_BYTES.get() <= total || self.listener.is_overloaded();
             if self.calls.sent(written, CONNECTION_BYTES + self.input.capacity(), is_last) {
                 let has_failed = matches!(Pin::new(&mut self.io).poll_flush(cx), Poll::Ready(Err(_)));
                 return if has_failed { Err(End::Lost) } else { Ok(false) };

@@ -6,6 +6,7 @@
 
 use bytes::Bytes;
 use evenkeel_http2::{ErrorCode, StreamId, grpc};
+use evenkeel_types::thresholds;
 use tonic::Status;
 use tonic::codegen::http::Response;
 use tonic::codegen::http::header::CONTENT_LENGTH;
@@ -16,8 +17,6 @@ use crate::env::{Clock, block_in_place};
 use crate::member::budget::Reservation;
 use crate::transport::call::Encoded;
 
-/// A message larger than this is not copied into the buffer that coalesces small messages.
-const GATHERED_BYTES_MAX: usize = 16 << 10;
 /// Compressing more than this takes milliseconds, so it runs in `block_in_place`.
 const QUICKLY_COMPRESSED_BYTES: usize = 64 << 10;
 /// Larger messages are not compressed, because no memory is reserved for the second copy.
@@ -113,7 +112,7 @@ impl ResponseState {
         lengths.push(prefix.len() + len);
         memory.resize(own.capacity() + shared.len() + shared.len() / 8);
         gathered.extend_from_slice(&prefix);
-        if len <= GATHERED_BYTES_MAX {
+        if len <= thresholds::GATHERED_BYTES.get() {
             gathered.extend_from_slice(&own);
             gathered.extend_from_slice(&shared);
         } else {

@@ -15,6 +15,7 @@ use std::task::{Context as Task, Poll};
 use bytes::Bytes;
 use evenkeel_mvcc::{PullLimit, Revision, WatcherId, Watchers};
 use evenkeel_proto::etcdserverpb as pb;
+use evenkeel_types::thresholds;
 use prometheus::IntCounter;
 use prost::Message;
 
@@ -25,15 +26,6 @@ use crate::state::shared::Shared;
 use crate::transport::call::{MessageSink, MessageSource};
 use crate::watch::encodings::Encodings;
 use crate::watch::response::{HEAD_BYTES_MAX, name_watcher};
-
-/// The maximum number of watchers that are served per acquisition of the hub's lock.
-const WATCHERS_MAX: usize = 256;
-/// The bytes that one stream receives before the next is served. Also limits the events of one response.
-const STREAM_BYTES_MAX: usize = 32 << 10;
-/// A watcher that lags by more events than this, counted over all keys, is left to its stream.
-const BEHIND_MAX: usize = 512;
-/// The number of most recently encoded batches that are searched for one with the same events.
-const RECENT_BATCHES_MAX: usize = 4;
 
 /// The state that the hub keeps for one feed.
 #[derive(Default)]
@@ -54,7 +46,7 @@ impl Queue {
 
     pub(super) fn closed(&mut self, is_open: impl Fn(&StreamId) -> bool) {
         self.open -= 1;
-        if 2 * self.open + WATCHERS_MAX < self.streams.len() {
+        if 2 * self.open + thresholds::FED_WATCHERS.get() < self.streams.len() {
             self.streams.retain(is_open);
         }
     }
@@ -164,11 +156,11 @@ impl MessageSource for Feed {
         let mut round = Round {
             shared: &self.shared,
             encodings: &self.hub.encodings,
-            limit: PullLimit { bytes: batch.bytes.min(unsplit).min(STREAM_BYTES_MAX), ..batch },
+            limit: PullLimit { bytes: batch.bytes.min(unsplit).min(thresholds::FED_STREAM_BYTES.get()), ..batch },
             compacted: Revision(published.compacted()),
             made: Vec::new(),
             names: Vec::new(),
-            responses: Vec::with_capacity(WATCHERS_MAX),
+            responses: Vec::with_capacity(thresholds::FED_WATCHERS.get()),
         };
         round.play(&mut inner, self.name, bytes, |subscription| {
             subscription.rests_on == Some(trust) && sink.is_free(subscription.call)
@@ -198,14 +190,14 @@ impl Drop for Feed {
 impl Round<'_> {
     fn play(&mut self, inner: &mut Inner, feed: u64, bytes_max: usize, may_serve: impl Fn(&Subscription) -> bool) {
         let queue = inner.feeds.get_mut(feed).expect("the feed is open");
-        let (mut looks, mut bytes) = (WATCHERS_MAX, 0);
+        let (mut looks, mut bytes) = (thresholds::FED_WATCHERS.get(), 0);
         // Serve each stream at most once: whether its client can accept more is known only after sending.
         for _ in 0..queue.streams.len() {
             let Some(id) = queue.streams.pop_front_if(|_| 0 < looks && bytes < bytes_max) else { break };
             looks -= 1;
             let Some(stream) = inner.streams.get_mut(id.0) else { continue };
             let subscription = stream.subscription.as_mut().expect("a queued stream is subscribed to the feed");
-            let (end, mut is_simple) = (bytes + STREAM_BYTES_MAX, may_serve(subscription));
+            let (end, mut is_simple) = (bytes + thresholds::FED_STREAM_BYTES.get(), may_serve(subscription));
             while is_simple && let Some(&watcher) = stream.ready.front() {
                 let served = self.serve(&mut inner.watchers, watcher, subscription.call);
                 stream.ready.pop_front_if(|_| served.is_some());
@@ -229,7 +221,7 @@ impl Round<'_> {
     /// unchanged, if the fast path cannot handle it.
     fn serve(&mut self, watchers: &mut Watchers<Owner>, watcher: WatcherId, call: u32) -> Option<usize> {
         let prev_kv = watchers.spec(watcher)?.prev_kv;
-        let waiting = || watchers.peek(watcher, self.compacted, BEHIND_MAX);
+        let waiting = || watchers.peek(watcher, self.compacted, thresholds::FED_LAG.get());
         self.names.clear();
         self.names
             .extend(waiting()?.take(self.limit.events.saturating_add(1)).map(|(source, at)| (source.revision, at)));
@@ -237,7 +229,7 @@ impl Round<'_> {
             return None;
         }
         let is_alike = |made: &EncodedBatch| made.prev_kv == prev_kv && made.names == self.names;
-        let made = match self.made.iter().rev().take(RECENT_BATCHES_MAX).position(is_alike) {
+        let made = match self.made.iter().rev().take(thresholds::FED_BATCHES.get()).position(is_alike) {
             Some(back) => self.made.len() - 1 - back,
             None => {
                 let events = self.encodings.without_reading(waiting()?, prev_kv, self.limit.bytes, self.shared)?;

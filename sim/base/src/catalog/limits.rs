@@ -47,8 +47,13 @@ macro_rules! descriptions {
 
 const ELSEWHERE: &[(&str, &str, u64, u64)] = config_limits!(descriptions);
 
-/// Returns all limits.
+/// Returns all limits and thresholds.
 pub fn all() -> Vec<Limit> {
+    [of_member(), evenkeel_types::thresholds::all()].concat()
+}
+
+/// Returns the limits in a member's configuration.
+pub fn of_member() -> Vec<Limit> {
     let elsewhere =
         ELSEWHERE.iter().map(|&(name, about, usual, least)| Limit { name, about: about.to_owned(), usual, least });
     Limits::all().into_iter().chain(elsewhere).collect()

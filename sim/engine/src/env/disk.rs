@@ -6,7 +6,8 @@ use std::future::Future;
 use std::io;
 use std::ops::Range;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -26,7 +27,11 @@ struct Shared {
     time: SimTime,
     /// Wakes the writes and syncs that wait, so that they check their state again.
     unstuck: Notify,
+    is_altered: AtomicBool,
+    on_removal: OnceLock<RemovalListener>,
 }
+
+type RemovalListener = Box<dyn Fn(&str) + Send + Sync>;
 
 impl Shared {
     /// Returns a future that evaluates `result` at the time `due`, or immediately if that time has come.
@@ -70,7 +75,29 @@ impl SimDisk {
     /// is healthy.
     pub fn new(name: &str, draws: &Draws, usual: Latencies) -> SimDisk {
         let store = Mutex::new(Store::new(Arc::new(Labelled::new(name, draws)), usual));
-        SimDisk(Arc::new(Shared { store, draws: draws.clone(), time: SimTime::current(), unstuck: Notify::new() }))
+        SimDisk(Arc::new(Shared {
+            store,
+            draws: draws.clone(),
+            time: SimTime::current(),
+            unstuck: Notify::new(),
+            is_altered: false.into(),
+            on_removal: Default::default(),
+        }))
+    }
+
+    /// Calls `listener` with the path of each file that a process removes or renames.
+    pub fn on_removal(&self, listener: RemovalListener) {
+        assert!(self.0.on_removal.set(listener).is_ok(), "a disk has one listener");
+    }
+
+    /// Whether the contents have been changed other than by a process or a crash.
+    pub fn is_altered(&self) -> bool {
+        self.0.is_altered.load(Relaxed)
+    }
+
+    fn alter<T>(&self, change: impl FnOnce(&mut Store) -> T) -> T {
+        self.0.is_altered.store(true, Relaxed);
+        self.0.with(|store, _| change(store))
     }
 
     /// Mounts the disk for a process that is starting.
@@ -87,7 +114,7 @@ impl SimDisk {
 
     /// Erases all data, as if the disk had been replaced. Call this only while no process is running.
     pub fn wipe(&self) {
-        self.0.with(|store, _| store.wipe());
+        self.alter(|store| store.wipe());
     }
 
     /// Copies the current contents, like a volume snapshot. Only the latest copy is kept.
@@ -97,7 +124,7 @@ impl SimDisk {
 
     /// Restores the copy, or returns false if there is none. Call this only while no process is running.
     pub fn put_back(&self) -> bool {
-        self.0.with(|store, _| store.put_back())
+        self.alter(|store| store.put_back())
     }
 
     /// Returns a new healthy disk with the current contents of this one.
@@ -109,7 +136,7 @@ impl SimDisk {
 
     /// Replaces the contents with those of `source`. Call this only while no process is running.
     pub fn replace_with(&self, source: &SimDisk) {
-        source.0.with(|source, _| self.0.with(|store, _| store.copy_from(source)));
+        source.0.with(|source, _| self.alter(|store| store.copy_from(source)));
     }
 
     /// See [`Store::images`].
@@ -119,18 +146,18 @@ impl SimDisk {
 
     /// See [`Store::set_images`]. Call this only while no process is running.
     pub fn set_images(&self, files: BTreeMap<String, Image>) {
-        self.0.with(|store, _| store.set_images(files));
+        self.alter(|store| store.set_images(files));
     }
 
     /// See [`Store::truncate`].
     pub fn truncate(&self, path: &str, len: u64) {
-        self.0.with(|store, _| store.truncate(path, len));
+        self.alter(|store| store.truncate(path, len));
     }
 
     /// Permanently flips one bit of the written data. The position is drawn under `label`.
     pub fn damage(&self, label: &str) {
         let label = self.0.draws.label(label);
-        self.0.with(|store, _| store.damage(|bytes| self.0.draws.below(label, bytes)));
+        self.alter(|store| store.damage(|bytes| self.0.draws.below(label, bytes)));
     }
 
     /// Changes the faults.
@@ -156,17 +183,17 @@ impl SimDisk {
 
     /// See [`Store::rot`].
     pub fn rot(&self, path: &str, offset: u64, mask: u8) -> bool {
-        self.0.with(|store, _| store.rot(path, offset, mask))
+        self.alter(|store| store.rot(path, offset, mask))
     }
 
     /// See [`Store::restore_bytes`].
     pub fn restore_bytes(&self, path: &str, offset: u64, bytes: &[u8]) {
-        self.0.with(|store, _| store.restore_bytes(path, offset, bytes));
+        self.alter(|store| store.restore_bytes(path, offset, bytes));
     }
 
     /// See [`Store::move_file`].
     pub fn move_file(&self, from: &str, to: &str) {
-        self.0.with(|store, _| store.move_file(from, to));
+        self.alter(|store| store.move_file(from, to));
     }
 
     /// See [`Store::files`].
@@ -221,10 +248,12 @@ impl Disk for Mount {
     }
 
     fn rename(&self, from: &str, to: &str) -> Pending {
+        self.disk.on_removal.get().into_iter().for_each(|listener| listener(from));
         self.named(|store| store.rename(self.epoch, from, to))
     }
 
     fn remove(&self, path: &str) -> Pending {
+        self.disk.on_removal.get().into_iter().for_each(|listener| listener(path));
         self.named(|store| store.remove(self.epoch, path))
     }
 

@@ -140,6 +140,7 @@ impl Client {
             return Ok(());
         }
         run_log.observe(Observation::WatchCreated { watch, watch_id: 0, header: last });
+        let mut interruptions = 0;
         let (compacted, reason) = loop {
             let answer = match answers.message().await {
                 Ok(Some(_)) if is_excused() => return Ok(()),
@@ -154,6 +155,9 @@ impl Client {
                 Err(error) => break (0, error.to_string()),
             };
             let header = signed(answer.header.as_ref());
+            if std::mem::replace(&mut interruptions, watcher.interruptions()) < interruptions {
+                run_log.aside("watch_reopened", || serde_json::json!({"watch": watch.0, "node": header.member.0}));
+            }
             if std::mem::replace(&mut last, header).member != header.member {
                 run_log.happened("watch_resumed", None);
             }

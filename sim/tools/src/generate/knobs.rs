@@ -4,7 +4,7 @@
 use evenkeel_types::limits::Limit;
 
 use super::choice::Choices;
-use super::draft::{Table, table};
+use super::draft::{Draft, Table, table};
 use super::profile::{Family, Profile};
 use super::value::{Unit, Value, decimal, fraction, micros, ms, ms_range, secs};
 
@@ -157,7 +157,7 @@ pub(super) fn limits(table: &mut Table, choices: &mut Choices) {
         0.0
     };
     let mut drawn = Table::new();
-    for Limit { name, usual, least, .. } in evenkeel_sim_base::catalog::limits::all() {
+    for Limit { name, usual, least, .. } in evenkeel_sim_base::catalog::limits::of_member() {
         let value = match LONG_INTERVALS.iter().find(|(soon, ..)| *soon == name) {
             Some((_, low, high)) => choices.chance(&format!("limit/{name}"), 0.8).then_some((*low, *high)),
             None => choices.chance(&format!("limit/{name}"), often).then_some((least, usual.min(LIMIT_MAX.max(least)))),
@@ -186,6 +186,17 @@ pub(super) fn limits(table: &mut Table, choices: &mut Choices) {
     }
     if drawn != Table::new() {
         table.set("limits", drawn);
+    }
+}
+
+/// Lowers some of the server's thresholds, so that a small run takes the code paths for large work.
+pub(super) fn thresholds(draft: &mut Draft, choices: &mut Choices) {
+    let share = choices.pick("thresholds", &[0.0, 0.0, 0.2, 0.6]);
+    for Limit { name, usual, least, .. } in evenkeel_types::thresholds::all() {
+        if choices.chance(name, share) {
+            // Workloads reach about the square root of a default.
+            draft.set_limit(name, least + choices.log_int(name, 1, 1 + usual.isqrt()) - 1);
+        }
     }
 }
 
@@ -258,7 +269,7 @@ mod tests {
     #[test]
     fn every_limit_is_sampled_down_to_its_minimum() {
         let (mut some, mut least) = (BTreeSet::new(), BTreeSet::new());
-        let known = evenkeel_sim_base::catalog::limits::all();
+        let known = evenkeel_sim_base::catalog::limits::of_member();
         for seed in 0..1_000 {
             let mut table = Table::new();
             limits(&mut table, &mut Choices::new(seed, "test"));

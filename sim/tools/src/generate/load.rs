@@ -5,7 +5,7 @@ use evenkeel_scenario::Selector::{Any, Leader, Node};
 use evenkeel_scenario::defaults;
 
 use super::choice::Choices;
-use super::draft::{Table, table};
+use super::draft::{Draft, Table, table};
 use super::knobs::Frame;
 use super::profile::Profile;
 use super::value::{Unit, Value, decimal, fraction, ms, secs};
@@ -159,6 +159,22 @@ fn group(
         table.set("balanced", true);
     }
     table
+}
+
+/// The probability that a group of any kind is paused once, and that it reads its watches slowly.
+const SLOW: (f64, f64) = (0.1, 0.05);
+
+/// Makes some client groups slow.
+pub(super) fn slow_clients(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
+    for group in &mut draft.clients {
+        if let Some(id) = group.get("id").filter(|_| choices.chance("slow/paused", SLOW.0)) {
+            let pause = Table::step(frame.moment("slow/at", choices), Verb::PauseClients).with("client", id.clone());
+            draft.steps.insert(0, pause.with("for", ms(choices.log("slow/for", 200.0, 5_000.0))));
+        }
+        if choices.chance("slow/reader", SLOW.1) {
+            group.set("watch_pause", ms(1.0)..ms(choices.log("slow/pause", 10.0, 500.0)));
+        }
+    }
 }
 
 /// Lets each client of a group send one request per second while the cluster has recovered, if that is less than before.

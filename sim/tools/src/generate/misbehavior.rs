@@ -12,7 +12,7 @@ const STALLS: f64 = 0.015;
 /// A member takes some seconds to end stalled calls, so such a run has a fault phase of at least this length.
 const STALL_MS: f64 = 12_000.0;
 /// The smallest memory budget that a scenario can set.
-pub(super) const BUDGET_BYTES: u64 = 8 << 20;
+const BUDGET_BYTES: u64 = 8 << 20;
 
 /// Decides whether a client stalls, and if so lengthens the fault phase.
 pub(super) fn plan_stall(frame: &mut Frame, choices: &mut Choices) -> bool {

@@ -99,6 +99,21 @@ pub struct Profile {
     pub light_load: f64,
     /// Multipliers for the weights of operations, by operation name.
     pub operations: &'static [(&'static str, f64)],
+    /// What all its runs have in common.
+    pub focus: Option<Focus>,
+}
+
+/// A feature that every run of a profile has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Focus {
+    /// Only faults and plain clients, which gives more runs in the same time.
+    Faults,
+    /// The liveness check of `quiesce`.
+    Liveness,
+    /// Changes between the previous release and the current source.
+    Upgrades,
+    /// The server's peer transport.
+    Connections,
 }
 
 const SIZES: &[(u64, f64)] = &[(1, 1.0), (2, 0.7), (3, 4.0), (4, 1.0), (5, 2.0), (6, 0.4), (7, 0.6)];
@@ -112,6 +127,7 @@ const SWARM: Profile = Profile {
     special: 0.25,
     light_load: 0.33,
     operations: &[],
+    focus: None,
 };
 
 /// The base of the specialized profiles. They never delegate a seed to another profile, which would lose their bias.
@@ -130,18 +146,10 @@ pub(super) const RARE: &str = "rare";
 pub(super) const TOPOLOGIES: &str = "topologies";
 pub(super) const OPERATIONS: &str = "operations";
 
-/// The profile whose runs all have the liveness check of `quiesce`.
-pub(super) const LIVENESS: &str = "liveness";
-
-/// The profile that has the seeds of `default`, but gives some to drills and races instead of liveness checks.
+/// The profile that has the seeds of `default`, but gives some to drills and races. The mutation gate records its seeds, so
+/// it gets no new features, which would change their runs.
 pub const STAGED: Profile =
     Profile { name: "staged", about: "like default, but with the drills and the races", ..SWARM };
-
-/// The profile whose members change between the previous release and the current source.
-pub(super) const UPGRADES: &str = "upgrades";
-
-/// The profile for flapping partial partitions.
-pub(super) const PARTIAL: &str = "partial";
 
 /// Enables the common features in every seed. About two thirds of swarm seeds omit at least one of any two common
 /// features, and so miss the bugs that need both.
@@ -171,6 +179,7 @@ pub(super) const PLAIN: Profile = Profile {
     special: 0.0,
     light_load: 0.0,
     operations: &[],
+    focus: None,
 };
 
 /// All profiles; the first is the default.
@@ -243,7 +252,8 @@ pub const PROFILES: &[Profile] = &[
         ..SPECIALIZED
     },
     Profile {
-        name: PARTIAL,
+        name: "partial",
+        focus: Some(Focus::Faults),
         about: "flapping partial partitions, with few other faults and a light workload",
         nodes: &[(3, 6.0), (4, 1.0), (5, 3.0), (7, 0.3)],
         families: &[
@@ -268,7 +278,8 @@ pub const PROFILES: &[Profile] = &[
         ..SPECIALIZED
     },
     Profile {
-        name: LIVENESS,
+        name: "liveness",
+        focus: Some(Focus::Liveness),
         about: "a quorum must provide full service while the other members stay faulty",
         nodes: &[(3, 4.0), (4, 1.0), (5, 2.0)],
         families: &[(Family::Releases, 0.0)],
@@ -276,10 +287,18 @@ pub const PROFILES: &[Profile] = &[
         ..SPECIALIZED
     },
     Profile {
-        name: UPGRADES,
+        name: "upgrades",
+        focus: Some(Focus::Upgrades),
         about: "members change between the previous release and the current source (needs scripts/sim-mixed)",
         families: &[(Family::Releases, 0.0)],
         light_load: 0.6,
+        ..SPECIALIZED
+    },
+    Profile {
+        name: "connections",
+        focus: Some(Focus::Connections),
+        about: "members use the server's peer transport",
+        nodes: &[(2, 1.0), (3, 5.0), (4, 1.0), (5, 1.0)],
         ..SPECIALIZED
     },
     Profile { name: TOPOLOGIES, about: "partial partitions that must not interrupt service for long", ..SPECIALIZED },
@@ -289,7 +308,7 @@ pub const PROFILES: &[Profile] = &[
         ..SPECIALIZED
     },
     Profile { name: RARE, about: "situations that need much data, much time or an operator", ..SPECIALIZED },
-    Profile { name: OPERATIONS, about: "drills, corruption checks and the failover of clients", ..SPECIALIZED },
+    Profile { name: OPERATIONS, about: "drills, and faults of replication", ..SPECIALIZED },
     Profile { name: MISTAKES, about: "an operator's actions in a random order, among faults", ..SPECIALIZED },
     Profile { name: RACES, about: "orders of events that random faults rarely produce", ..SPECIALIZED },
     Profile { name: IMPORTS, about: "migrations from etcd while entries are not committed yet", ..SPECIALIZED },

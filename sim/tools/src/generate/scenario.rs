@@ -8,7 +8,7 @@ use super::choice::Choices;
 use super::draft::{Draft, Table, table};
 use super::exclusions::reconcile;
 use super::knobs::{Frame, cluster};
-use super::profile::{Family, LIVENESS, PARTIAL, PLAIN, Profile, SPECIAL, STAGED, UPGRADES};
+use super::profile::{Family, Focus, PLAIN, Profile, SPECIAL, STAGED};
 use super::single_fault;
 use super::value::{Value, list, ms, secs};
 use super::verb::Verb;
@@ -38,6 +38,8 @@ const FULL_LOAD_FRACTION: f64 = 0.05;
 const LIVENESS_FRACTION: f64 = 0.2;
 /// The fraction of the others that change the cluster version, which most of the profiles that it uses never do.
 const RELEASES_FRACTION: f64 = 0.07;
+/// The fraction of random runs that use the server's peer transport.
+const CONNECTIONS: f64 = 0.15;
 /// The maximum time that a joining member spends looking for its peers before it is restarted.
 const JOIN_MS: f64 = 12_000.0;
 /// The time allowed for a rolling upgrade.
@@ -65,9 +67,8 @@ pub fn parse(draft: &Draft) -> Scenario {
 
 /// Works like [`generate`], and returns the scenario as a draft.
 pub fn draft(profile: &Profile, seed: u64, mutants: &MutantList) -> Draft {
-    let is_default = profile.name == Profile::default().name;
-    let choices =
-        &mut Choices::new(seed, if profile.name == STAGED.name { Profile::default().name } else { profile.name });
+    let (is_default, is_staged) = (*profile == Profile::default(), *profile == STAGED);
+    let choices = &mut Choices::new(seed, if is_staged { Profile::default().name } else { profile.name });
     let name = format!("{}-{seed}", profile.name);
     let selection = if mutants.0.is_empty() {
         Table::new()
@@ -79,7 +80,7 @@ pub fn draft(profile: &Profile, seed: u64, mutants: &MutantList) -> Draft {
         return draft;
     }
     let profile = if is_default && choices.chance("liveness", LIVENESS_FRACTION) {
-        Profile::find(LIVENESS).expect("it is one of the profiles")
+        Profile::find("liveness").expect("it is one of the profiles")
     } else if is_default && choices.chance("releases", RELEASES_FRACTION) {
         Profile::find("releases").expect("it is one of the profiles")
     } else if choices.chance("plain", profile.plain) {
@@ -90,9 +91,8 @@ pub fn draft(profile: &Profile, seed: u64, mutants: &MutantList) -> Draft {
         profile
     };
     let mut frame = Frame::draw(profile, choices);
-    // The other profiles combine partial partitions with all features. This one leaves them out, to make more runs.
-    let has_features = profile.name != PARTIAL;
-    let has_all_features = has_features && profile.name != UPGRADES;
+    let has_features = profile.focus != Some(Focus::Faults);
+    let has_all_features = has_features && profile.focus != Some(Focus::Upgrades);
     let diverges = has_all_features && recovery::plan_divergence(&mut frame, choices);
     let stalls = has_all_features && misbehavior::plan_stall(&mut frame, choices);
     let mut cluster = cluster(&frame, profile.swarm, choices);
@@ -135,12 +135,20 @@ pub fn draft(profile: &Profile, seed: u64, mutants: &MutantList) -> Draft {
         super::gateway::add(&mut draft, choices);
         super::migration::add(&mut draft, &frame, choices);
     }
-    if profile.name == UPGRADES {
+    if profile.focus == Some(Focus::Upgrades) {
         super::upgrades::add(&mut draft, &frame, choices);
     }
-    if profile.name == LIVENESS {
+    if profile.focus == Some(Focus::Liveness) {
         draft.run.set("settle", SETTLE);
         super::liveness::add(&mut draft, choices);
+    }
+    if !is_staged {
+        super::knobs::thresholds(&mut draft, choices);
+        load::slow_clients(&mut draft, &frame, choices);
+        if profile.focus == Some(Focus::Connections) || has_all_features && choices.chance("connections", CONNECTIONS) {
+            draft.cluster.set("transport", "connections");
+            draft.mention("connections");
+        }
     }
     reconcile(&mut draft);
     if has_features {

@@ -100,6 +100,10 @@ impl Plan {
                     let chosen: Vec<usize> = (0..cells.len()).filter(|at| fits(&cells[*at], cell)).collect();
                     let own = recorded.as_ref().map(|it| it.seed()..it.seed() + 1);
                     let seeds = seeds.clone().or(own).unwrap_or_else(|| scenario.seed_range());
+                    let resolve = |at: &usize| scenario.resolve(&cells[*at], &mut Decisions::new(seeds.start));
+                    if let Some(conflict) = chosen.iter().find_map(|at| resolve(at).build_conflict()) {
+                        return Err(Error::Usage(format!("{path}: {conflict}")));
+                    }
                     files.push(PlannedFile { path, scenario, cells, chosen, seeds, recorded });
                 }
                 Err(found) => problems.extend(found),

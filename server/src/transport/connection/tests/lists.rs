@@ -3,10 +3,10 @@
 use evenkeel_http2::StreamId;
 use evenkeel_mvcc::Response;
 use evenkeel_proto::etcdserverpb as pb;
+use evenkeel_types::thresholds;
 
 use super::bench::{Answer, Bench, Client, WIDE, key, list, put};
 use crate::state::lookup::NoValues;
-use crate::state::rows::ROWS_PER_TURN;
 use crate::state::{from_wire, to_wire};
 
 const KEYS: usize = 200;
@@ -68,14 +68,20 @@ async fn a_list_in_parts_is_the_same_list() {
 
 #[tokio::test]
 async fn a_whole_list_has_each_row_once_wherever_its_turns_end() {
-    let (bench, keys) = (Bench::start(|_| {}).await, 2 * ROWS_PER_TURN + 2);
+    let (bench, keys) = (Bench::start(|_| {}).await, 2 * thresholds::ROWS_PER_TURN.get() + 2);
     let mut client = bench.connect(WIDE);
     for numbers in Vec::from_iter(0..keys).chunks(100) {
         let puts = numbers.iter().map(|number| pb::request_op::Request::RequestPut(put(*number, 8)));
         let success = puts.map(|put| pb::RequestOp { request: Some(put) }).collect();
         client.call::<()>("KV/Txn", pb::TxnRequest { success, ..Default::default() }).await;
     }
-    for rows in [ROWS_PER_TURN - 1, ROWS_PER_TURN, ROWS_PER_TURN + 1, 2 * ROWS_PER_TURN, keys] {
+    for rows in [
+        thresholds::ROWS_PER_TURN.get() - 1,
+        thresholds::ROWS_PER_TURN.get(),
+        thresholds::ROWS_PER_TURN.get() + 1,
+        2 * thresholds::ROWS_PER_TURN.get(),
+        keys,
+    ] {
         let listed: pb::RangeResponse =
             client.call("KV/Range", pb::RangeRequest { limit: rows as i64, ..list(keys) }).await;
         assert!(listed.kvs.into_iter().map(|kv| kv.key).eq((0..rows).map(key)), "{rows} rows");

@@ -5,8 +5,7 @@ use std::sync::{Arc, OnceLock};
 use evenkeel::config::Config;
 use evenkeel::env::Env;
 use evenkeel::{ServeError, Server};
-use evenkeel_scenario::cluster::Build;
-use evenkeel_scenario::{Action, Limits, Release, Resolved};
+use evenkeel_scenario::{Limits, Resolved};
 use futures_util::future::BoxFuture;
 
 use super::observer::MemberObserver;
@@ -59,18 +58,8 @@ pub(super) async fn serve(is_previous: bool, start: Start) -> Started {
 
 /// Returns why the scenario cannot run with the builds that it names, if it cannot.
 pub(crate) fn unsupported(resolved: &Resolved) -> Option<String> {
-    let actions = || resolved.steps.iter().map(|step| &step.action);
-    let restarts = actions().filter_map(|action| if let Action::Restart(it) = action { it.build } else { None });
-    if restarts.chain(resolved.cluster.build).all(|build| build == Build::Current) {
-        return None;
-    }
-    if PREVIOUS.get().is_none() {
+    if resolved.needs_previous_build() && PREVIOUS.get().is_none() {
         return Some("this simulator lacks the previous release, which `build` asks for: use scripts/sim-mixed".into());
     }
-    // The checks of these features read the server's internal state, or require what only the current source does.
-    let verbs = ["backup", "restore", "recover", "corrupt", "move", "misbehave", "roll", "downgrade"];
-    let gateway = resolved.clients.iter().find_map(|group| group.knobs.gateway).map(|_| "gateway");
-    let release = (resolved.cluster.release != Release::V3_7).then_some("release");
-    let feature = actions().map(Action::verb).find(|verb| verbs.contains(verb)).or(gateway).or(release)?;
-    Some(format!("`{feature}` cannot be checked on the previous release: remove it, or remove `build`"))
+    resolved.build_conflict()
 }

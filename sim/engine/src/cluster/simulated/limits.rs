@@ -2,6 +2,7 @@
 
 use evenkeel::config::Config;
 use evenkeel_scenario::Limits as Settings;
+use evenkeel_types::thresholds;
 
 /// Sets all limits that the scenario names.
 pub fn set(settings: &Settings, config: &mut Config) {
@@ -14,7 +15,7 @@ pub fn set_one(name: &str, value: u64, config: &mut Config) {
         ($($name:literal => $($field:ident).+, $usual:expr, $least:expr, $about:literal;)+) => {
             match name {
                 $($name => config.$($field).+ = value as _,)+
-                _ => assert!(config.limits.set(name, value), "unknown limit {name} passed scenario validation"),
+                _ => assert!(config.limits.set(name, value) || thresholds::set(name, value), "unknown limit {name}"),
             }
         };
     }

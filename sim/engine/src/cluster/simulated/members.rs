@@ -17,7 +17,7 @@ use evenkeel_disk_model::{Crash, Faults, Latencies};
 use evenkeel_raft::NodeId;
 use evenkeel_raft::quorum::majority;
 use evenkeel_scenario::client::GatewayProtocol;
-use evenkeel_scenario::cluster::{Build, Cluster as Settings};
+use evenkeel_scenario::cluster::{Build, Cluster as Settings, Transport};
 use evenkeel_scenario::{Limits, Nanos, Spread};
 use evenkeel_types::ids::member_id;
 use futures_util::future::BoxFuture;
@@ -69,6 +69,10 @@ pub struct SimHost {
     /// The baseline fraction of writes and syncs that fail. Steps can override it.
     disk_errors: f64,
     node: NodeHandle,
+    /// Whether its member runs the server's peer transport.
+    pub(super) uses_connections: bool,
+    /// Whether its links lose messages even without a fault.
+    pub(super) has_lossy_links: bool,
     /// The part of the server's configuration that is the same for every start.
     pub config: Config,
     incarnation: Mutex<Option<Incarnation>>,
@@ -266,10 +270,16 @@ impl Cluster for SimCluster {
         self.discard_dropped(machine);
         self.replace_if_abandoned(machine);
         let seed = self.draws.draw(self.draws.label(&format!("node/n{number}/seed")));
+        // Get a new handle, because tasks spawned on the handle of a killed machine never run.
+        let node = Handle::current().get_node(machine.node.id()).expect("the machine exists");
+        let (clock, uses_connections) = (Arc::new(machine.clock.clone()), machine.uses_connections);
         let env = Env {
             disk: machine.disk.mount(),
-            network: self.net.plug(station(number)),
-            clock: Arc::new(machine.clock.clone()),
+            network: match uses_connections {
+                true => self.net.plug_transport(station(number), &machine.config, clock.clone(), &node),
+                false => self.net.plug(station(number)),
+            },
+            clock,
             seed,
             secrets: Arc::new(SimSecrets(self.draws.clone())),
             observer: machine.observer.clone(),
@@ -293,11 +303,11 @@ impl Cluster for SimCluster {
         let observer = machine.observer.clone();
         let joins = machine.start_options().joins;
         let start = Start { config, limits: self.limits.clone(), env, observer: observer.clone() };
-        // Get a new handle, because tasks spawned on the handle of a killed machine never run.
-        let node = Handle::current().get_node(machine.node.id()).expect("the machine exists");
         let (net, rejoin) = (self.net.clone(), machine.rejoin.clone());
         node.spawn(async move {
-            match builds::serve(is_previous, start).await {
+            let started = builds::serve(is_previous, start).await;
+            let has_failed_to_start = started.is_err();
+            match started {
                 Ok(server) => {
                     let by_itself = tokio::select! {
                         biased;
@@ -334,6 +344,10 @@ impl Cluster for SimCluster {
                         *rejoin = rejoin::Rejoin::Abandoned;
                     }
                 }
+            }
+            // The peer port is open from the start of the process.
+            if uses_connections && has_failed_to_start {
+                net.unplug(station(number), End::Refused);
             }
             let _ = has_ended.send(true);
         });
@@ -623,6 +637,8 @@ fn new_machine(number: u64, settings: &Settings, run_log: &RunLog, draws: &Draws
         drift,
         disk_errors: settings.disk.error_rate.0,
         node,
+        uses_connections: settings.transport == Some(Transport::Connections),
+        has_lossy_links: 0.0 < settings.net.loss.0,
         config,
         incarnation: Mutex::default(),
         resumed: Mutex::new(Some(Duration::ZERO)),

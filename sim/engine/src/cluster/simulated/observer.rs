@@ -67,6 +67,8 @@ impl Deref for MemberObserver {
 impl MemberObserver {
     /// An observer of the member with this number.
     pub fn new(number: u64, run_log: RunLog, names: Names, disk: SimDisk, config: &Config) -> Arc<MemberObserver> {
+        let log = run_log.clone();
+        disk.on_removal(Box::new(move |path| log.aside("file_removed", || json!({"node": number, "path": path}))));
         Arc::new(MemberObserver {
             reporter: StatusReporter::new(number, run_log, names),
             disk,
@@ -262,6 +264,7 @@ impl MemberObserver {
         entries: &[evenkeel_raft::Entry],
         snapshot: Option<(evenkeel_raft::Index, evenkeel_raft::Term)>,
     ) {
+        self.run_log.aside("placed", || json!({"node": self.number.0, "path": segment_file(segment)}));
         let snapshot = snapshot.map(|(index, term)| Stored::Snapshot { index: Index(index.0), term: Term(term.0) });
         let hard_state = hard_state.map(|state| Stored::HardState {
             term: Term(state.term.0),

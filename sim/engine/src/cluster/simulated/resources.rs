@@ -189,7 +189,7 @@ pub fn excesses(machine: &Machine<SimHost>, clients: Clients, run_log: &RunLog) 
         findings.at_most(
             format_args!("tasks spawned in {file}"),
             count,
-            rules::tasks_due(&file, is_leader, start_records),
+            rules::tasks_due(&file, machine, is_leader, state.cluster().members.len().saturating_sub(1), start_records),
         );
     }
     data::check_store(&mut findings, &state.store, run_log.lock().oracles.model());

@@ -14,8 +14,8 @@
 //! - `SimNet` implements the server's `Network` trait with a switchboard (only under `--cfg madsim`).
 //! - `Streams` simulates client connections, which carry bytes and have their own faults (only under `--cfg madsim`).
 //!
-//! Connections between members are not modelled. A healed link works immediately, and a broken link is reported only as
-//! [`Router::send`] describes.
+//! By default, connections between members are not modelled. A healed link works immediately, and a broken link is reported
+//! only as [`Router::send`] describes. `SimNet::plug_transport` runs the server's peer transport over `Streams` instead.
 //!
 //! The simulator does not use madsim's network, because that network cannot distinguish message kinds, and its
 //! connections can take ten seconds to notice that a link has healed.

@@ -380,6 +380,17 @@ impl Router {
         self.pass(now, (from, to), MessageKind::Ask, len, Arrival::Question { id, from, to, ticket, answers, bytes })
     }
 
+    /// Numbers a message that a connection will carry, and decides whether a fault drops it first.
+    pub fn filter(&mut self, now: Duration, from: NodeId, to: NodeId, kind: MessageKind) -> (u64, Delivery) {
+        let (id, draws) = (self.next_message(), self.draws.clone());
+        let link = self.link(from, to);
+        match link.pass(now, kind, 0, &draws) {
+            Passage::Lost => (id, Delivery::Lost),
+            Passage::Cut if !link.is_dead() => (id, Delivery::Cut),
+            _ => (id, Delivery::Arrives(now)),
+        }
+    }
+
     fn next_message(&mut self) -> u64 {
         self.last_message += 1;
         self.last_message

@@ -1,5 +1,7 @@
 //! The simulated implementation of the server's `Network` trait: a switchboard and one task that delivers messages.
 
+mod transport;
+
 use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -98,6 +100,8 @@ struct State {
     inboxes: BTreeMap<NodeId, Sender<Inbound>>,
     questions: BTreeMap<u64, Open>,
     last_question: u64,
+    /// The messages that peer transports have taken and not delivered. It is `None` if members use no connections.
+    undelivered: Option<transport::Undelivered>,
     /// The time at which the delivery task next wakes up.
     armed: Option<Duration>,
     pump: Option<Waker>,
@@ -159,6 +163,7 @@ impl SimNet {
             inboxes: BTreeMap::new(),
             questions: BTreeMap::new(),
             last_question: 0,
+            undelivered: None,
             armed: None,
             pump: None,
         };
@@ -187,6 +192,10 @@ impl SimNet {
 
     /// Connects a starting process of member `id`, and returns its view of the network.
     pub fn plug(&self, id: NodeId) -> Arc<dyn Network> {
+        self.socket(id)
+    }
+
+    fn socket(&self, id: NodeId) -> Arc<Socket> {
         let life = self.0.with(|state, now| {
             state.inboxes.remove(&id);
             state.board.up(now, id)
@@ -492,6 +501,8 @@ fn deliver(net: &Arc<Shared>) {
                 // If the inbox is full, the notification is lost. A later send triggers another one.
                 let _ = inbox.map(|inbox| inbox.try_send(Inbound::Down { peer }));
             }
+            // A peer transport finds that out for itself.
+            Arrival::Reset { .. } if net.with(|state, _| state.undelivered.is_some()) => {}
             Arrival::Reset { to, peer, .. } => {
                 let taken = inbox.is_some_and(|inbox| inbox.try_send(Inbound::Reset { peer }).is_ok());
                 (net.tap)(&NetEvent::Reset { at, member: to, peer, taken });

@@ -80,6 +80,10 @@ impl Streams {
         Arc::new(Dialler { streams: self.clone(), from: Origin::Beside(machine), name: name.map(Arc::from) })
     }
 
+    pub(super) fn peer_connector(&self, machine: NodeId) -> Arc<dyn Connector> {
+        Arc::new(Dialler { streams: self.clone(), from: Origin::Peer(machine), name: None })
+    }
+
     /// Sets the bytes per second, in each direction, that the clients of a member share while there is no fault.
     pub fn limit_bandwidth(&self, member: NodeId, bandwidth: Option<u64>) {
         self.wires().limit_bandwidth(member, bandwidth);

@@ -1,4 +1,4 @@
-//! All connections to the members' client ports, and the effects of faults on them.
+//! All connections to the members' ports, and the effects of faults on them.
 //!
 //! | Event | What the other end sees |
 //! |---|---|
@@ -48,18 +48,29 @@ pub(super) enum Origin {
     Beside(NodeId),
     /// The member on this machine. It shares only the bandwidth of the machine's links.
     Member(NodeId),
+    /// The peer transport of the member on this machine. The latency and the faults of the link in the direction of
+    /// dialling apply to both directions, and those of the client port do not apply.
+    Peer(NodeId),
 }
 
 impl Origin {
     /// Returns the link that carries the bytes that `from` writes on a connection to `member`, if there is one.
     fn link(self, member: NodeId, from: Side) -> Option<(NodeId, NodeId)> {
-        let (Origin::Beside(machine) | Origin::Member(machine)) = self else { return None };
+        let (Origin::Beside(machine) | Origin::Member(machine) | Origin::Peer(machine)) = self else { return None };
         (machine != member).then_some(if from == Side::Client { (machine, member) } else { (member, machine) })
     }
 
     /// Returns that link if its latency and its faults apply to the connection.
     fn exposed_to(self, member: NodeId, from: Side) -> Option<(NodeId, NodeId)> {
-        self.link(member, from).filter(|_| matches!(self, Origin::Beside(_)))
+        match self {
+            Origin::Beside(_) => self.link(member, from),
+            Origin::Peer(_) => self.link(member, Side::Client),
+            Origin::Outside | Origin::Member(_) => None,
+        }
+    }
+
+    fn uses_client_port(self) -> bool {
+        !matches!(self, Origin::Peer(_))
     }
 }
 
@@ -97,7 +108,10 @@ impl Machine {
     }
 
     /// Returns the arrival time of bytes that `from` sends now.
-    fn due(&self, from: Side, now: Duration, drawn: u64) -> Duration {
+    fn due(&self, origin: Origin, from: Side, now: Duration, drawn: u64) -> Duration {
+        if !origin.uses_client_port() {
+            return now;
+        }
         self.troubles.iter().fold(now + spread(drawn, &LATENCY), |due, (_, trouble)| match trouble {
             ClientFault::Cut(side) if *side == from => NEVER,
             ClientFault::Slow(side, add) if *side == from => due.saturating_add(spread(drawn, add)),
@@ -141,6 +155,12 @@ struct Wire {
     lost: Option<u64>,
 }
 
+impl Wire {
+    fn is_client_of(&self, member: NodeId) -> bool {
+        self.member == member && self.origin.uses_client_port()
+    }
+}
+
 pub(super) struct Connections {
     time: SimTime,
     draws: Draws,
@@ -177,7 +197,7 @@ impl Connections {
     /// Draws the arrival time of bytes that `from` sends at `now`.
     fn due(&self, origin: Origin, member: NodeId, from: Side, now: Duration) -> Duration {
         let machine = &self.machines[&member];
-        let due = machine.due(from, now, self.draws.draw(machine.labels[from as usize]));
+        let due = machine.due(origin, from, now, self.draws.draw(machine.labels[from as usize]));
         across(&self.router, origin.exposed_to(member, from), due)
     }
 
@@ -185,13 +205,16 @@ impl Connections {
     pub fn handshake(&self, origin: Origin, member: NodeId) -> Option<Duration> {
         let machine = &self.machines[&member];
         let link_is_cut = |(from, to)| self.router.with(|router| router.is_cut(from, to));
-        let is_cut = |side| machine.is_cut(side) || origin.exposed_to(member, side).is_some_and(link_is_cut);
+        let is_cut = |side| {
+            origin.uses_client_port() && machine.is_cut(side)
+                || origin.exposed_to(member, side).is_some_and(link_is_cut)
+        };
         let is_open = machine.has_power && !Side::BOTH.into_iter().any(is_cut);
         is_open.then(|| Side::BOTH.into_iter().fold(self.time.now(), |now, side| self.due(origin, member, side, now)))
     }
 
     pub fn open(&mut self, origin: Origin, member: NodeId) -> u64 {
-        let from = if let Origin::Member(machine) = origin { Some(machine) } else { None };
+        let from = if let Origin::Member(machine) | Origin::Peer(machine) = origin { Some(machine) } else { None };
         self.last_id += 1;
         let sockets = [from, Some(member)].map(|machine| Socket { machine, ..Socket::default() });
         self.wires.insert(self.last_id, Wire { origin, member, sockets, lost: None });
@@ -229,14 +252,17 @@ impl Connections {
             return Poll::Pending;
         }
         let drawn = self.draws.draw(machine.labels[side as usize]);
-        let port = machine.bandwidth(side).map(|bandwidth| (bandwidth, side.port(wire.member)));
+        let port = machine
+            .bandwidth(side)
+            .filter(|_| wire.origin.uses_client_port())
+            .map(|bandwidth| (bandwidth, side.port(wire.member)));
         let link = wire.origin.link(wire.member, side).map(|(from, to)| Path::Link(from, to));
         let link = link.and_then(|path| Some((self.router.with(|router| router.bandwidth(path))?, path)));
         let narrowest = port.into_iter().chain(link).min().map(|(_, path)| path);
         let most = if narrowest.is_some() { SEGMENT_BYTES } else { usize::MAX };
         let count = taken(drawn, bytes.len().min(to.incoming.room()).min(most));
         let now = self.time.now();
-        let due = if wire.lost.is_some() { NEVER } else { machine.due(side, now, drawn) };
+        let due = if wire.lost.is_some() { NEVER } else { machine.due(wire.origin, side, now, drawn) };
         to.incoming.write(now, across(&self.router, wire.origin.exposed_to(wire.member, side), due), &bytes[..count]);
         match narrowest {
             Some(path) => {
@@ -316,7 +342,7 @@ impl Connections {
     pub fn start_fault(&mut self, member: NodeId, trouble: ClientFault) -> u64 {
         self.last_id += 1;
         let now = self.time.now();
-        for wire in self.wires.values_mut().filter(|wire| wire.member == member && wire.lost.is_none()) {
+        for wire in self.wires.values_mut().filter(|wire| wire.is_client_of(member) && wire.lost.is_none()) {
             match trouble {
                 ClientFault::Cut(side) => wire.sockets[side.other() as usize].incoming.put_off(now, NEVER),
                 ClientFault::Slow(..) | ClientFault::Throttle(..) => {}
@@ -335,7 +361,8 @@ impl Connections {
     /// Ends the member's faults whose IDs satisfy `meant`. Returns false if there were none.
     pub fn end_faults(&mut self, member: NodeId, meant: impl Fn(u64) -> bool) -> bool {
         let ended: Vec<_> = self.machine(member).troubles.extract_if(.., |(id, _)| meant(*id)).collect();
-        let ids: Vec<u64> = self.wires.iter().filter(|(_, wire)| wire.member == member).map(|(id, _)| *id).collect();
+        let ids: Vec<u64> =
+            self.wires.iter().filter(|(_, wire)| wire.is_client_of(member)).map(|(id, _)| *id).collect();
         for ((name, trouble), id) in ended.iter().flat_map(|ended| ids.iter().map(move |id| (ended, *id))) {
             let lost = &mut self.wires.get_mut(&id).expect("the ID was collected above").lost;
             match trouble {

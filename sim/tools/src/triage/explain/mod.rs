@@ -413,6 +413,20 @@ mod tests {
     }
 
     #[test]
+    fn a_segment_and_a_resumed_watch_are_followed() {
+        let trace = log(r#"{"n":0,"at_ns":1000000,"event":"booted","node":1,"term":0,"last":0}
+            {"n":1,"at_ns":2000000,"event":"placed","node":1,"path":"wal/000000000000001a.seg"}
+            {"n":2,"at_ns":3000000,"event":"file_removed","node":1,"path":"wal/000000000000001a.seg"}
+            {"n":3,"at_ns":4000000,"event":"file_removed","node":1,"path":"wal/000000000000001b.seg"}
+            {"n":4,"at_ns":5000000,"event":"watch_reopened","node":1,"watch":4}"#);
+        let told = |what, message| timeline(&trace, &broken(what, 9_000_000, message)).join(" ");
+        let segment = told("trust", "n1 lacks segment 1a");
+        assert!(segment.contains("n1 releases wal/000000000000001a.seg"), "{segment}");
+        assert!(!segment.contains("1b.seg") && !segment.contains("watch 4"), "{segment}");
+        assert!(told("watch", "watch4 skips an event").contains("has resumed watch 4 on n1"));
+    }
+
+    #[test]
     fn a_member_is_down_for_as_long_as_it_really_is() {
         let text = r#"{"n":0,"at_ns":1000000,"event":"booted","node":1,"term":0,"last":0}
             {"n":1,"at_ns":500000000,"event":"down","step":"r","node":1,"kind":"kill","begin_ns":0,"down_ns":1000000000}

@@ -1,4 +1,4 @@
-//! Finds the keys, leases and log entries that a failure is about, and the events that concern them.
+//! Finds the keys, leases, log entry and WAL segment that a failure is about, and the events that concern them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,9 @@ use evenkeel_sim_base::record::trace_reader::Line;
 pub(super) struct Objects {
     keys: Vec<Keys>,
     leases: BTreeSet<i64>,
-    indexes: BTreeSet<u64>,
+    index: Option<u64>,
+    /// The path of the segment.
+    segment: Option<String>,
     members: BTreeSet<u64>,
 }
 
@@ -36,6 +38,14 @@ fn contains(keys: &Keys, key: &[u8]) -> bool {
     keys.from == key || *keys.from < *key && (keys.to == b"\0" || *key < *keys.to)
 }
 
+/// Returns the path of the segment that a message names, by that path or by its hexadecimal number.
+fn segment_in(message: &str) -> Option<String> {
+    let mut rests = ["wal/", "segment "].into_iter().flat_map(|before| message.split(before).skip(1));
+    let number =
+        rests.find_map(|rest| u32::from_str_radix(rest.split(|c: char| !c.is_alphanumeric()).next()?, 16).ok())?;
+    Some(format!("wal/{number:016x}.seg"))
+}
+
 impl Objects {
     /// `named` has the identifiers in the failure's `message`, and `members` the members in question.
     pub fn of(trace: &[Line], message: &str, named: &BTreeSet<String>, members: &BTreeSet<u64>) -> Objects {
@@ -49,19 +59,24 @@ impl Objects {
         let quoted = message.split('"').skip(1).step_by(2).filter(|text| !text.contains('\\')).map(str::as_bytes);
         let quoted = Vec::from_iter(quoted.filter(|key| asked.iter().any(|keys| contains(keys, key))).map(Keys::one));
         let keys = if quoted.is_empty() { asked } else { quoted };
-        let mut indexes = numbered(named, "i");
-        if indexes.is_empty() {
+        let index = numbered(named, "i").pop_last().or_else(|| {
             // A message about a watch ends with the event that was due, as in `b"key" at r7`.
             let due = message.rsplit_once("\" at r").and_then(|(_, rest)| rest.split(' ').next()?.parse().ok());
             let wanted = due.or(numbered::<u64>(named, "r").pop_last()).filter(|revision| 1 < *revision);
             let creates = |line: &&Line| line.kind() == "applied" && Some(line.number("revision")) == wanted;
-            indexes.extend(trace.iter().find(creates).map(|line| line.number("index")));
+            trace.iter().find(creates).map(|line| line.number("index"))
+        });
+        Objects {
+            keys,
+            leases: numbered(named, "lease"),
+            index,
+            segment: segment_in(message),
+            members: members.clone(),
         }
-        Objects { keys, leases: numbered(named, "lease"), indexes, members: members.clone() }
     }
 
     pub fn is_empty(&self) -> bool {
-        self.keys.is_empty() && self.leases.is_empty() && self.indexes.is_empty()
+        self.keys.is_empty() && self.leases.is_empty() && self.index.is_none() && self.segment.is_none()
     }
 
     /// Whether the request with this text can change one of the keys, or their history.
@@ -72,14 +87,15 @@ impl Objects {
                 .is_ok_and(|it| matches!(it, ScriptedRequest::Compact(_)) || keys_of(it, false).iter().any(overlaps))
     }
 
-    /// Returns the last event of each kind with which a member has handled an entry or a lease, and its description.
+    /// Returns the last event of each kind with which a member has handled one of the objects, and its description.
     pub fn history<'a>(&self, trace: &[&'a Line]) -> Vec<(&'a Line, String)> {
         let (mut last, mut reached) = (BTreeMap::new(), BTreeMap::new());
-        let index = self.indexes.last().copied().unwrap_or(u64::MAX);
+        let index = self.index.unwrap_or(u64::MAX);
         for &line in trace {
             let (kind, node, own) = (line.kind(), line.number("node"), line.number("index"));
             let is_member = self.members.is_empty() || self.members.contains(&node);
             let mut passes = || reached.insert((kind, node), own).unwrap_or(0) < index && index <= own;
+            let segment = self.segment.as_deref().filter(|path| *path == line.text("path"));
             let text = match kind {
                 "keep_alive" if line.get("lease").as_i64().is_some_and(|it| self.leases.contains(&it)) => {
                     format!("receives, as the leader, its last keep-alive for lease L{}", line.get("lease"))
@@ -95,6 +111,9 @@ impl Objects {
                 "booted" if index <= line.number("applied") => {
                     format!("loads a checkpoint at i{}", line.number("applied"))
                 }
+                "placed" if let Some(path) = segment => format!("writes to {path} for the last time"),
+                "file_removed" if let Some(path) = segment => format!("releases {path}"),
+                "checkpoint" if self.segment.is_some() => format!("writes its last checkpoint, at i{own}"),
                 "checkpoint" if passes() => format!("writes a checkpoint at i{own}"),
                 _ => continue,
             };

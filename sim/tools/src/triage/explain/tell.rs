@@ -211,6 +211,12 @@ impl FactCollector<'_> {
                     let many = "clients open {count} watches".to_owned();
                     fact.alike = Some(Group { key: "opens".to_owned(), many, noun: NONE });
                 }
+                "watch_reopened" if named => {
+                    let text = format!("the client library has resumed watch {watch} on {node} after its stream broke");
+                    let many = format!("the client library resumes watch {watch} {{count}} times");
+                    self.tell(event, NAMED - 1, text).alike =
+                        Some(Group { key: format!("reopened {watch}"), many, noun: NONE });
+                }
                 "watch_events" if named => {
                     let (count, revision) = (event.number("count"), signed(event, "revision"));
                     let events = if count == 1 { "an event".to_owned() } else { format!("{count} events") };

@@ -12,7 +12,7 @@ use super::{Case, Shrinker};
 use crate::triage::placeholder::{delete_unused, disarm};
 
 /// The pass ends after this many candidates in a row have passed, for each remaining step and each of the shrinker's tries.
-const PATIENCE: usize = 12;
+const CANDIDATES_PER_STEP: usize = 12;
 const CANDIDATES_MAX: usize = 400;
 /// The probabilities with which a candidate lacks each step.
 const SHARES: [f64; 4] = [0.7, 0.5, 0.3, 0.15];
@@ -26,7 +26,10 @@ fn has_effect(step: &Step) -> bool {
 impl Shrinker<'_> {
     pub(super) fn fewer_faults(&mut self) -> bool {
         let (tries, mut helped) = (std::mem::replace(&mut self.tries, 1), false);
-        while !self.is_late() && self.improve("removed faults", self.with_fewer_faults(tries)) {
+        while !self.is_late()
+            && let candidates = self.with_fewer_faults(tries)
+            && self.improve("removed faults", candidates)
+        {
             helped = true;
         }
         self.tries = tries;
@@ -40,8 +43,9 @@ impl Shrinker<'_> {
     }
 
     /// Returns the IDs of the steps that act before the failure, in the order of their first action.
-    fn fired(&self) -> Vec<String> {
+    fn fired(&mut self) -> Vec<String> {
         let events = self.best.attempt(&self.file, self.best.decisions.seed()).run_with_events(self.world);
+        self.cores_ns += events.as_ref().map_or(0, |(report, _)| report.cpu_ns);
         let events = events.map(|(_, events)| events).unwrap_or_default();
         let mut left =
             BTreeSet::from_iter(self.best.resolved.steps.iter().filter(|it| has_effect(it)).map(|it| &*it.id));
@@ -49,7 +53,7 @@ impl Shrinker<'_> {
         acts.filter_map(|event| left.take(event.text("step"))).map(str::to_owned).collect()
     }
 
-    fn with_fewer_faults(&self, tries: u64) -> Vec<Case> {
+    fn with_fewer_faults(&mut self, tries: u64) -> Vec<Case> {
         let (fired, mut random) = (self.fired(), Decisions::new(self.best.decisions.seed() ^ self.at_ns ^ tries));
         let mut seen = BTreeSet::new();
         let candidate = |number| {
@@ -63,7 +67,7 @@ impl Shrinker<'_> {
                 }
             })
         };
-        (0..(PATIENCE * tries as usize * fired.len()).min(CANDIDATES_MAX)).map(candidate).collect()
+        (0..(CANDIDATES_PER_STEP * tries as usize * fired.len()).min(CANDIDATES_MAX)).map(candidate).collect()
     }
 }
 

@@ -5,6 +5,7 @@
 use evenkeel::offline::Directory;
 use evenkeel::offline::check::Verdict;
 use evenkeel_proto::store::CheckpointMeta;
+use evenkeel_raft::{HardState, Role};
 
 use super::{Machine, SimHost, inspector};
 use crate::env::disk::SimDisk;
@@ -16,9 +17,21 @@ pub async fn agrees_with_disk(machine: &Machine<SimHost>, copy: SimDisk) -> Resu
         return Ok(false);
     };
     let memory = evenkeel::state::State::clone(&inspector.shared().state());
+    let standing = inspector.standing();
     let directory = Directory::read(copy.mount()).await?;
-    // The member may be writing or applying an entry.
-    if directory.last().await?.index.0 != memory.store.applied().0 {
+    let (last, applied) = (directory.last().await?.index.0, memory.store.applied().0);
+    if last < applied {
+        return Err(format!("the WAL ends at i{last}, but the member has applied i{applied}"));
+    }
+    let HardState { term, vote } = directory.wal.as_ref().map_err(ToString::to_string)?.hard_state();
+    let is_own_vote = term == standing.term && vote.is_some_and(|vote| vote.0 == directory.ids.member);
+    if standing.term < term || standing.role == Role::Leader && !is_own_vote {
+        return Err(format!(
+            "the WAL has term {term} and the vote {vote:?}, but the member is in the state {standing:?}"
+        ));
+    }
+    // The member may not have applied its newest entry yet.
+    if applied < last {
         return Ok(false);
     }
     let report = directory.check(|_| {}).await?;

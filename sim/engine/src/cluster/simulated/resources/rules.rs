@@ -1,5 +1,7 @@
 //! The exceptions to the rule that an idle member holds nothing, each with its reason.
 
+use super::SimHost;
+
 /// Groups of names, and the reason that applies to each group.
 type Exceptions = &'static [(&'static [&'static str], &'static str)];
 
@@ -134,7 +136,7 @@ pub(super) fn is_exempt_gauge(name: &str, labels: &[String]) -> bool {
 }
 
 /// Returns how many of the tasks that `file` spawns may remain on an idle member.
-pub(super) fn tasks_due(file: &str, is_leader: bool, start_records: usize) -> usize {
+pub(super) fn tasks_due(file: &str, host: &SimHost, is_leader: bool, peers: usize, start_records: usize) -> usize {
     match file {
         // The tasks that run as long as the member.
         "server/src/lib.rs" => 12,
@@ -148,7 +150,11 @@ pub(super) fn tasks_due(file: &str, is_leader: bool, start_records: usize) -> us
         // A task passes each start record on to the other members.
         "server/src/cluster/started.rs" => start_records,
         // Without relaying, followers query each other up to twice a second, and a lost query takes 8 s.
-        "server/src/cluster/peer_check.rs" => 17,
+        "server/src/cluster/peer_check.rs" if host.has_lossy_links && !host.config.peer_indirect_paths => 17,
+        // Each link has two lanes.
+        "server/src/ports/peers/link.rs" => 2 * peers,
+        // The peers' lanes, the listener and the observer of arrivals.
+        "sim/engine/src/env/net/sim_net/transport.rs" => 2 * peers + 2,
         _ => 0,
     }
 }

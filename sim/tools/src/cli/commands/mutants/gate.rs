@@ -15,7 +15,6 @@ use evenkeel_sim_base::record::World;
 
 use crate::cli::output::progress::Progress;
 use crate::cli::output::table::{Table, duration};
-use crate::generate::scenario::ENDS;
 use crate::search::mutant_trial::{CheckerMode, Effort, Source, run_seeds, run_trials};
 
 /// The maximum number of runs for one bug. The limit counts runs and not CPU time, so that the result does not depend
@@ -54,13 +53,7 @@ pub fn gate(
             Origin::Known { .. } | Origin::Own => {
                 let Some((first, expected)) = info.gate else { continue };
                 let effort = Effort { trials: 1, budget: Duration::MAX, runs: RUNS, first, parallel };
-                // A member that notices the bug and exits must not end the run before the expected check can fail.
-                let seeds = |seed| {
-                    let mut scenario = scenarios(seed);
-                    scenario.expects.retain(|expect| expect.id != ENDS || expected == ENDS);
-                    scenario
-                };
-                let score = run_trials(info, CheckerMode::White, effort, Source::Seeds(&seeds), world)?;
+                let score = run_trials(info, CheckerMode::White, effort, source, world)?;
                 let (spent, find) = &score.trials[0];
                 let by = find.as_ref().map_or(String::new(), |find| match find.seed == first {
                     true => find.by.clone(),

@@ -49,7 +49,7 @@ fn power_fails_after_import(run: &mut Run, _: &mut Choices) {
 /// The import must be declined until etcd has applied the change.
 fn membership_change_is_pending(run: &mut Run, choices: &mut Choices) {
     leave_entries_uncommitted(run);
-    let add = super::membership::change(run, STALLED + 0.05 - START, "add-learner");
+    let add = super::change(run, STALLED + 0.05 - START, "add-learner");
     run.add(add);
     run.add(import(run, STALLED + 0.5).with("node", choices.pick("race/imported", &[Node(1), Node(2)])));
     run.add(import(run, STALLED + 2.5));

@@ -1,0 +1,193 @@
+//! The sizes at which a member splits its work or chooses another code path. No value may change a result.
+//!
+//! Production never changes them. Simulated runs are too small to reach the defaults, so the simulator lowers them at
+//! random before it starts a member. Unlike [`crate::limits`], they apply to the whole process, because they are read far
+//! from any configuration. Each simulated run has a process of its own.
+
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use crate::limits::Limit;
+
+/// One threshold.
+pub struct Threshold {
+    name: &'static str,
+    about: &'static str,
+    default: usize,
+    least: usize,
+    value: AtomicUsize,
+}
+
+impl Threshold {
+    /// Returns the current value.
+    #[inline]
+    pub fn get(&self) -> usize {
+        self.value.load(Relaxed)
+    }
+}
+
+/// Describes every threshold.
+pub fn all() -> Vec<Limit> {
+    let describe = |it: &&Threshold| Limit {
+        name: it.name,
+        about: it.about.trim().to_owned(),
+        usual: it.default as u64,
+        least: it.least as u64,
+    };
+    ALL.iter().map(describe).collect()
+}
+
+/// Lowers a threshold. A value above its default has no effect. Returns false if there is no such threshold.
+pub fn set(name: &str, value: u64) -> bool {
+    let found = ALL.iter().find(|it| it.name == name);
+    found.inspect(|it| it.value.store(value.clamp(it.least as u64, it.default as u64) as usize, Relaxed)).is_some()
+}
+
+macro_rules! thresholds {
+    ($($(#[doc = $doc:literal])+ $item:ident $name:literal = $default:expr, least $least:expr;)+) => {
+        $(
+            $(#[doc = $doc])+
+            pub static $item: Threshold = Threshold {
+                name: $name,
+                about: concat!($($doc),+),
+                default: $default,
+                least: $least,
+                value: AtomicUsize::new($default),
+            };
+        )+
+        static ALL: &[&Threshold] = &[$(&$item),+];
+    };
+}
+
+thresholds! {
+    /// Watchers that the fast path serves per acquisition of the hub's lock.
+    FED_WATCHERS "fed_watchers" = 256, least 1;
+    /// Bytes of events that the fast path gives one stream before it serves the next, and puts into one response.
+    FED_STREAM_BYTES "fed_stream_bytes" = 32 << 10, least 1;
+    /// Events, over all keys, by which a watcher may lag and still use the fast path.
+    FED_LAG "fed_lag" = 512, least 1;
+    /// Recently encoded batches that the fast path searches for one with the same events.
+    FED_BATCHES "fed_batches" = 4, least 0;
+    /// Watchers whose events a stream pulls at once.
+    PULLED_WATCHERS "pulled_watchers" = 64, least 1;
+    /// Bytes of events at which such a pull ends.
+    PULLED_EVENT_BYTES "pulled_event_bytes" = 32 << 10, least 1;
+    /// Events in the cache of encodings, which evicts its oldest buffers first.
+    ENCODED_EVENTS "encoded_events" = 4_096, least 1;
+    /// Bytes in the cache of encoded events.
+    ENCODED_EVENT_BYTES "encoded_event_bytes" = 8 << 20, least 1;
+    /// Events to encode before yielding to other tasks.
+    EVENTS_PER_TURN "events_per_turn" = 1_024, least 1;
+    /// Bytes of events to encode before yielding to other tasks.
+    EVENT_BYTES_PER_TURN "event_bytes_per_turn" = 2 << 20, least 1;
+
+    /// Linearizable reads that wait as one group. This many are always allowed to wait.
+    READ_GROUP "read_group" = 64, least 1;
+    /// Rows to encode before yielding to other tasks.
+    ROWS_PER_TURN "rows_per_turn" = 2_048, least 1;
+    /// Rows whose values are read together. If the values are small, they all fit into the CPU cache.
+    ROWS_PER_FILL "rows_per_fill" = 512, least 1;
+    /// Average value size from which a system call for each value costs less than reading neighboring values together
+    /// and copying them.
+    LARGE_VALUE_BYTES "large_value_bytes" = 1_536, least 1;
+    /// Bytes of large values to read before yielding to other tasks. This takes about a millisecond.
+    LARGE_BYTES_PER_TURN "large_bytes_per_turn" = 2_560 << 10, least 1;
+    /// Large values of a batch that miss the page cache before the others are not tried. A failed attempt starts a disk
+    /// read, which belongs on the disk's threads.
+    LARGE_MISSES "large_misses" = 32, least 1;
+    /// Large values from the disk are cached only if a batch has at most this many. More would only evict others.
+    CACHED_MISSES "cached_misses" = 16, least 0;
+    /// Bytes to copy while holding the value cache's lock.
+    BYTES_PER_LOOKUP "bytes_per_lookup" = 64 << 10, least 1;
+    /// Bytes of large values that are looked up together.
+    LARGE_BYTES_PER_LOOKUP "large_bytes_per_lookup" = 256 << 10, least 1;
+    /// Rows to convert to protobuf messages before yielding to other tasks.
+    CONVERTED_ROWS_PER_TURN "converted_rows_per_turn" = 256, least 1;
+    /// Size from which response buffers are pooled.
+    REUSED_BUFFER_BYTES "reused_buffer_bytes" = 256 << 10, least 1;
+    /// Bytes of values that a transaction compares in one batch. A single value may exceed this.
+    COMPARED_BYTES "compared_bytes" = 4 << 20, least 1;
+    /// A range with a limit up to this reserves memory for its limit, instead of counting its keys.
+    UNCOUNTED_ROWS "uncounted_rows" = 32, least 0;
+    /// Size at which a chunk of a sorted range stream ends.
+    SORTED_CHUNK_BYTES "sorted_chunk_bytes" = 1 << 20, least 1;
+    /// Key versions that `HashKV` hashes before yielding to other tasks.
+    HASHED_VERSIONS_PER_TURN "hashed_versions_per_turn" = 256, least 1;
+    /// The hash of a compaction scans an index with at most this many versions only once.
+    HASH_SLICE_VERSIONS "hash_slice_versions" = 1 << 16, least 1;
+    /// Key versions that the hash of a compaction visits before yielding to other tasks.
+    HASH_SCAN_VERSIONS "hash_scan_versions" = 1_024, least 1;
+
+    /// Entries to replay before yielding to other tasks.
+    REPLAYED_ENTRIES_PER_TURN "replayed_entries_per_turn" = 256, least 1;
+    /// Values that the apply task prefetches. A single entry may exceed this.
+    READ_AHEAD_VALUES "read_ahead_values" = 1_024, least 1;
+    /// Entries in one write to the spool.
+    SPOOLED_ENTRIES "spooled_entries" = 16_384, least 16;
+    /// Records of a Raft snapshot whose values are read in one batch.
+    SNAPSHOT_RECORDS "snapshot_records" = 256, least 1;
+    /// Batches of a Raft snapshot that the disk reads ahead.
+    SNAPSHOT_BATCHES_AHEAD "snapshot_batches_ahead" = 8, least 1;
+    /// Values that one request of a repair fetches.
+    FETCHED_VALUES "fetched_values" = 256, least 1;
+    /// Bytes in such a request, unless one value is larger. It shares a connection with heartbeats.
+    FETCHED_BYTES "fetched_bytes" = 256 << 10, least 1;
+    /// Key versions that a scrub visits before yielding to other tasks.
+    SCRUBBED_VERSIONS "scrubbed_versions" = 1_024, least 1;
+    /// Bytes that a scrub reads together.
+    SCRUBBED_BYTES "scrubbed_bytes" = 1 << 20, least 1;
+    /// Records of a checkpoint to write before yielding to other tasks.
+    CHECKPOINT_RECORDS_PER_TURN "checkpoint_records_per_turn" = 1_024, least 1;
+    /// Bytes of values that garbage collection moves in one batch. A single larger value is not split.
+    COLLECTED_BYTES "collected_bytes" = 1 << 20, least 4 << 10;
+    /// Key versions that garbage collection visits before yielding to other tasks.
+    COLLECTED_VERSIONS_PER_TURN "collected_versions_per_turn" = 4_096, least 1;
+    /// Keys that a backup visits before yielding to other tasks.
+    BACKUP_KEYS_PER_TURN "backup_keys_per_turn" = 16_384, least 1;
+    /// Leases that a backup writes before yielding to other tasks.
+    BACKUP_LEASES_PER_TURN "backup_leases_per_turn" = 4_096, least 1;
+    /// Chunks of a backup that are prepared before the client reads them.
+    BACKUP_CHUNKS_AHEAD "backup_chunks_ahead" = 4, least 1;
+    /// An export scans an index with at most this many versions only once.
+    EXPORT_SLICE_VERSIONS "export_slice_versions" = 1 << 16, least 1;
+    /// Bytes of keys and values that an export reads and writes at once.
+    EXPORT_STEP_BYTES "export_step_bytes" = 4 << 20, least 1;
+    /// Bytes of a prepared import that are compared at once. They must be read before etcd reuses a page, which takes
+    /// two of its commits.
+    VERIFIED_BYTES "verified_bytes" = 1 << 20, least 1;
+
+    /// Calls in each phase of a connection's turn: resuming calls, starting calls, and pulling streams.
+    CALLS_PER_TURN "calls_per_turn" = 512, least 1;
+    /// A connection is busy if it has more calls.
+    BUSY_CALLS "busy_calls" = 256, least 1;
+    /// A connection is busy if its last turn has read or decompressed more bytes.
+    BUSY_INPUT_BYTES "busy_input_bytes" = 64 << 10, least 1;
+    /// Busy connections that are running or scheduled to run.
+    BUSY_CONNECTIONS "busy_connections" = 8, least 2;
+    /// With more busy connections waiting for their turn, the member is overloaded.
+    OVERLOAD_CONNECTIONS "overload_connections" = 32, least 0;
+    /// Output that streams may produce ahead of what the socket has accepted.
+    PULLED_RESPONSE_BYTES "pulled_response_bytes" = 192 << 10, least 1;
+    /// Output that one stream may produce before the next is polled.
+    STREAM_TURN_BYTES "stream_turn_bytes" = 32 << 10, least 1;
+    /// A larger response is not copied into the buffer that coalesces small ones.
+    GATHERED_BYTES "gathered_bytes" = 16 << 10, least 0;
+    /// Bytes that a connection writes in one turn, which is about as much as it can build. If it wrote less, large
+    /// responses would pile up in memory while newer calls overtake them.
+    WRITE_TURN_BYTES "write_turn_bytes" = 4 << 20, least 1;
+    /// The gateway converts a larger message one field at a time, because the reflected form of many small rows takes
+    /// over ten times the memory of their encoding.
+    JSON_WHOLE_BYTES "json_whole_bytes" = 64 << 10, least 0;
+    /// The gateway sends the text of an incomplete message once it has this size.
+    JSON_PART_BYTES "json_part_bytes" = 32 << 10, least 1;
+    /// Bytes that each watcher adds to the buffer of its feed in the gRPC proxy.
+    PROXY_BUFFER_BYTES "proxy_buffer_bytes" = 64 << 10, least 1;
+    /// Size up to which the gRPC proxy combines revisions in one response.
+    PROXY_RESPONSE_BYTES "proxy_response_bytes" = 32 << 10, least 1;
+
+    /// Messages with entries, proposals or snapshot chunks that are queued for one peer; further ones are dropped.
+    PEER_QUEUE "peer_queue" = 8_192, least 64;
+    /// Bytes of those messages. One message always fits.
+    PEER_QUEUE_BYTES "peer_queue_bytes" = 64 << 20, least 1 << 20;
+    /// The flow-control window of a stream between members.
+    PEER_WINDOW_BYTES "peer_window_bytes" = 4 << 20, least 64 << 10;
+}
