@@ -117,6 +117,7 @@ async fn rejoin(config: &Config, env: &Env, plan: Plan, has_its_files: bool) -> 
     if has_its_files {
         let set_aside =
             || async { plan.set_aside(&*env.disk).await.map_err(|e| (bad_data(config, &e), is_out_of_space(&e))) };
+        mutant!(config.mutants, RejoinExitsWhenFull => set_aside().await.map_err(|(error, _)| error)?);
         while_disk_is_full(env, set_aside).await?;
     }
     let booted = initialise(config, env, ids, cluster, incarnation).await?;
@@ -213,7 +214,9 @@ async fn recover(
     let disk = &env.disk;
     // The checkpoint is visible, but the directory sync that should have made it durable may have failed and ended the
     // previous process. Sync it now, because WAL segments will be deleted in reliance on it.
-    disk.sync_dir(CHECKPOINT_DIR).await.map_err(|e| bad_data(config, e))?;
+    let directory = CHECKPOINT_DIR;
+    mutant!(config.mutants, CheckpointNameNotSynced => let directory = "");
+    disk.sync_dir(directory).await.map_err(|e| bad_data(config, e))?;
     let storage = release::admit(config.release, found.storage, found.state.cluster().version)
         .map_err(|e| bad_data(config, e))?;
     failpoint!(env, "boot.before_wal");
@@ -234,7 +237,9 @@ async fn recover(
         let identity = options(config, ids).identity;
         checkpoint::rewrite(disk, identity, found.start.index).await.map_err(|e| bad_data(config, e))?;
     }
-    recovered.hard_state = proven_hard_state(recovered.hard_state, found.start.term, ids);
+    let checkpoint_term = found.start.term;
+    mutant!(config.mutants, CheckpointTermIgnored => let checkpoint_term = recovered.hard_state.term);
+    recovered.hard_state = proven_hard_state(recovered.hard_state, checkpoint_term, ids);
     if config.force_new_cluster {
         force_new::begin(ids, config, &found.state, &mut wal, &mut recovered).await?;
     }
@@ -296,7 +301,11 @@ async fn open_wal(
         );
         return Err(damaged(config, advice));
     }
-    if let Some(refusal) = wal::refusal(&survey, &found.state, has_peers) {
+    let refusal = wal::refusal(&survey, &found.state, has_peers);
+    mutant!(config.mutants, EndFileTrusted,
+        when survey.has_end_file() && survey.loss().is_none() && !survey.has_partial_batch() =>
+        let refusal = refusal.filter(|_| survey.missing_entries().is_some()));
+    if let Some(refusal) = refusal {
         return Err(damaged(config, refusal));
     }
     // The previous process may have left a partial or a superseded checkpoint. Remove those before any write, because the disk

@@ -229,6 +229,8 @@ impl Raft {
         let mut progress: BTreeMap<NodeId, Progress> = core::mem::take(&mut leader_state.progress);
         progress.retain(|member, _| members.contains(member));
         for member in members {
+            mutant!(config.mutants, NewVoterInactive =>
+                progress.entry(member).or_insert_with(|| Progress::new(log.last().next(), config.mutants)));
             // A new member has had no time to respond, so it counts as active in the next quorum check.
             progress
                 .entry(member)

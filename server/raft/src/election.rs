@@ -118,6 +118,7 @@ impl Raft {
             return;
         }
         if self.missing.is_some() && !self.may_campaign() {
+            mutant!(self.config.mutants, LossKeepsDeadLeader => return self.reset_election_timer());
             // Forget the silent leader, because only a member without one asks whether its loss was harmless.
             return self.become_follower(self.hard_state.term);
         }

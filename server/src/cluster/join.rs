@@ -209,6 +209,7 @@ pub async fn may_bootstrap(config: &Config, env: &Env, ids: Ids) -> Result<Other
                 Err(members) => check_never_served(config, ids, &QueryAnswer { members, ..Default::default() })?,
             }
         }
+        mutant!(config.mutants, BootstrapAwaitsAllPeers => while pending.next().await.is_some() {});
         let judge = answers.iter().find(|answer| answer.confirmed).or_else(|| newest(&answers));
         if answers.iter().any(|answer| answer.removed) {
             return Err(initial_member_removed(config, judge.expect("there is a response"), &answers));
@@ -282,6 +283,9 @@ pub async fn existing(config: &Config, env: &Env, cluster_id: u64) -> Result<(Id
             continue;
         }
         let (has_leader, surveyed) = (!survey.confirmed_by.is_empty(), env.clock.monotonic());
+        mutant!(config.mutants, SuccessorNeedsNoLeader,
+            when !has_leader && matches!(survey.found, Ok(Found { start: Start::Never, .. })) =>
+            wants_replacement = false);
         let error = match survey.found {
             Err(error) => error,
             Ok(found) if wants_replacement && has_leader && found.needs_replacement() => {
@@ -404,7 +408,11 @@ async fn survey(config: &Config, env: &Env, cluster_id: u64, timeout: Duration) 
     failpoint!(env, "membership.before_join_request");
     let mut queries = FuturesUnordered::new();
     for url in others(config).cloned() {
-        queries.push(async move { (ask_repeatedly(env, &url, question, timeout).await, url) });
+        queries.push(async move {
+            mutant!(config.mutants, JoinQueryNotRepeated =>
+                return (query::ask_within(env, &url, question, timeout).await, url));
+            (ask_repeatedly(env, &url, question, timeout).await, url)
+        });
     }
     let own_urls = bootstrap::own_urls(config).unwrap_or_default();
     let is_own = |member: &pb::Member| address::same(own_urls, &member.peer_urls);
@@ -550,6 +558,12 @@ fn identify(config: &Config, answers: &[QueryAnswer]) -> Option<Result<Found, Se
         } else {
             Start::InDoubt
         };
+        mutant!(config.mutants, MinorityRulesOutStart,
+            when start == Start::InDoubt && overlap_every_quorum(judge, answers.iter().map(|it| it.from).collect()) =>
+            let start = Start::Never);
+        mutant!(config.mutants, UnnamedVoterNotReplaced,
+            when config.replace && !cluster.members[&ids.member].has_started() =>
+            let start = Start::Never);
         Found { ids, cluster, start }
     }))
 }

@@ -221,6 +221,7 @@ async fn respond(membership: &Arc<Membership>, mut query: Query, log: Log) -> Re
         .extend(known.members.iter().filter(|(_, info)| info.has_started()).map(|(id, info)| (*id, info.name.clone())));
     let knows_nothing = log.has_gap || known.configuration.members().is_empty();
     let (end, counted) = if log.has_gap { Default::default() } else { (log.end, log.counted) };
+    mutant!(membership.context.config.mutants, LossAwaitsUnsynced => let counted = end);
     // Every entry that can still be committed is in the log of a confirmed leader.
     let still_leads = confirmed && log.leads_in.is_some() && log.leads_in == membership.consensus.leader_term();
     let was_added = is_listed || known.members.contains_key(&query.from) || known.removed.contains(&query.from);
@@ -299,6 +300,7 @@ async fn replace(membership: &Arc<Membership>, urls: &[String], expected: u64) -
         }
         expected => expected != *old,
     };
+    mutant!(membership.context.config.mutants, UnnamedVoterNotReplaced, when !info.has_started() => return Ok(false));
     if is_repeated || !info.has_started() && !rules::has_quorum_without(state.cluster(), *old) {
         return Ok(false);
     }

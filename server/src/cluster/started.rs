@@ -92,6 +92,7 @@ async fn keep_until_applied(context: Arc<Context>, shared: Arc<Shared>, id: u64)
     let mut holders = BTreeSet::from([context.ids.member, id]);
     while !is_applied(shared.state().cluster(), id) {
         let Ok(()) = context.sleep(context.config.election_timeout).await else { return };
+        mutant!(context.config.mutants, StartNotPassedOn => continue);
         let urls = urls_without_record(shared.state().cluster(), id, &holders);
         holders.extend(join_all(urls.iter().map(|url| pass_on(&context, url, id))).await.into_iter().flatten());
     }

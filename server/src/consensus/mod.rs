@@ -192,7 +192,7 @@ impl Consensus {
         self.barrier(true).await
     }
 
-    async fn barrier(&self, for_leases: bool) -> Result<(), RequestError> {
+    pub(crate) async fn barrier(&self, for_leases: bool) -> Result<(), RequestError> {
         mutant!(self.context.config.mutants, ReadThroughLog =>
             return Box::pin(self.propose(pb::InternalRaftRequest::default())).await.map(|_| ()));
         failpoint!(self.context, "read.before_index");

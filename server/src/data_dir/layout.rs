@@ -133,6 +133,9 @@ impl<'a> Layout<'a> {
             false => return Ok(None),
         };
         let ours = if is_imported { &self.member } else { &old };
+        mutant!(self.mutants, CopyCannotFinishImport => if let Ok(wal) = fs.resolve(&ours.join(WAL_DIR)) {
+            check_not_shared(fs, ours, &wal).map_err(|error| error.to_string())?;
+        });
         // Once an import's WAL has moved up, the remaining steps leave it alone, so a copy may take them too.
         if let Some(wal) = fs.resolve(&ours.join(WAL_DIR)).ok().filter(|it| !is_imported || it.ends_with(STAGED_WAL)) {
             check_not_shared(fs, ours, &wal).map_err(|error| error.to_string())?;

@@ -199,9 +199,13 @@ impl Round<'_> {
             self.turn(count, &mut cycle, &mut began).await;
         }
         let batch_values = self.stored.context.config.limits.collect_values as u64;
-        let needs = live
-            .into_iter()
-            .filter_map(|(segment, live)| Some((segment, live.space_if_moved(candidates[&segment], batch_values)?)));
+        let needs = live.into_iter().filter_map(|(segment, live)| {
+            let file_bytes = candidates[&segment];
+            mutant!(self.stored.context.config.mutants, CollectIgnoresPadding =>
+                return Some((segment, live.bytes + 16 * live.count)).filter(|it| 2 * it.1 < file_bytes));
+            mutant!(self.stored.context.config.mutants, CollectUsesVoteReserve => let file_bytes = file_bytes * 8 / 7);
+            Some((segment, live.space_if_moved(file_bytes, batch_values)?))
+        });
         if is_full(self.stored) {
             let least = needs.min_by_key(|(_, needs)| *needs);
             return least

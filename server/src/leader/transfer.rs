@@ -95,8 +95,10 @@ impl LeaderTransfer {
         let (began, chosen) = oneshot::channel();
         failpoint!(self.context, "transfer.before");
         self.consensus.try_send_input(Input::Transfer { to, began })?;
+        let chosen = chosen.await;
+        mutant!(self.context.config.mutants, ExitBlamesTransferee, when chosen.is_err() => let chosen = Ok(None));
         // The driver drops the request only when it ends, for example after a disk error.
-        let Some(to) = chosen.await.map_err(|_| RequestError::Stopped)? else {
+        let Some(to) = chosen.map_err(|_| RequestError::Stopped)? else {
             return Err(if self.consensus.leader_term().is_some() {
                 RequestError::BadLeaderTransferee
             } else {

@@ -6,6 +6,7 @@ use evenkeel_auth::Caller;
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_proto::etcdserverpb::cluster_server::Cluster;
 use evenkeel_proto::store::Member as Record;
+use evenkeel_raft::mutant;
 use tonic::{Request, Response, Status};
 
 use super::Dependencies;
@@ -58,6 +59,8 @@ impl ClusterService {
         // The ID depends on this member's clock and is replicated in the entry. The cluster token is not part of the ID
         // of a member that is added after bootstrap.
         let id = member_id(&peer_urls, "", Some(self.context.env.clock.wall()));
+        mutant!(self.context.config.mutants, MemberIdBySecond =>
+            let id = member_id(&peer_urls, &self.context.env.clock.wall().as_secs().to_string(), None));
         let mut change = Change::Add(Record { id, peer_urls, is_learner: request.is_learner, ..Record::default() });
         let members = self.membership.commit(&caller, &mut change).await?;
         let Change::Add(new) = change else { unreachable!("a retry changes only the ID") };

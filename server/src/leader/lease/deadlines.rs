@@ -238,6 +238,8 @@ impl Deadlines {
                 timed.renewing += 1;
                 came = Arrival::InTime(timed.granted_at);
             } else if !leader_term.leases.contains_key(&id) {
+                mutant!(leader_term.terms.mutants, EarlyRenewalIgnored =>
+                    return Renewing { leases: self, term, id, came });
                 *leader_term.early.entry(id).or_default() += 1;
                 came = Arrival::BeforeGrant;
             }

@@ -243,6 +243,7 @@ impl Sender {
                 return Err(format!("the receiver acknowledged nothing new for {} s", STALL_MAX.as_secs()));
             }
             let relays = self.context.links().and_then(|links| links.routes().get(&self.to).cloned());
+            mutant!(self.context.config.mutants, SnapshotIgnoresRoute => let relays = None);
             self.window.set_route(relays.unwrap_or_default());
             match self.leader_term()? {
                 None => self.wait(None).await?,
@@ -260,6 +261,7 @@ impl Sender {
 
     fn cannot_read(&mut self, reason: &str, began: Duration) {
         self.pause = ((self.context.now() - began) * UNREADABLE_FACTOR).clamp(UNREADABLE_PAUSE.0, UNREADABLE_PAUSE.1);
+        mutant!(self.context.config.mutants, SnapshotRetriedLate => self.pause = UNREADABLE_PAUSE.1);
         self.context.observe(Event::Distrusted { reason });
         tracing::error!(
             remote_peer_id = %self.to,
@@ -335,6 +337,8 @@ impl Sender {
             self.heard = now;
             self.transfers.news.fetch_add(1, Ordering::Relaxed);
         }
+        mutant!(self.context.config.mutants, SnapshotIgnoresRoute =>
+            self.window.acknowledged(ack.received, &ack.held, now));
         self.done |= ack.done;
         Ok(())
     }

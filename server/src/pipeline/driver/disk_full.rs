@@ -22,7 +22,7 @@ use std::time::Duration;
 use evenkeel_proto::peer::answer::Answer;
 use evenkeel_proto::peer::ask::Question;
 use evenkeel_raft::ready::Role;
-use evenkeel_raft::{Candidacy, Index, NodeId, Raft, quorum};
+use evenkeel_raft::{Candidacy, Index, NodeId, Raft, mutant, quorum};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use tokio::task::JoinHandle;
@@ -144,6 +144,7 @@ impl DiskFull {
         self.passed_over.insert(to, TransferCooldown { at: now, until: now + FAILED_TRANSFEREE_COOLDOWN });
         // A leader with corrupt data serves nobody, so it tries again as soon as this attempt has timed out.
         let interval = if damaged { 2 * self.context.config.election_timeout } else { TRANSFER_INTERVAL };
+        mutant!(self.context.config.mutants, CorruptLeaderRetriesLate => let interval = TRANSFER_INTERVAL);
         self.transfer_at = now + interval.min(TRANSFER_INTERVAL);
         Some(to)
     }
@@ -189,6 +190,7 @@ impl DiskFull {
 
     /// Returns whether another voter has reported that it lacks space. Asks the voters unless an inquiry is in progress.
     fn is_peer_full(&mut self, raft: &Raft) -> bool {
+        mutant!(self.context.config.mutants, StallCountsAsFull => return true);
         if let Some(inquiry) = &mut self.inquiry {
             let Some(is_full) = inquiry.now_or_never() else { return false };
             self.inquiry = None;

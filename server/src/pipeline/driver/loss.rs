@@ -18,7 +18,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use evenkeel_proto::peer::query::Question;
 use evenkeel_proto::peer::{Query, QueryAnswer};
-use evenkeel_raft::{Index, MissingEntries, NodeId, Position, Raft, Term};
+use evenkeel_raft::{Index, MissingEntries, NodeId, Position, Raft, Term, mutant};
 use futures_util::future::join_all;
 use prost::Message;
 use tokio::sync::oneshot;
@@ -178,8 +178,11 @@ impl Loss {
     fn awaited_voters(&self, raft: &Raft, roster: &Roster) -> BTreeMap<NodeId, Vec<String>> {
         let configuration = raft.configuration();
         let voters = configuration.voters.union(&configuration.outgoing).copied();
+        mutant!(self.context.config.mutants, LossAwaitsWiped, when !self.wiped.is_empty() =>
+            return voters.filter(|id| id.0 != self.context.ids.member).map(|id| (id, roster.urls_of(id))).collect());
         // While its successor is promoted at the same URLs, a replaced member is still a voter, but its log is gone.
         let is_replaced = |id: &NodeId| {
+            mutant!(self.context.config.mutants, LossAwaitsReplaced => return false);
             let mut incoming = configuration.voters.difference(&configuration.outgoing);
             !configuration.voters.contains(id) && incoming.any(|new| roster.share_urls(*new, *id))
         };
@@ -190,11 +193,13 @@ impl Loss {
 }
 
 async fn ask_twice(context: &Arc<Context>, voters: &BTreeMap<NodeId, Vec<String>>, missing: MissingEntries) -> Inquiry {
+    mutant!(context.config.mutants, LossAwaitsLearner => let missing = MissingEntries { is_certain: true, ..missing });
     let mut reached = Position::default();
     for _ in 0..2 {
         let responses = join_all(voters.keys().map(|id| ask_voter(context, *id, voters))).await;
         // Only builds that report a counted position record the start of a member.
         let witnesses = Vec::from_iter(responses.iter().flatten().filter(|it| it.counted_index.is_some()).cloned());
+        mutant!(context.config.mutants, LossAwaitsUnstarted => let witnesses = Vec::new());
         let mut silent = Vec::new();
         for (voter, response) in voters.keys().zip(&responses) {
             match response {

@@ -160,6 +160,8 @@ impl Access {
             AuthConsistency::Finally => true,
         };
         if catches_up {
+            mutant!(self.context.config.mutants, TokenCheckNotRetried =>
+                Box::pin(self.consensus.barrier(false)).await?);
             // Boxed, so that the barrier does not enlarge the future of every call.
             Box::pin(self.consensus.read_barrier()).await?;
             verdict = ask(client);
