@@ -113,7 +113,7 @@ thresholds! {
     /// Key versions that `HashKV` hashes before yielding to other tasks.
     HASHED_VERSIONS_PER_TURN "hashed_versions_per_turn" = 256, least 1;
     /// The hash of a compaction scans an index with at most this many versions only once.
-    HASH_SLICE_VERSIONS "hash_slice_versions" = 1 << 16, least 1;
+    HASH_SLICE_VERSIONS "hash_slice_versions" = 1 << 16, least 2;
     /// Key versions that the hash of a compaction visits before yielding to other tasks.
     HASH_SCAN_VERSIONS "hash_scan_versions" = 1_024, least 1;
 
@@ -148,7 +148,7 @@ thresholds! {
     /// Chunks of a backup that are prepared before the client reads them.
     BACKUP_CHUNKS_AHEAD "backup_chunks_ahead" = 4, least 1;
     /// An export scans an index with at most this many versions only once.
-    EXPORT_SLICE_VERSIONS "export_slice_versions" = 1 << 16, least 1;
+    EXPORT_SLICE_VERSIONS "export_slice_versions" = 1 << 16, least 2;
     /// Bytes of keys and values that an export reads and writes at once.
     EXPORT_STEP_BYTES "export_step_bytes" = 4 << 20, least 1;
     /// Bytes of a prepared import that are compared at once. They must be read before etcd reuses a page, which takes
