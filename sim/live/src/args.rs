@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
+use evenkeel_check::program::WARNINGS;
 use evenkeel_sim_tools::cli::args::{Format, cell, seconds, seed_range};
 use evenkeel_sim_tools::runner::plan::CellChoice;
 
@@ -76,6 +77,18 @@ pub struct Common {
     /// Fail on warnings, and on a `sometimes` assertion that is never true
     #[arg(long)]
     pub strict: bool,
+    /// Ignore this warning, optionally only for keys with a prefix; can be repeated
+    #[arg(long, value_name = "WARNING[:PREFIX]", value_parser = warning)]
+    pub allow: Vec<(String, String)>,
+    /// Fail on this warning, optionally only for keys with a prefix; can be repeated
+    #[arg(long, value_name = "WARNING[:PREFIX]", value_parser = warning)]
+    pub deny: Vec<(String, String)>,
+    /// Run this shell command against each new cluster, before the program starts
+    #[arg(long, value_name = "SHELL_COMMAND")]
+    pub setup: Option<String>,
+    /// Enable authentication after the setup, with this user, who may read and write all keys; can be repeated
+    #[arg(long, value_name = "NAME:PASSWORD", value_parser = user)]
+    pub user: Vec<(String, String)>,
     /// Serve the program with TLS; it finds the files in ETCD_CACERT, ETCD_CERT and ETCD_KEY
     #[arg(long)]
     pub tls: bool,
@@ -91,12 +104,15 @@ pub struct Common {
     /// Restart an instance that fails, as a supervisor would, instead of failing the run
     #[arg(long, requires = "command")]
     pub restart: bool,
-    /// Print the programs' output instead of writing it to log files
+    /// Print the programs' output instead of writing it to log files, as `up` always does
     #[arg(long, requires = "command")]
     pub show_output: bool,
     /// Write the HTML report of the first run that does not pass, or else of the last run, to this file
     #[arg(long, value_name = "FILE")]
     pub report: Option<PathBuf>,
+    /// Write a JUnit XML report, with one test case for each run, to this file
+    #[arg(long, value_name = "FILE")]
+    pub junit: Option<PathBuf>,
     /// Directory for the report, the scenario and the logs of each run that does not pass or has a new warning
     #[arg(long, value_name = "DIR", default_value = "evenkeel-results")]
     pub out: PathBuf,
@@ -129,18 +145,27 @@ pub struct RunArgs {
     /// The command exits on its own, like a test suite: wait for it instead of stopping it after the faults
     #[arg(long, requires = "command")]
     pub wait: bool,
+    /// Period in which generated faults begin (default: 6s from the start of the program's work, or until it exits)
+    #[arg(long, value_name = "TIME", value_parser = seconds, requires = "command")]
+    pub duration: Option<u64>,
+    /// Begin the faults once this shell command succeeds, which is repeated until then
+    #[arg(long, value_name = "SHELL_COMMAND", requires = "command")]
+    pub ready: Option<String>,
+    /// Do not search for the steps that the first failure needs
+    #[arg(long, requires = "command")]
+    pub no_reduce: bool,
     /// Time that the program gets to catch up after the faults
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = seconds, requires = "command")]
     pub recovery: u64,
-    /// Repeat the first failure this many times, to show how often it occurs (default: 10 with a command, otherwise 0)
-    #[arg(long, value_name = "N")]
-    pub repeat: Option<usize>,
+    /// Repeat the first failure this many times, to show how often it occurs
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    pub repeat: usize,
     /// Continue after a failure of the command
     #[arg(long, requires = "command")]
     pub keep_going: bool,
-    /// Number of runs at a time, each with its own cluster
-    #[arg(long, short, value_name = "N", default_value = "1")]
-    pub jobs: NonZeroUsize,
+    /// Number of runs at a time, each with its own cluster (default: two for each core with a command, otherwise one; at most 8)
+    #[arg(long, short, value_name = "N")]
+    pub jobs: Option<NonZeroUsize>,
     #[command(flatten)]
     pub common: Common,
 }
@@ -173,4 +198,16 @@ pub struct DoArgs {
     pub background: bool,
     #[command(flatten)]
     pub socket: Socket,
+}
+
+fn warning(text: &str) -> Result<(String, String), String> {
+    match text.split_once([':', '=']).unwrap_or((text, "")) {
+        (name, prefix) if WARNINGS.contains(&name) => Ok((name.to_owned(), prefix.to_owned())),
+        _ => Err(format!("the warnings are {}", WARNINGS.join(", "))),
+    }
+}
+
+fn user(text: &str) -> Result<(String, String), &'static str> {
+    let parts = text.split_once(':').filter(|(name, password)| !name.is_empty() && !password.is_empty());
+    parts.map(|(name, password)| (name.to_owned(), password.to_owned())).ok_or("expected NAME:PASSWORD")
 }

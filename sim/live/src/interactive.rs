@@ -34,7 +34,7 @@ pub fn up(args: &UpArgs, out: &mut dyn Write) -> Result<Status, Error> {
     }
     let (scenario, programs) = (
         format!("scn = 2\nname = 'up'\n[cluster]\nnodes = {}", args.common.members),
-        Spec { is_interactive: true, ..spec },
+        Spec { is_interactive: true, output: Some("/dev/stderr".into()), ..spec },
     );
     let job = Job {
         title: "up".to_owned(),

@@ -3,15 +3,19 @@
 //!
 //! - [`args`] defines the command line, and [`setup`] turns it into a store and the programs under test.
 //! - [`run`] plans the runs of `evenkeel-live run`, and [`interactive`] implements `up` and the commands that control it.
+//! - [`runner`] executes those runs, and [`reduce`] finds the steps that a failure needs.
 //! - [`supervisor`] executes each run in a [`worker`] process, and makes sure that no process outlives it.
-//! - [`outcome`] decides the verdict of a run and keeps its files, and [`printer`] reports the runs.
+//! - [`outcome`] decides the verdict of a run and keeps its files, and [`printer`] reports the runs, also as [`junit`] XML.
 #![allow(clippy::disallowed_methods, reason = "this program uses real files, threads and time")]
 
 mod args;
 mod interactive;
+mod junit;
 mod outcome;
 mod printer;
+mod reduce;
 mod run;
+mod runner;
 mod setup;
 mod supervisor;
 mod worker;

@@ -5,10 +5,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use evenkeel_check::program::inert;
+use evenkeel_scenario::cluster::Cluster;
 use evenkeel_scenario::{Decisions, Resolved};
 use evenkeel_sim_base::error::Error;
 use evenkeel_sim_base::os::output::unwritable;
-use evenkeel_sim_base::record::program::ProgramSummary;
+use evenkeel_sim_base::record::program::{Baseline, ProgramSummary, Work};
 use evenkeel_sim_base::record::real_outcome::{Part, RealRunResult, Skipped};
 use evenkeel_sim_base::record::{RunReport, STEP_MISSED, STEP_NEVER_FIRED, Verdict, trace_reader, wire};
 use evenkeel_sim_engine::cluster::process::child::tail;
@@ -111,7 +112,7 @@ impl Outcome {
         let mut faults = Vec::new();
         for step in &resolved.steps {
             match report.outcomes.iter().find(|(id, _)| id.strip_prefix(STEP_CLAIM) == Some(&step.id)) {
-                Some((_, wire::Outcome::Untested(why))) if job.origin != Origin::Random => {
+                Some((_, wire::Outcome::Untested(why))) if job.origin == Origin::Written => {
                     let why = if step.action.instance().is_some() && why == STEP_MISSED {
                         "nothing matched it"
                     } else if summary.exited_after_ms.is_some() && why == STEP_NEVER_FIRED {
@@ -172,6 +173,33 @@ impl Outcome {
         (self.status == Status::Failed).then(|| (what.as_str(), inert(message)))
     }
 
+    /// Whether work has stopped in this run that does not stop in the run without faults.
+    pub fn may_hang(&self, baseline: &Baseline) -> bool {
+        let continues = |work: &Work| {
+            let is_same =
+                |own: &&Work| (own.program, &own.action, &own.prefix) == (work.program, &work.action, &work.prefix);
+            self.summary
+                .activity
+                .work
+                .iter()
+                .filter(is_same)
+                .any(|own| work.continues <= own.continues && own.gap_ms <= 3 * work.gap_ms)
+        };
+        baseline.has_exited || baseline.work.iter().any(|work| work.continues.0 && !continues(work))
+    }
+
+    /// Returns the scenario without the cluster settings that have their defaults.
+    fn scenario(&self) -> String {
+        let cluster = Cluster::defaults().expect("every setting has a default");
+        let (text, usual) = (self.resolved.to_toml(), Resolved { cluster, ..self.resolved.clone() }.to_toml());
+        let settings = |text: &str| {
+            text.split("\n\n").find_map(|it| it.strip_prefix("[cluster]\n")).unwrap_or_default().to_owned()
+        };
+        let (own, usual) = (settings(&text), settings(&usual));
+        let kept = own.lines().filter(|line| line.starts_with("nodes ") || usual.lines().all(|it| it != *line));
+        text.replacen(&own, &Vec::from_iter(kept).join("\n"), 1)
+    }
+
     fn trace(&self) -> Vec<trace_reader::Line> {
         trace_reader::read(&self.directory.path().join(TRACE)).unwrap_or_default()
     }
@@ -226,7 +254,7 @@ impl Outcome {
         let write = || {
             fs::create_dir_all(place)?;
             fs::write(place.join("report.html"), self.page(command))?;
-            fs::write(place.join("scenario.toml"), self.resolved.to_toml())?;
+            fs::write(place.join("scenario.toml"), self.scenario())?;
             for path in fs::read_dir(self.directory.path())?.flatten().map(|entry| entry.path()) {
                 if path
                     .extension()

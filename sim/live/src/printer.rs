@@ -12,6 +12,7 @@ use evenkeel_sim_tools::cli::output::text::quoted;
 use serde_json::json;
 
 use crate::args::Common;
+use crate::junit::{self, Case};
 use crate::outcome::{Outcome, Status};
 use crate::worker::Origin;
 
@@ -23,8 +24,9 @@ pub struct Printer<'a> {
     counts: BTreeMap<Status, usize>,
     warned: BTreeSet<String>,
     sometimes: BTreeMap<String, bool>,
-    /// Whether any run with random faults has had one, if there was such a run.
-    had_random_fault: Option<bool>,
+    /// For random runs and for aimed ones, whether a fault has taken effect in any.
+    had_fault: BTreeMap<Origin, bool>,
+    cases: Vec<Case>,
     /// The worst verdict so far, and whether that run had a warning. `--report` shows the first such run.
     reported: (Status, bool),
     notes: BTreeSet<&'static str>,
@@ -42,9 +44,12 @@ impl<'a> Printer<'a> {
         options.extend(args.store.old.iter().map(|old| format!("--old={}", old.display())));
         options.extend((args.instances != 1).then(|| format!("--instances={}", args.instances)));
         options.extend(args.with.iter().flat_map(|line| ["--with".to_owned(), line.clone()]));
+        options.extend(crate::setup::rules(args).iter().map(|rule| rule.option()));
+        options.extend(args.setup.iter().map(|line| format!("--setup={line}")));
+        options.extend(args.user.iter().map(|(name, password)| format!("--user={name}:{password}")));
         options.extend(args.command.first().map(|_| "--".to_owned()).into_iter().chain(args.command.clone()));
-        let (counts, warned, sometimes, had_random_fault, reported, notes, was_stopped, gaps) = Default::default();
-        Printer { args, options, out, counts, warned, sometimes, had_random_fault, reported, notes, was_stopped, gaps }
+        let (counts, warned, sometimes, had_fault, cases, reported, notes, was_stopped, gaps) = Default::default();
+        Printer { args, options, out, counts, warned, sometimes, had_fault, cases, reported, notes, was_stopped, gaps }
     }
 
     /// Prints a line of text, unless the format is JSON.
@@ -76,7 +81,11 @@ impl<'a> Printer<'a> {
     /// Prints a run. `position` says which of how many runs it is.
     pub fn run(&mut self, outcome: &Outcome, position: &str) -> Result<(), Error> {
         let Outcome { job, summary, status, .. } = outcome;
-        let warnings: Vec<_> = summary.warnings.iter().filter(|(check, _)| self.warned.insert(check.clone())).collect();
+        let failure = outcome.failure();
+        let is_failure = |message: &String| failure.as_ref().is_some_and(|(_, failure)| failure == message);
+        let warnings = summary.warnings.iter().zip(&summary.options);
+        let warnings =
+            Vec::from_iter(warnings.filter(|((check, it), _)| self.warned.insert(check.clone()) || is_failure(it)));
         self.count(outcome);
         let (place, is_kept) = (outcome.place(&self.args.out), *status != Status::Passed || !warnings.is_empty());
         let (command, rank) = (self.command(&place), (*status, !summary.warnings.is_empty()));
@@ -86,7 +95,7 @@ impl<'a> Printer<'a> {
             outcome.report.counters.get("operations").copied().unwrap_or(0)
         };
         let faults = match job.origin {
-            Origin::Random if outcome.faults.is_empty() => " (no fault found a target)".to_owned(),
+            Origin::Random | Origin::Aimed if outcome.faults.is_empty() => " (no fault found a target)".to_owned(),
             Origin::Random => format!(" ({})", outcome.faults.join(", ")),
             _ => String::new(),
         };
@@ -94,27 +103,30 @@ impl<'a> Printer<'a> {
         let stated = counted(summary.assertions, "assertions") + &counted(summary.restarts, "failed exits");
         let (word, seconds, title) = (status.word(), outcome.took.as_secs_f64(), inert(&job.title));
         self.say(&format!("{position:>7}  {word:<10} {seconds:>4.0} s {calls:>6} calls{stated}  {title}{faults}"))?;
-        let (failure, indent) = (outcome.failure(), " ".repeat(9));
         let mut lines = match &failure {
             Some(_) => outcome.timeline(),
             None => outcome.gaps.clone(),
         };
         lines.extend(outcome.last_output().into_iter().map(|line| format!("| {line}")));
-        let is_new = |message: &String| failure.as_ref().is_none_or(|(_, failure)| !failure.contains(message));
-        lines.extend(
-            warnings
-                .iter()
-                .filter(|(_, it)| is_new(it))
-                .map(|(check, message)| format!("Warning `{check}`: {message}")),
-        );
-        lines.iter().try_for_each(|line| self.say(&format!("{indent}{line}")))?;
+        for ((check, message), option) in warnings {
+            if failure.as_ref().is_none_or(|(_, failure)| !failure.contains(message)) {
+                lines.push(format!("Warning `{check}`: {message}"));
+            }
+            let [allow, deny] =
+                [option.replacen("--deny=", "--allow=", 1), option.clone()].map(|it| inert(&quoted(&it)));
+            let or_deny = if allow == deny { String::new() } else { format!(", and {deny} makes it a failure") };
+            lines.push(format!("{allow} ignores this warning{or_deny}."));
+        }
         if is_kept {
             outcome.keep(&place, &command)?;
-            self.say(&format!("{indent}report: {}", place.join("report.html").display()))?;
+            lines.push(format!("report: {}", place.join("report.html").display()));
             if job.programs.as_ref().is_none_or(|spec| !spec.is_interactive) {
-                self.say(&format!("{indent}repeat: {}", inert(&command)))?;
+                lines.push(format!("repeat: {}", inert(&command)));
             }
         }
+        lines.iter().try_for_each(|line| self.say(&format!("{:9}{line}", "")))?;
+        let message = failure.as_ref().map(|(check, it)| format!("{check}: {it}")).unwrap_or(outcome.gaps.join("; "));
+        self.add_case(Case { name: title, status: *status, seconds, message, lines })?;
         if let Some(path) =
             self.args.report.as_ref().filter(|_| self.reported < rank || self.reported == Default::default())
         {
@@ -128,48 +140,60 @@ impl<'a> Printer<'a> {
         }))
     }
 
+    /// The file is written after each run, so that it exists even if CI ends the test early.
+    fn add_case(&mut self, case: Case) -> Result<(), Error> {
+        let Some(path) = &self.args.junit else { return Ok(()) };
+        self.cases.push(case);
+        std::fs::write(path, junit::render(&self.cases)).map_err(|error| unwritable(path, &error))
+    }
+
     fn count(&mut self, Outcome { job, summary, status, faults, .. }: &Outcome) {
         *self.counts.entry(*status).or_default() += 1;
         summary.sometimes.iter().for_each(|(name, held)| *self.sometimes.entry(name.clone()).or_default() |= held);
-        if job.origin == Origin::Random {
-            *self.had_random_fault.get_or_insert(false) |= !faults.is_empty();
+        if matches!(job.origin, Origin::Random | Origin::Aimed) {
+            *self.had_fault.entry(job.origin).or_default() |= faults.iter().any(|verb| *verb != "restore");
         }
         let Some(spec) = &job.programs else { return };
         if 0 < summary.opaque_connections {
             self.notes.insert(
-                "Some connections were not gRPC. Network faults applied to them, but their calls were not checked.",
+                "Some connections, such as WebSockets, could not be decoded. Network faults applied to them, but their calls were not checked.",
             );
         }
         self.was_stopped |= summary.exited_after_ms.is_none() && !spec.waits && !spec.is_interactive;
-        if !spec.is_strict && !summary.warnings.is_empty() {
-            self.notes.insert("Warnings fail a run only with --strict.");
-        }
     }
 
     /// Prints the verdict of all runs, and returns it.
     pub fn finish(mut self) -> Result<Status, Error> {
-        let mut status = self.counts.keys().max().copied().unwrap_or(Status::Incomplete);
+        let of_runs = self.counts.keys().max().copied().unwrap_or(Status::Incomplete);
         let mut notes: Vec<String> = self.notes.iter().map(|note| (*note).to_owned()).collect();
-        if self.had_random_fault == Some(false) && status == Status::Passed {
-            self.note_gap("No random fault took effect while the program ran.");
+        for (origin, kind) in [(Origin::Aimed, "aimed"), (Origin::Random, "random")] {
+            if self.had_fault.get(&origin) == Some(&false) && of_runs == Status::Passed {
+                self.note_gap(&format!("No {kind} fault took effect while the program ran."));
+            }
         }
-        status = status.max(if self.gaps.is_empty() { Status::Passed } else { Status::Incomplete });
-        notes.append(&mut self.gaps);
+        let mut reasons = Vec::from_iter(self.gaps.drain(..).map(|why| (Status::Incomplete, why)));
+        // After a failure, the runs in which a condition would have been true may be missing.
+        for (name, _) in self.sometimes.iter().filter(|(_, held)| !**held && of_runs != Status::Failed) {
+            let why = inert(&format!("An assertion needs \"{name}\" in some run, but that was never true."));
+            reasons.push((if self.args.strict { Status::Failed } else { Status::Incomplete }, why));
+        }
+        let status = reasons.iter().map(|(status, _)| *status).fold(of_runs, Status::max);
+        for (status, message) in reasons {
+            notes.push(message.clone());
+            self.add_case(Case { name: "all runs".to_owned(), status, seconds: 0.0, message, lines: Vec::new() })?;
+        }
         if self.was_stopped && status == Status::Passed {
             notes.push(
                 "The command was stopped after the faults. If it is a test suite whose exit code counts, use --wait."
                     .to_owned(),
             );
         }
-        for (name, _) in self.sometimes.iter().filter(|(_, held)| !**held) {
-            notes.push(inert(&format!("An assertion needs \"{name}\" in some run, but that was never true.")));
-            status = status.max(if self.args.strict { Status::Failed } else { Status::Incomplete });
-        }
         let counts = self.counts.iter().map(|(status, count)| format!("{count} {}", status.word().to_lowercase()));
         let warnings = Vec::from_iter(self.warned.iter().cloned());
         let warned = if warnings.is_empty() { String::new() } else { format!("; warnings: {}", warnings.join(", ")) };
         let counts = if self.counts.is_empty() { "no runs".to_owned() } else { Vec::from_iter(counts).join(", ") };
-        let line = format!("{} (runs: {counts}{warned})", status.word());
+        let why = if status == of_runs { "" } else { " for the reason above, not because of a single run" };
+        let line = format!("{}{why} (runs: {counts}{warned})", status.word());
         self.say("")?;
         notes.iter().chain([&line]).try_for_each(|line| self.say(line))?;
         self.json(

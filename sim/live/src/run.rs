@@ -1,4 +1,4 @@
-//! `evenkeel-live run` and `list`: decide which runs there are, and execute them.
+//! `evenkeel-live run` and `list`: decide which runs there are.
 
 use std::io::Write;
 use std::ops::Range;
@@ -10,23 +10,17 @@ use evenkeel_sim_engine::program::Spec;
 use evenkeel_sim_engine::run::real::WORLD;
 use evenkeel_sim_engine::run::real_support::fit;
 use evenkeel_sim_tools::cli::output::table::Table;
-use evenkeel_sim_tools::generate::Draft;
-use evenkeel_sim_tools::generate::program::{Window, aimed, clean, random};
 use evenkeel_sim_tools::runner::input::{bundled_names, bundled_text};
 use evenkeel_sim_tools::runner::plan::{self, CellChoice, Plan, cell_key, checked};
-use serde_json::json;
 
-use crate::args::{RunArgs, StoreArgs};
-use crate::outcome::{Outcome, Status, is_essential, resolve};
+use crate::args::{Common, RunArgs, StoreArgs};
+use crate::outcome::{Status, is_essential, resolve};
 use crate::printer::Printer;
+use crate::runner::Runner;
 use crate::supervisor::{run_all, take_charge};
 use crate::worker::{Job, Origin};
 use crate::{setup, usage};
 
-/// The seeds of the random faults, by default.
-const RANDOM_SEEDS: Range<u64> = 0..10;
-/// How often the first failure of a program is repeated, by default.
-const REPEATS: usize = 10;
 /// The maximum number of runs of written scenarios, which are planned in advance.
 const RUNS_MAX: u64 = 100_000;
 /// The bundled scenario that tests two builds of a server together.
@@ -105,80 +99,6 @@ fn written(
     Ok(jobs)
 }
 
-struct Runner<'a> {
-    args: &'a RunArgs,
-    printer: Printer<'a>,
-    /// The first run that failed, and its check.
-    failed: Option<(Job, String)>,
-}
-
-impl Runner<'_> {
-    fn has_stopped(&self) -> bool {
-        self.failed.is_some() && !self.args.common.command.is_empty() && !self.args.keep_going
-    }
-
-    /// Executes and prints `total` jobs. Returns the last outcome.
-    fn execute(&mut self, jobs: impl IntoIterator<Item = Job>, total: u64) -> Result<Option<Outcome>, Error> {
-        let (mut count, mut last) = (0, None);
-        if !self.has_stopped() {
-            run_all(jobs, self.args.jobs.get(), |outcome| {
-                count += 1;
-                self.printer.run(&outcome, &format!("{count}/{total}"))?;
-                let failure = outcome.failure().map(|(check, _)| (outcome.job.clone(), check.to_owned()));
-                (self.failed, last) = (self.failed.take().or(failure), Some(outcome));
-                Ok(!self.has_stopped())
-            })?;
-        }
-        Ok(last)
-    }
-
-    /// Runs a program without faults, and then under the faults that follow from that run.
-    fn generated(&mut self, seeds: Option<Range<u64>>, env: &ProcessEnv, spec: &Spec) -> Result<(), Error> {
-        let window = Window { nodes: self.args.common.members, ..Window::default() };
-        let job = |origin: Origin, title: String, draft: &Draft| Job {
-            origin,
-            seed: draft.seed,
-            programs: Some(spec.clone()),
-            ..job(title, draft.text(), env)
-        };
-        self.printer.say("Running the program without faults. It has 10 minutes to connect to ETCD_ENDPOINTS.")?;
-        let first = self.execute([job(Origin::Aimed, "no faults".to_owned(), &clean(window))], 1)?;
-        let Some(Outcome { summary, status: Status::Passed, .. }) = first else { return Ok(()) };
-        let window = Window { length_ms: summary.exited_after_ms.map_or(window.length_ms, |ms| ms as f64), ..window };
-        if self.args.aim {
-            let drafts = aimed(&summary.groups, window);
-            self.printer.say(&format!("Aiming {} faults at its calls.", drafts.len()))?;
-            self.execute(drafts.iter().map(|it| job(Origin::Aimed, it.about.clone(), it)), drafts.len() as u64)?;
-            if drafts.is_empty() {
-                self.printer.note_gap("The program made no call that a fault can be aimed at.");
-            }
-        }
-        if let Some(seeds) = seeds.or((!self.args.aim).then_some(RANDOM_SEEDS)).filter(|_| !self.has_stopped()) {
-            self.printer.say("Running the program under random faults.")?;
-            let jobs = seeds.clone().map(|seed| job(Origin::Random, format!("seed {seed}"), &random(seed, window)));
-            self.execute(jobs, seeds.end - seeds.start)?;
-        }
-        Ok(())
-    }
-
-    /// Repeats the first failure, because a seed fixes the faults but not the timing of real processes.
-    fn repeat(&mut self) -> Result<(), Error> {
-        let times = self.args.repeat.unwrap_or(if self.args.common.command.is_empty() { 0 } else { REPEATS });
-        let Some((job, check)) = self.failed.take().filter(|_| 0 < times) else { return Ok(()) };
-        self.printer.say(&format!(
-            "Repeating that run {times} times, because its timing varies. Use --repeat 0 to skip this."
-        ))?;
-        let (mut count, mut again) = (0, 0);
-        run_all(std::iter::repeat_n(job, times), self.args.jobs.get(), |outcome| {
-            count += 1;
-            again += usize::from(outcome.failure().is_some_and(|(other, _)| other == check));
-            self.printer.say(&format!("{:>7}  {}", format!("{count}/{times}"), outcome.status.word())).map(|()| true)
-        })?;
-        self.printer.json(&json!({"type": "repeats", "runs": times, "failed": again}))?;
-        self.printer.say(&format!("The `{check}` check failed again in {again} of {times} runs."))
-    }
-}
-
 /// Returns why the checkers cannot be used on a store, if they cannot.
 fn probe(env: &ProcessEnv) -> Result<Option<String>, Error> {
     let mut problem = None;
@@ -193,9 +113,20 @@ fn probe(env: &ProcessEnv) -> Result<Option<String>, Error> {
 pub fn run(args: &RunArgs, out: &mut dyn Write) -> Result<Status, Error> {
     let (env, seeds) = (setup::environment(&args.common)?, args.seed.map(|seed| seed..seed + 1).or(args.seeds.clone()));
     let spec = (!args.common.command.is_empty()).then(|| setup::programs(&args.common)).transpose()?;
-    let spec = spec.map(|spec| Spec { recovery: Duration::from_secs(args.recovery), waits: args.wait, ..spec });
+    let spec = spec.map(|spec| Spec {
+        recovery: Duration::from_secs(args.recovery),
+        waits: args.wait,
+        ready: args.ready.clone(),
+        ..spec
+    });
     if spec.is_none() && args.common.tls {
         return Err(usage("--tls applies to a command; the scenarios' own clients do not use TLS"));
+    }
+    let Common { setup, user, allow, deny, .. } = &args.common;
+    if spec.is_none() && (setup.is_some() || 0 < user.len() + allow.len() + deny.len()) {
+        return Err(usage("--setup, --user, --allow and --deny apply to a command: put it after --"));
+    } else if args.duration.is_some() && !args.scenarios.is_empty() && !args.aim {
+        return Err(usage("--duration applies to generated faults; a scenario has its own times"));
     }
     let mut paths = args.scenarios.clone();
     paths.extend((paths.is_empty() && env.old.is_some()).then(|| ROLL.to_owned()));
@@ -217,8 +148,9 @@ pub fn run(args: &RunArgs, out: &mut dyn Write) -> Result<Status, Error> {
     options.extend(
         spec.iter().filter(|it| it.recovery != Spec::RECOVERY).map(|_| format!("--recovery={}", args.recovery)),
     );
+    options.extend(args.ready.iter().map(|line| format!("--ready={line}")));
     take_charge()?;
-    let mut runner = Runner { args, printer: Printer::new(&args.common, options, out), failed: None };
+    let mut runner = Runner::new(args, &env, spec.clone(), Printer::new(&args.common, options, out));
     if let Some(problem) = (!setup::is_built_in(&args.common.store)).then(|| probe(&env)).transpose()?.flatten() {
         runner.printer.note_gap(&format!(
             "This store cannot be checked. It must start empty at revision 1, and each write must increase the revision by \
@@ -233,11 +165,11 @@ pub fn run(args: &RunArgs, out: &mut dyn Write) -> Result<Status, Error> {
             if total == 1 { "scenario" } else { "scenarios" },
             env.store.name
         ))?;
-        runner.execute(jobs, total)?;
+        runner.written(jobs)?;
     }
-    if let Some(spec) = spec.filter(|_| (paths.is_empty() || args.aim) && !runner.has_stopped()) {
-        runner.generated(seeds.filter(|_| paths.is_empty()), &env, &spec)?;
+    if spec.is_some() && (paths.is_empty() || args.aim) && !runner.has_stopped() {
+        runner.generated(seeds.filter(|_| paths.is_empty()))?;
     }
-    runner.repeat()?;
+    runner.investigate()?;
     runner.printer.finish()
 }

@@ -6,6 +6,7 @@ use std::path::Path;
 use evenkeel_sim_base::error::Error;
 use evenkeel_sim_base::os::executables::{beside_this_program, find};
 use evenkeel_sim_base::os::output::writable;
+use evenkeel_sim_base::record::spec::Rule;
 use evenkeel_sim_engine::cluster::process::members::ProcessEnv;
 use evenkeel_sim_engine::cluster::process::store::{BUILT_IN, Store};
 use evenkeel_sim_engine::program::{Program, Spec};
@@ -56,7 +57,7 @@ pub fn environment(args: &Common) -> Result<ProcessEnv, Error> {
     env.store.command[0] = find_server(env.store.command[0].as_ref())?.display().to_string();
     env.old = env.old.as_deref().map(find_server).transpose()?;
     env.has_tls = args.tls;
-    args.report.as_deref().map(writable).transpose()?;
+    args.report.iter().chain(&args.junit).try_for_each(|path| writable(path).map(drop))?;
     match args.out.ancestors().find(|path| path.exists()).filter(|path| !path.is_dir()) {
         Some(file) => Err(usage(format!("--out needs a directory, but {} is a file", file.display()))),
         None => Ok(env),
@@ -72,6 +73,11 @@ fn name_of(command: &[String]) -> String {
     let stem = path.file_stem().unwrap_or_default().to_string_lossy();
     let name: String = stem.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }).collect();
     if name.starts_with(|c: char| c.is_ascii_alphabetic()) { name } else { "program".to_owned() }
+}
+
+pub fn rules(args: &Common) -> Vec<Rule> {
+    let all = args.allow.iter().map(|it| (it.clone(), false)).chain(args.deny.iter().map(|it| (it.clone(), true)));
+    all.map(|((warning, prefix), is_denied)| Rule { warning, prefix, is_denied }).collect()
 }
 
 /// Returns the programs under test. Without a command, there is one that the user starts separately.
@@ -96,6 +102,9 @@ pub fn programs(args: &Common) -> Result<Spec, Error> {
         recovery: Spec::RECOVERY,
         restarts: args.restart,
         output,
+        rules: rules(args),
+        setup: args.setup.clone(),
+        users: args.user.clone(),
         ..Spec::default()
     };
     spec.validate().map_err(usage)?;

@@ -26,11 +26,13 @@ pub const TRACE: &str = "trace.ndjson";
 pub const RESULT: &str = "result.json";
 
 /// Where the steps of a run come from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Origin {
     /// A scenario file, or `do`.
     Written,
-    /// `--aim`.
+    /// There are none.
+    Clean,
+    /// `--aim`. The call that a fault waits for may not recur.
     Aimed,
     /// Random faults, of which some may find nothing to act on.
     Random,

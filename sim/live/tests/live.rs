@@ -31,7 +31,7 @@ impl Place {
         let server =
             std::env::var_os("EVENKEEL_TEST_SERVER").map_or(Path::new(LIVE).with_file_name("evenkeel"), PathBuf::from);
         fs::create_dir(place.path("bin")).and(fs::create_dir(place.path("tmp"))).unwrap();
-        for program in [oracle.join("etcd"), oracle.join("etcdctl"), server, LIVE.into()] {
+        for program in [oracle.join("etcd"), oracle.join("etcdctl"), oracle.join("etcdutl"), server, LIVE.into()] {
             std::os::unix::fs::symlink(&program, place.path("bin").join(program.file_name().unwrap())).unwrap();
         }
         Some(place)
@@ -111,13 +111,64 @@ fn an_aimed_fault_finds_a_repeated_write_through_tls_and_its_files_repeat_it() {
     let script = "for job in 1 2 3; do until ctl put jobs/$job new; do :; done; done";
     let message = "sh wrote `jobs/3` twice: with `put jobs/3 = new`";
     place.expect(
-        "run --aim --strict --tls --repeat 1 --report r.html",
+        "run --aim --deny repeated-write:jobs/ --tls --repeat 1 --report r.html",
         script,
         1,
         &[message, "failed again in 1 of 1"],
     );
     assert!(fs::read_to_string(place.path("r.html")).unwrap().contains("the response was lost"));
-    place.expect("run evenkeel-results/aimed-1/scenario.toml", script, 0, &["Warning `repeated-write`", message]);
+    place.expect(
+        "run --strict evenkeel-results/aimed-1/scenario.toml",
+        script,
+        0,
+        &["Warning `repeated-write`", message],
+    );
+}
+
+#[test]
+fn a_failure_through_the_gateway_is_reduced_and_reported_as_junit() {
+    let Some(place) = Place::new() else { return };
+    place.scenario(
+        "step = [{ at = '0s', do = 'lose_response', call = 'put', skip = 1 }, { at = '0s', do = 'slow_clients', node = 'all', add = '5ms' }]
+         [cluster]\nnodes = 1\n[run]\nfor = '1s'",
+    );
+    let script = r#"put() { until curl -fs --noproxy '*' "$ETCD_ENDPOINTS/v3/kv/put" -d "{\"key\": \"$1\"}"; do :; done; }
+        put Yg==; echo '{"assert": "once", "id": "<&>", "prefix": "a"}' >>"$EVENKEEL_ASSERTIONS"; put YQ=="#;
+    place.expect("run s.toml --wait --junit j.xml", script, 1, &["changed the store twice", "s-reduced"]);
+    let xml = fs::read_to_string(place.path("j.xml")).unwrap();
+    assert!(xml.contains("<failure ") && xml.contains("&lt;&amp;&gt;") && !xml.contains("<&>"), "{xml}");
+    let script = r#"curl -s --noproxy '*' "$ETCD_ENDPOINTS/version""#;
+    place.expect("up --members 1", script, 3, &["no call"]);
+}
+
+#[test]
+fn a_prepared_cluster_is_restored_under_a_program_once_that_is_ready() {
+    let Some(place) = Place::new() else { return };
+    place.scenario(
+        "step = [{ at = '0s', do = 'restore', node = 'n1', age = '2s', bump_revision = 5000 }]
+         [cluster]\nnodes = 1\n[run]\nfor = '3s'",
+    );
+    fs::write(place.path("setup"), format!("{CTL}; ctl put prepared 1")).unwrap();
+    let script = r#"set -e
+        if ctl get prepared; then exit 1; fi
+        export ETCDCTL_USER=app:secret
+        sleep 3; ctl put early 1; touch "$EVENKEEL_RUN_DIR/ready"
+        until ctl put late 1 -w fields | grep '"Revision" : 5...'; do sleep 0.2; done
+        test "$(ctl get prepared --print-value-only)$(ctl get early --print-value-only)" = 11"#;
+    for store in ["evenkeel", "etcd"] {
+        let options =
+            "--wait --deny after-restore --setup sh<setup --user app:secret --ready cat<$EVENKEEL_RUN_DIR/ready";
+        place.expect(&format!("run s.toml --store={store} {options}"), script, 0, &["passed"]);
+    }
+}
+
+#[test]
+fn a_hang_is_reported_but_a_finished_worker_is_not() {
+    let Some(place) = Place::new() else { return };
+    place.scenario("step = [{ at = '0s', do = 'lose_response', skip = 1 }]\n[cluster]\nnodes = 1\n[run]\nfor = '1s'");
+    let options = "run s.toml --strict --recovery 6";
+    place.expect(options, "while ctl put a $((n += 1)); do sleep 0.2; done; sleep 600", 1, &["--allow=stalled"]);
+    place.expect(options, "for n in 1 2 3 4 5; do ctl put a $n; done; sleep 600", 0, &["passed"]);
 }
 
 #[test]
@@ -261,7 +312,7 @@ fn a_roll_changes_the_members_from_the_old_binary_to_the_new_one() {
 fn start_daemon(place: &Place) -> Child {
     let _ = fs::remove_file(place.path("ready"));
     let script = "ctl put a 1; (setsid sleep 600 &); touch ready; sleep 600";
-    let child = place.live("run --tls", script).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    let child = place.live("run --tls --jobs 1", script).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     eventually("the program starts", || place.path("ready").exists());
     child
 }
@@ -316,6 +367,7 @@ fn a_mistake_is_reported_before_anything_starts() {
     let Some(place) = Place::new() else { return };
     for (options, text) in [
         ("run --store=etcd -- no-such-program", "cannot run no-such-program"),
+        ("run --store=etcd --allow typo -- true", "the warnings are "),
         ("do frob", "the steps are "),
         ("run --store=etcd=no-such-server", "cannot find the server no-such-server"),
         ("run ./worker", "put -- before its command"),

@@ -85,6 +85,7 @@ pub struct Sim {
     scenario: Option<String>,
     aims: bool,
     is_strict: bool,
+    rules: Vec<serde_json::Value>,
     restarts: bool,
     recovery: Duration,
     repeated: u64,
@@ -158,6 +159,7 @@ impl Default for Sim {
             scenario: None,
             aims: false,
             is_strict: false,
+            rules: Vec::new(),
             restarts: false,
             recovery: Duration::from_secs(10),
             repeated: 2,
@@ -204,6 +206,18 @@ impl Sim {
     /// Makes warnings fail the test.
     pub fn strict(self) -> Sim {
         Sim { is_strict: true, ..self }
+    }
+
+    /// Ignores a warning about keys with this prefix, which may be empty. The rule with the longest prefix applies.
+    pub fn allow(mut self, warning: &str, prefix: &str) -> Sim {
+        self.rules.push(json!({"warning": warning, "prefix": prefix, "is_denied": false}));
+        self
+    }
+
+    /// Makes a warning about keys with this prefix fail the test.
+    pub fn deny(mut self, warning: &str, prefix: &str) -> Sim {
+        self.rules.push(json!({"warning": warning, "prefix": prefix, "is_denied": true}));
+        self
     }
 
     /// Restarts an instance that fails, as a supervisor would, instead of failing the run.
@@ -274,7 +288,8 @@ impl Sim {
         let directory = binary.ancestors().nth(2).unwrap_or(&binary).join("evenkeel-test");
         Ok(json!({
             "version": env!("CARGO_PKG_VERSION"),
-            "spec": {"programs": Vec::from_iter(programs), "is_strict": self.is_strict, "restarts": self.restarts, "recovery": self.recovery},
+            "spec": {"programs": Vec::from_iter(programs), "is_strict": self.is_strict, "rules": self.rules,
+                "restarts": self.restarts, "recovery": self.recovery},
             "seeds": seeds, "scenario": self.scenario, "aims": self.aims, "repeated": self.repeated,
             "shrink_seconds": self.shrink_time.as_secs(), "files": directory.join(test.replace("::", ".")),
             "replay": std::env::var("EVENKEEL_REPLAY").ok(),

@@ -18,6 +18,8 @@ pub struct ProgramSummary {
     pub failed_instance: Option<String>,
     /// The name and the message of each warning.
     pub warnings: Vec<(String, String)>,
+    /// For each of those, the option that changes whether it fails a run.
+    pub options: Vec<String>,
     /// For each `sometimes` assertion, whether it was ever true.
     pub sometimes: BTreeMap<String, bool>,
     /// The number of calls and watches.
@@ -26,12 +28,46 @@ pub struct ProgramSummary {
     pub assertions: u64,
     /// How often an instance failed and was restarted.
     pub restarts: u64,
-    /// The number of connections whose traffic was not gRPC.
+    /// The number of connections whose traffic could not be decoded.
     pub opaque_connections: u64,
     /// If the program exited on its own, the milliseconds from its first connection until then.
     pub exited_after_ms: Option<u64>,
     /// The kinds of call that it made.
     pub groups: Vec<CallGroup>,
+    /// What it has done, for a comparison with other runs.
+    pub activity: Baseline,
+    /// If its work has stopped, the length of the run without faults that would show whether it hangs or has finished.
+    pub needs_baseline_ms: Option<u64>,
+}
+
+/// What the programs have done in a run. Times are in milliseconds, and count as those of steps do.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Baseline {
+    /// The length of the run.
+    pub length_ms: u64,
+    /// Whether it ended because the programs had exited.
+    pub has_exited: bool,
+    /// Each kind of work of each program.
+    pub work: Vec<Work>,
+}
+
+/// Similar successful calls of one program.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Work {
+    /// The index of the program.
+    pub program: usize,
+    /// What the calls do, such as `change keys`.
+    pub action: String,
+    /// The first segment of their keys.
+    pub prefix: String,
+    /// The number of calls.
+    pub count: usize,
+    /// The longest time from the start of a process to its first call.
+    pub startup_ms: u64,
+    /// The longest time between two calls.
+    pub gap_ms: u64,
+    /// Whether the calls continued until the end, and whether those of each instance did.
+    pub continues: (bool, bool),
 }
 
 /// The calls of one program that have the same kind and similar keys.
@@ -47,6 +83,8 @@ pub struct CallGroup {
     pub is_write: bool,
     /// The number of calls.
     pub count: u64,
+    /// When the first of them and the third were sent, or the last if there are fewer.
+    pub sent_ms: (u64, u64),
 }
 
 impl ProgramSummary {

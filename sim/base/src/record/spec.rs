@@ -7,6 +7,8 @@ use evenkeel_scenario::verb::Name;
 use evenkeel_scenario::{Action, Resolved};
 use serde::{Deserialize, Serialize};
 
+use super::program::Baseline;
+
 /// One program.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -40,6 +42,38 @@ pub struct Spec {
     /// The file that receives the output of all instances. By default, each real instance has a log file of its own, and
     /// the output of a simulated one is discarded.
     pub output: Option<PathBuf>,
+    /// The exceptions from `is_strict`.
+    pub rules: Vec<Rule>,
+    /// What the programs do without faults.
+    pub baseline: Option<Baseline>,
+    /// Whether the run lasts until the programs have shown all their kinds of call.
+    pub explores: bool,
+    /// The shell command that prepares the cluster.
+    pub setup: Option<String>,
+    /// The shell command that succeeds once the programs are ready for faults.
+    pub ready: Option<String>,
+    /// The names and passwords of the users. If there are any, authentication is enabled.
+    pub users: Vec<(String, String)>,
+}
+
+/// Decides whether a warning fails a run.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Rule {
+    /// The name of the warning.
+    pub warning: String,
+    /// The rule applies if the warning's first key has this prefix.
+    pub prefix: String,
+    /// Whether the warning fails the run. Otherwise it is not reported.
+    pub is_denied: bool,
+}
+
+impl Rule {
+    /// Returns the rule as an option of `evenkeel-live`.
+    pub fn option(&self) -> String {
+        let (flag, colon) =
+            (if self.is_denied { "deny" } else { "allow" }, if self.prefix.is_empty() { "" } else { ":" });
+        format!("--{flag}={}{colon}{}", self.warning, self.prefix)
+    }
 }
 
 impl Spec {
@@ -47,6 +81,14 @@ impl Spec {
     pub const RECOVERY: Duration = Duration::from_secs(10);
     /// The maximum number of instances of all programs together.
     pub const INSTANCES_MAX: u64 = 32;
+    /// The largest revision bump of a restore. The history has an entry for each revision.
+    const BUMP_MAX: u64 = 1_000_000;
+
+    /// Returns whether the rule with the longest prefix denies a warning about `key`, if there is a rule.
+    pub fn is_denied(&self, warning: &str, key: &[u8]) -> Option<bool> {
+        let rules = self.rules.iter().filter(|it| it.warning == warning && key.starts_with(it.prefix.as_bytes()));
+        rules.map(|it| (it.prefix.len(), it.is_denied)).max().map(|(_, is_denied)| is_denied)
+    }
 
     /// Returns the index of the program, the number and the name of each instance.
     pub fn instances(&self) -> impl Iterator<Item = (usize, u64, String)> {
@@ -87,15 +129,14 @@ impl Spec {
     /// Returns why a step cannot be carried out while these programs run, if there is a reason.
     pub fn obstacle(&self, action: &Action) -> Option<String> {
         match action {
+            Action::Restore(step) => (!(1..=Spec::BUMP_MAX).contains(&step.bump_revision))
+                .then(|| format!("with a program, it needs a `bump_revision` between 1 and {}", Spec::BUMP_MAX)),
             Action::Users(_) | Action::Permit(_) | Action::PauseClients(_) | Action::Backup(_) | Action::Recover(_) => {
                 Some("it needs the scenario's own clients, which the program replaces".to_owned())
             }
-            Action::Restore(_)
-            | Action::Corrupt(_)
-            | Action::Move(_)
-            | Action::Drill(_)
-            | Action::Operate(_)
-            | Action::Misbehave(_) => Some("it cannot be combined with a program".to_owned()),
+            Action::Corrupt(_) | Action::Move(_) | Action::Drill(_) | Action::Operate(_) | Action::Misbehave(_) => {
+                Some("it cannot be combined with a program".to_owned())
+            }
             Action::DiskStep(step) if step.put_back.is_some() => {
                 Some("it cannot be combined with a program".to_owned())
             }

@@ -150,6 +150,11 @@ impl Model {
         }
     }
 
+    /// Keeps the history, and continues at the higher revision `head`. The revisions in between have no writes.
+    pub(crate) fn pad_to(&mut self, head: Revision) {
+        self.journal.resize((head.0 - 1 - self.forgotten) as usize, Vec::new());
+    }
+
     /// Discards all history, and continues at the higher revision `head` with the current keys.
     pub fn skip_to(&mut self, head: Revision) {
         self.forget(self.head());

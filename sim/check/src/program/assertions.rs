@@ -9,14 +9,16 @@ use bytes::Bytes;
 
 use super::effects::Effects;
 use super::history::*;
+use super::reads::Knowledge;
 use super::words::{key, length, seconds};
 use super::*;
 use crate::history::words::bytes;
-use crate::history::{KeyRange, Request};
-use crate::model::Live;
+use crate::history::{Body, KeyRange, Request};
+use crate::model::{Live, Model};
 
 struct Checker<'a> {
     history: &'a History,
+    knowledge: &'a Knowledge<'a>,
     warnings: &'a [Finding],
 }
 
@@ -24,9 +26,10 @@ struct Checker<'a> {
 pub(super) fn check(
     history: &History,
     effects: &Effects,
+    knowledge: &Knowledge<'_>,
     warnings: &[Finding],
 ) -> (Vec<Finding>, BTreeMap<String, bool>) {
-    let checker = Checker { history, warnings };
+    let checker = Checker { history, knowledge, warnings };
     let mut failures = Vec::from_iter(checker.writes(effects).into_iter().chain(checker.views()));
     let (mut sometimes, mut present) = (BTreeMap::new(), BTreeSet::new());
     // An assertion that has nothing to check in any run is a mistake, such as a misspelled prefix.
@@ -128,10 +131,16 @@ impl Checker<'_> {
                         if first == revision {
                             continue;
                         }
+                        let advice =
+                            match (earlier.error.is_some() || call.error.is_some(), earlier.process == call.process) {
+                                (true, _) => "A call without a response may have been applied, so record",
+                                (false, false) => "Two processes have both carried it out, so record",
+                                (false, true) => "Both calls succeeded, so make all changes at once, or record",
+                            };
                         let message = format!(
                             "The operation \"{id}\" changed the store twice. {}'s {earlier} was applied at revision {}. \
-                             {name}'s {call} changed {written} at revision {}. A call without a response may have been \
-                             applied, so record the operation's ID in the same transaction, and compare it.",
+                             {name}'s {call} changed {written} at revision {}. {advice} \
+                             the operation's ID in the same transaction, and compare it.",
                             history.name(earlier.process),
                             first.0,
                             revision.0,
@@ -170,15 +179,18 @@ impl Checker<'_> {
     }
 
     fn views(&self) -> Option<Finding> {
-        let (history, head) = (self.history, self.history.store.model().head());
+        let (history, model) = (self.history, self.history.store.model());
         let mut latest = BTreeMap::new();
         for Statement { process, at, assertion } in &history.statements {
             let Assertion::View { prefix, entries } = assertion else { continue };
             let before = latest.get(&(*process, prefix)).map_or(Revision::FIRST, |(revision, _)| *revision);
-            let found = self
-                .closest(prefix, entries, before, head)
-                .or_else(|_| self.closest(prefix, entries, Revision::FIRST, head));
+            let found =
+                closest(model, prefix, entries, before).or_else(|_| closest(model, prefix, entries, Revision::FIRST));
+            let restores = std::iter::successors(history.store.restore.as_ref(), |it| it.before.restore.as_ref());
+            let was_lost =
+                || restores.clone().any(|it| closest(it.before.model(), prefix, entries, Revision::FIRST).is_ok());
             match found {
+                Err(_) if was_lost() => latest.insert((*process, prefix), (before, entries)),
                 Ok(revision) => latest.insert((*process, prefix), (revision, entries)),
                 Err(closest) => {
                     let problem = format!(
@@ -189,13 +201,13 @@ impl Checker<'_> {
                         closest.0,
                         self.difference(prefix, entries, closest),
                     );
-                    return Some(self.diagnosed(VIEW, *process, at.nanos, prefixed(prefix), problem));
+                    return Some(self.wrong_view(*process, at.nanos, (prefix, entries), closest, problem));
                 }
             };
         }
         latest.into_iter().find_map(|((process, prefix), (_, entries))| {
             let due = history.due(process)?;
-            self.closest(prefix, entries, due, head).err()?;
+            closest(model, prefix, entries, due).err()?;
             let problem = format!(
                 "{}'s view of {} is still outdated after {} without a new fault: {}.",
                 history.name(process),
@@ -203,54 +215,38 @@ impl Checker<'_> {
                 length(history.healthy_for?),
                 self.difference(prefix, entries, due),
             );
-            Some(self.diagnosed(VIEW, process, history.end, prefixed(prefix), problem))
+            Some(self.wrong_view(process, history.end, (prefix, entries), due, problem))
         })
     }
 
-    fn differing_keys<'a>(
-        &'a self,
-        prefix: &Bytes,
-        entries: &'a BTreeMap<Bytes, Entry>,
-        at: Revision,
-    ) -> BTreeSet<&'a Bytes> {
-        let model = self.history.store.model();
-        let keys = model.rows(&prefixed(prefix), at).map(|(key, ..)| key).chain(entries.keys());
-        keys.filter(|key| !agrees(entries.get(*key), model.get(key, at))).collect()
-    }
-
-    /// Returns the first revision in `from..=to` that has the content `entries`, or else the one with the fewest
-    /// differences as the error.
-    fn closest(
+    /// Blames the process's last list if the view has kept a key that the list lacks.
+    fn wrong_view(
         &self,
-        prefix: &Bytes,
-        entries: &BTreeMap<Bytes, Entry>,
-        from: Revision,
-        to: Revision,
-    ) -> Result<Revision, Revision> {
-        let model = self.history.store.model();
-        let mut differing = self.differing_keys(prefix, entries, from);
-        let mut best = (differing.len(), from);
-        for revision in (from.0 + 1..=to.0).map(Revision) {
-            if best.0 == 0 {
-                break;
-            }
-            for write in model.writes(revision).iter().filter(|write| write.key.starts_with(prefix)) {
-                match agrees(entries.get(&write.key), write.live.as_ref().map(|live| (revision, live))) {
-                    true => differing.remove(&write.key),
-                    false => differing.insert(&write.key),
-                };
-            }
-            // Of equally close revisions, the last one shows the change that was missed, not one that came early.
-            if differing.len() <= best.0 {
-                best = (differing.len(), revision);
-            }
-        }
-        if best.0 == 0 { Ok(best.1) } else { Err(best.1) }
+        process: usize,
+        at: u64,
+        view: (&Bytes, &BTreeMap<Bytes, Entry>),
+        closest: Revision,
+        problem: String,
+    ) -> Finding {
+        let (model, (prefix, entries)) = (self.history.store.model(), view);
+        let reads = self.knowledge.0[process].iter().filter(|read| read.call.ended.is_some_and(|it| it.nanos <= at));
+        let kept = entries.keys().find_map(|kept| {
+            let list = reads.clone().rfind(|read| read.shows(kept))?;
+            let mut later = self.history.store.changes(list.revision, closest.max(self.history.store.revision_at(at)));
+            (model.get(kept, list.revision).is_none() && later.all(|(_, it)| it.key != kept))
+                .then_some((kept, list.call))
+        });
+        let Some((kept, list)) = kept else { return self.diagnosed(VIEW, process, at, prefixed(prefix), problem) };
+        let advice = "Replace the copy with each list, instead of merging the list into it.";
+        let message =
+            format!("{problem} The view has {}, although its {list} did not return that key. {advice}", key(kept));
+        Finding { check: VIEW, process, at, keys: prefixed(prefix), message }
     }
 
     /// Describes one difference between a view and the store at a revision.
     fn difference(&self, prefix: &Bytes, entries: &BTreeMap<Bytes, Entry>, at: Revision) -> String {
-        let differing = self.differing_keys(prefix, entries, at).pop_first().expect("the view differs");
+        let differing =
+            differing_keys(self.history.store.model(), prefix, entries, at).pop_first().expect("the view differs");
         let own = match entries.get(differing) {
             Some(Entry::Value(value)) => format!("is `{}`", bytes(value)),
             Some(Entry::Revision(revision)) => format!("has revision {}", revision.0),
@@ -266,6 +262,17 @@ impl Checker<'_> {
     fn present(&self, process: usize, stated: Moment, expected: &Bytes) -> Option<Finding> {
         let (history, store) = (self.history, &self.history.store);
         let due = history.due(process).filter(|_| stated.nanos + LAG_NANOS <= history.end)?;
+        // No response tells a program that a restore has lost its put, unless the key's lease is lost too.
+        let lost = store.restore.as_ref().filter(|it| store.model().get(expected, it.head).is_none());
+        let is_renewed = |call: &Call, lease| {
+            call.request() == Some(&Request::LeaseKeepAlive { lease })
+                && matches!(call.received(), Some((_, Response { body: Some(Body::LeaseKeepAlive { ttl: 1.. }), .. })))
+        };
+        if let Some((_, live)) = lost.and_then(|it| it.before.model().get(expected, it.before.model().head()))
+            && (live.lease == LeaseId::NONE || history.calls.iter().any(|call| is_renewed(call, live.lease)))
+        {
+            return None;
+        }
         let last = store.changes(Revision::FIRST, store.model().head()).rfind(|(_, write)| write.key == expected);
         let since = match last {
             Some((revision, write)) if write.live.is_some() || due < revision => return None,
@@ -280,4 +287,42 @@ impl Checker<'_> {
         );
         Some(self.diagnosed(PRESENT, process, history.end, KeyRange::one(expected.clone()), problem))
     }
+}
+
+fn differing_keys<'a>(
+    model: &'a Model,
+    prefix: &Bytes,
+    entries: &'a BTreeMap<Bytes, Entry>,
+    at: Revision,
+) -> BTreeSet<&'a Bytes> {
+    let keys = model.rows(&prefixed(prefix), at).map(|(key, ..)| key).chain(entries.keys());
+    keys.filter(|key| !agrees(entries.get(*key), model.get(key, at))).collect()
+}
+
+/// Returns the first revision from `from` on that has the content `entries`, or else the one with the fewest
+/// differences as the error.
+fn closest(
+    model: &Model,
+    prefix: &Bytes,
+    entries: &BTreeMap<Bytes, Entry>,
+    from: Revision,
+) -> Result<Revision, Revision> {
+    let mut differing = differing_keys(model, prefix, entries, from);
+    let mut best = (differing.len(), from);
+    for revision in (from.0 + 1..=model.head().0).map(Revision) {
+        if best.0 == 0 {
+            break;
+        }
+        for write in model.writes(revision).iter().filter(|write| write.key.starts_with(prefix)) {
+            match agrees(entries.get(&write.key), write.live.as_ref().map(|live| (revision, live))) {
+                true => differing.remove(&write.key),
+                false => differing.insert(&write.key),
+            };
+        }
+        // Of equally close revisions, the last one shows the change that was missed, not one that came early.
+        if differing.len() <= best.0 {
+            best = (differing.len(), revision);
+        }
+    }
+    if best.0 == 0 { Ok(best.1) } else { Err(best.1) }
 }

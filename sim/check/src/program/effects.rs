@@ -24,6 +24,11 @@ pub(super) fn wrote(body: &Body) -> bool {
     }
 }
 
+/// Returns whether the member's response shows that the call changed a key.
+pub fn has_written(call: &Call) -> bool {
+    call.response.as_ref().and_then(|response| response.body.as_ref()).is_some_and(wrote)
+}
+
 pub(super) fn applied(history: &History) -> Effects {
     let model = history.store.model();
     let (mut effects, mut unknown) = (Effects::new(), BTreeSet::new());

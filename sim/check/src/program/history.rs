@@ -242,6 +242,19 @@ pub struct Store {
     model: Model,
     /// When each revision after the first was seen.
     seen: Vec<u64>,
+    pub(super) restore: Option<Box<Restore>>,
+}
+
+/// The newest restore from a backup.
+#[derive(Clone, Debug)]
+pub(super) struct Restore {
+    /// The store that was lost.
+    pub before: Store,
+    /// When the programs lost the old cluster, and when they could reach the new one.
+    pub outage: std::ops::Range<u64>,
+    /// The first revision of the restored store.
+    pub head: Revision,
+    pub has_lost_writes: bool,
 }
 
 impl Store {
@@ -267,6 +280,19 @@ impl Store {
             }
         }
         true
+    }
+
+    /// Records that the content at `backup` was restored as the revision `head`, which must be higher than all known ones.
+    pub fn restore(&mut self, outage: std::ops::Range<u64>, backup: Revision, head: Revision) {
+        assert!(backup <= self.model.head() && self.model.head() < head, "the revisions of a restore are out of order");
+        let (before, has_lost_writes) = (self.clone(), backup < self.model.head());
+        while backup < self.model.head() {
+            self.model.undo();
+            self.seen.pop();
+        }
+        self.model.pad_to(head);
+        self.seen.resize(head.0 as usize - 1, outage.end);
+        self.restore = Some(Box::new(Restore { before, outage, head, has_lost_writes }));
     }
 
     /// Returns when a known revision was first seen.

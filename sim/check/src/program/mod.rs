@@ -1,17 +1,20 @@
 //! Checks a program that uses the store, from the [`History`] of its calls and of the store's content.
 //!
 //! - `assertions` evaluates what the program has stated about itself. A broken assertion is a failure.
-//! - `watches`, `reads` and `writes` look for common mistakes. They need no change to the program, but they guess its
+//! - `watches`, `reads`, `writes` and `locks` look for common mistakes. They need no change to the program, but they guess its
 //!   intent, so they produce warnings. A warning needs an effect: a change that was really missed, or a write that was
 //!   really applied.
 //! - `responses` verifies the store's responses, so that a bug of the store is not blamed on the program.
+//! - `restore` splits a history at a restore from a backup.
 //! - `effects` finds the revision that each write created, even if the program received no response.
 
 mod assertions;
 mod effects;
 mod history;
+mod locks;
 mod reads;
 mod responses;
+mod restore;
 mod watches;
 mod words;
 mod writes;
@@ -20,6 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::history::KeyRange;
 use crate::ids::*;
+pub use effects::has_written;
 pub use history::*;
 pub use words::inert;
 
@@ -39,12 +43,32 @@ pub const CHECKS: &[(&str, &str)] = &[
     (STALE_READ, "a program does not read data that is older than data it has seen"),
     (REPEATED_WRITE, "a write whose outcome is unknown is not applied again"),
     (UNFENCED_WRITE, "a program does not write without a comparison after it has lost its lock"),
+    (LOST_UPDATE, "a program does not overwrite a change that was made after it lost the lock under which it read"),
+    (LOCK_STUCK, "waiters get their locks after the faults"),
+    (STALLED, "a program resumes its work after the faults"),
+    (AFTER_RESTORE, "a program is not affected by the writes that a restore has lost"),
+];
+
+/// The names of the checks that produce warnings.
+pub const WARNINGS: &[&str] = &[
+    WATCH_GAP,
+    WATCH_NOT_REPLACED,
+    WATCH_STALLED,
+    MIXED_PAGES,
+    STALE_READ,
+    REPEATED_WRITE,
+    UNFENCED_WRITE,
+    LOST_UPDATE,
+    LOCK_STUCK,
+    STALLED,
+    AFTER_RESTORE,
 ];
 
 const VIEW: &str = "view";
 const ACTS_AS: &str = "acts_as";
 const ONCE: &str = "once";
-const PRESENT: &str = "present";
+/// The name of the check that a key exists.
+pub const PRESENT: &str = "present";
 const ALWAYS: &str = "always";
 const EXIT: &str = "exit";
 /// The name of the only check that is about the store.
@@ -56,6 +80,11 @@ const MIXED_PAGES: &str = "mixed-pages";
 const STALE_READ: &str = "stale-read";
 const REPEATED_WRITE: &str = "repeated-write";
 const UNFENCED_WRITE: &str = "unfenced-write";
+const LOST_UPDATE: &str = "lost-update";
+const LOCK_STUCK: &str = "lock-stuck";
+/// The warning about work that does not resume. It needs a second run, so the caller of [`findings`] produces it.
+pub const STALLED: &str = "stalled";
+const AFTER_RESTORE: &str = "after-restore";
 
 /// After the recovery period, a program may be this far behind the store.
 const LAG_NANOS: u64 = 2 * NANOS_PER_SECOND;
@@ -86,18 +115,76 @@ pub struct Report {
     pub sometimes: BTreeMap<String, bool>,
 }
 
-/// Runs all checks.
+/// Everything that the checks have found, earliest first.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Findings {
+    /// The failures. A wrong response of the store comes before all others.
+    pub failures: Vec<Finding>,
+    /// The warnings.
+    pub warnings: Vec<Finding>,
+    /// The warnings that a correct program often gets, because no harm is known or because no program can prevent it.
+    pub notes: Vec<Finding>,
+    /// For each `sometimes` assertion, whether it was ever true.
+    pub sometimes: BTreeMap<String, bool>,
+}
+
+impl Finding {
+    /// Whether a correct program can be in this state until a lease has expired, or until its next keep-alive.
+    pub fn may_end_with_lease(&self, history: &History) -> bool {
+        let mut changes = history.store.changes(Revision::FIRST, history.store.model().head());
+        let is_leased = |it: &crate::model::Write| {
+            it.key == self.keys.key && it.live.as_ref().is_some_and(|it| it.lease != LeaseId::NONE)
+        };
+        // A waiter watches the key of its predecessor.
+        [PRESENT, LOCK_STUCK, STALLED].contains(&self.check)
+            || self.check == WATCH_STALLED && self.keys.end.is_empty() && changes.any(|(_, write)| is_leased(write))
+    }
+}
+
+/// Runs all checks, and keeps the first warning or note of each check for each instance.
 pub fn check(history: &History) -> Report {
-    let (effects, knowledge) = (effects::applied(history), reads::Knowledge::of(history));
-    let mut warnings = watches::warnings(history, &knowledge, &effects);
-    warnings.extend(reads::warnings(history, &knowledge));
-    warnings.extend(writes::warnings(history, &effects));
+    let Findings { failures, mut warnings, notes, sometimes } = findings(history, Vec::new());
+    warnings.extend(notes);
     warnings.sort_by_key(|warning| warning.at);
-    let (mut failures, sometimes) = assertions::check(history, &effects, &warnings);
-    failures.extend(responses::check(history));
-    failures.sort_by_key(|failure| (failure.check != RESPONSES, failure.at));
     let mut seen = BTreeSet::new();
     warnings.retain(|warning| seen.insert((warning.check, &history.processes[warning.process].instance)));
-    failures.iter_mut().chain(&mut warnings).for_each(|finding| finding.message = inert(&finding.message));
     Report { failures, warnings, sometimes }
+}
+
+/// Runs all checks. `stalled` has the caller's own warnings about the end of the run.
+pub fn findings(history: &History, stalled: Vec<Finding>) -> Findings {
+    let Some(restore) = &history.store.restore else { return without_restore(history, stalled) };
+    let (before, after) = restore::split(history, restore);
+    let (mut all, mut later) = (findings(&before, Vec::new()), without_restore(&after, stalled));
+    // These may only show that the program has relied on an acknowledged write, such as the release of a lock.
+    let is_excused =
+        |it: &mut Finding| restore.has_lost_writes && [ALWAYS, EXIT, LOCK_STUCK, STALLED].contains(&it.check);
+    for excused in later.failures.extract_if(.., is_excused).chain(later.warnings.extract_if(.., is_excused)) {
+        let message = format!("A restore has lost acknowledged writes, which may explain this: {}", excused.message);
+        all.notes.push(Finding { check: AFTER_RESTORE, message, ..excused });
+    }
+    all.failures.extend(later.failures);
+    all.warnings.extend(later.warnings);
+    all.notes.extend(later.notes);
+    later.sometimes.into_iter().for_each(|(name, holds)| *all.sometimes.entry(name).or_default() |= holds);
+    all
+}
+
+fn without_restore(history: &History, stalled: Vec<Finding>) -> Findings {
+    let (effects, knowledge) = (effects::applied(history), reads::Knowledge::of(history));
+    let locks = locks::all(history, &effects);
+    let mut found = Findings { warnings: watches::warnings(history, &knowledge, &effects), ..Findings::default() };
+    found.warnings.extend(reads::warnings(history, &knowledge));
+    writes::check(history, &effects, &knowledge, &locks, &mut found);
+    found.warnings.extend(locks::stuck(history, &locks).into_iter().chain(stalled));
+    found.warnings.sort_by_key(|warning| warning.at);
+    found.notes.sort_by_key(|note| note.at);
+    let (failures, sometimes) = assertions::check(history, &effects, &knowledge, &found.warnings);
+    found.failures.extend(failures.into_iter().chain(responses::check(history)));
+    found.failures.sort_by_key(|failure| (failure.check != RESPONSES, failure.at));
+    for finding in found.failures.iter_mut().chain(&mut found.warnings).chain(&mut found.notes) {
+        finding.message = inert(&finding.message);
+    }
+    Findings { sometimes, ..found }
 }

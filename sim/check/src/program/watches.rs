@@ -13,6 +13,8 @@ use crate::history::KeyRange;
 use crate::ids::*;
 use crate::model::Write;
 
+const AFTER_COMPACTION: &str = "After a compaction, read the keys again and watch from the revision of that read.";
+
 /// A watch, with the reads and watches of its process that overlap it.
 struct Context<'a> {
     history: &'a History,
@@ -61,6 +63,12 @@ impl Context<'_> {
         let is_as_wide = |other: &KeyRange| other.end == keys.end || keys.end.is_empty();
         let reads = self.reads.iter().filter(|read| read.call.sent < watch.sent && is_as_wide(&read.range.keys));
         let earlier = self.watches.iter().filter(|it| it.sent < watch.sent && it.request.keys == *keys);
+        let is_compacted = |it: &&&Watch| matches!(it.end, Some((_, WatchEnd::Compacted(_))));
+        let compacted = earlier.clone().rfind(is_compacted);
+        let advice = match compacted.filter(|it| reads.clone().all(|read| read.call.sent < it.sent)) {
+            Some(_) => AFTER_COMPACTION,
+            None => "Start the watch at the revision of the list or of the last event, plus one.",
+        };
         let known = reads.map(|read| read.revision).chain(earlier.filter_map(|it| it.position())).max()?;
         let is_own =
             |revision| effects.get(&revision).is_some_and(|it| self.history.calls[*it].connection == watch.connection);
@@ -68,8 +76,7 @@ impl Context<'_> {
             watch.wants(write) && !is_own(*revision) && !self.has_learned(*revision, write)
         })?;
         let rest = format!(
-            "starts at revision {}, but it knew these keys only up to revision {}, so it missed {}. \
-             Start the watch at the revision of the list or of the last event, plus one.",
+            "starts at revision {}, but it knew these keys only up to revision {}, so it missed {}. {advice}",
             first.0,
             known.0,
             change(revision, write),
@@ -97,10 +104,9 @@ impl Context<'_> {
         let (why, advice) = match end {
             WatchEnd::Cancelled => return None,
             _ if self.reads.iter().any(|read| *ended < read.call.sent) => return None,
-            WatchEnd::Compacted(revision) => (
-                format!("the history was compacted to revision {}", revision.0),
-                "After a compaction, read the keys again and watch from the revision of that read.",
-            ),
+            WatchEnd::Compacted(revision) => {
+                (format!("the history was compacted to revision {}", revision.0), AFTER_COMPACTION)
+            }
             WatchEnd::Broken(why) => (why.clone(), "Fix the cause of the error, and open the watch again."),
         };
         let rest =

@@ -112,9 +112,13 @@ impl Run {
     }
 
     fn lock(&mut self, process: usize) {
+        self.claim(process, "lock");
+    }
+
+    fn claim(&mut self, process: usize, key: &'static str) {
         let compares =
-            vec![Compare { keys: KeyRange::one("lock"), relation: Relation::Equal, target: Target::Version(0) }];
-        let success = vec![TxnOp::Put(Put { lease: LeaseId(process as i64 + 1), ..put("lock", "") })];
+            vec![Compare { keys: KeyRange::one(key), relation: Relation::Equal, target: Target::Version(0) }];
+        let success = vec![TxnOp::Put(Put { lease: LeaseId(process as i64 + 1), ..put(key, "") })];
         self.call(process, Request::Txn(Txn { compares, success, failure: Vec::new() }));
     }
 
@@ -229,6 +233,51 @@ fn a_write_after_a_lost_lock_must_be_fenced() {
             run.put(A, if is_wrong || is_released { "k/1" } else { "own" }, "a");
         });
     }
+}
+
+#[test]
+fn a_new_lock_does_not_protect_what_was_read_under_a_lost_one() {
+    differs("lost-update", |run, is_wrong| {
+        run.lock(A);
+        run.list();
+        run.expire(A);
+        run.lock(B);
+        run.put(B, "k/1", "b");
+        run.expire(B);
+        run.lock(A);
+        (!is_wrong).then(|| run.list());
+        run.put(A, "k/1", "a");
+    });
+}
+
+#[test]
+fn waiting_is_wrong_in_a_cycle_or_behind_a_failed_release() {
+    differs("lock-stuck", |run, is_wrong| {
+        let claims = [(A, "x/1"), (B, "y/2"), (A, "y/1"), (B, "x/2")];
+        claims[..if is_wrong { 4 } else { 3 }].iter().for_each(|(process, key)| run.claim(*process, key));
+        run.recover();
+    });
+    differs("lock-stuck", |run, is_wrong| {
+        run.claim(A, "x/1");
+        run.claim(B, "x/2");
+        let lost = run.call(A, Request::Range(Range::of(keys())));
+        (lost.operation, lost.response, lost.error) = (Operation::Release("x/1".into()), None, Some("timeout".into()));
+        (!is_wrong).then(|| run.expire(A));
+        run.recover();
+    });
+}
+
+#[test]
+fn a_view_must_forget_the_writes_that_a_restore_has_lost() {
+    differs("view", |run, is_wrong| {
+        ["k/1", "k/2"].into_iter().for_each(|key| _ = run.put(B, key, "x"));
+        run.view(&[("k/1", "x"), ("k/2", "x")]);
+        let outage = run.now().nanos..run.now().nanos;
+        run.0.store.restore(outage, Revision(2), Revision(100));
+        run.list();
+        (!is_wrong).then(|| run.view(&[("k/1", "x")]));
+        run.recover();
+    });
 }
 
 #[test]

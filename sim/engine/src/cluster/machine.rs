@@ -69,6 +69,12 @@ impl<H: Host> Machine<H> {
         Machine { number, observer, host, options: Mutex::new(options), roll: Mutex::default() }
     }
 
+    /// Makes the next process a founder of a cluster with these members.
+    pub fn found_with(&self, members: BTreeSet<u64>) {
+        let mut options = self.start_options();
+        (options.members, options.joins, options.replaces) = (members, false, false);
+    }
+
     pub(super) fn start_options(&self) -> MutexGuard<'_, StartOptions> {
         self.options.lock().expect("one thread")
     }

@@ -25,7 +25,6 @@ use super::side_cluster::{MACHINES, QUICK_DISK, SideCluster, name};
 use super::steps::Nemesis;
 use super::wrong_flags::start_with_wrong_flags;
 use crate::cluster::Cluster;
-use crate::cluster::connection::Connection;
 use crate::env::disk::SimDisk;
 use crate::observe::copies::Contents;
 use crate::observe::run_log::RunLog;
@@ -38,20 +37,6 @@ const UNCHECKED_COPIES: u64 = 8;
 const PAGE_BYTES: (u64, u64) = (4096, 64);
 /// The size of the SHA-256 at the end of a snapshot file.
 const CHECKSUM_BYTES: usize = 32;
-
-/// Downloads a complete snapshot file. Also returns the revision in the response header.
-async fn save(connection: &Connection) -> Result<(Bytes, i64), tonic::Status> {
-    let mut pieces = connection.snapshot().await?;
-    let (mut file, mut last) = (Vec::new(), None);
-    while let Some(piece) = pieces.message().await? {
-        file.extend_from_slice(piece.blob());
-        // The checksum follows the chunk whose `remaining_bytes` is 0.
-        if last.replace(piece.remaining_bytes()) == Some(0) {
-            return Ok((file.into(), piece.header().map_or(0, |header| header.revision())));
-        }
-    }
-    Err(tonic::Status::unavailable("the stream ended"))
-}
 
 /// Compares the state that a restored member loads with the source of its backup.
 struct Comparison {
@@ -77,7 +62,11 @@ impl Nemesis {
         let (connection, sent) = (&self.connections[number as usize - 1], self.run_log.now());
         let committed =
             self.cluster.leader().map_or(0, |it| self.cluster.machine(it).observer.with(|seen| seen.applied));
-        let (file, revision) = match connection.bounded(Box::pin(save(connection)), TIMEOUT).await.ok_or("no answer")? {
+        let (file, revision) = match connection
+            .bounded(Box::pin(connection.save()), TIMEOUT)
+            .await
+            .ok_or("no answer")?
+        {
             Ok(saved) => saved,
             Err(status) => {
                 connection.refused(&pb::SnapshotRequest {}, &status);

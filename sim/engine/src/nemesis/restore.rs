@@ -31,6 +31,9 @@ impl Nemesis {
         if rollbacks != self.workload.rollbacks.load(Ordering::Relaxed) {
             return self.ended(id, Some("the cluster was rolled back after the snapshot file was saved"));
         }
+        if let Some(programs) = self.programs.get() {
+            programs.begin_restore().await;
+        }
         self.fault_started();
         self.run_log.aside("restoring", || serde_json::json!({"step": id}));
         self.cluster.shut_down();
@@ -65,6 +68,9 @@ impl Nemesis {
         self.announced.lock().expect("one thread").clear();
         self.leaving.lock().expect("one thread").clear();
         self.cluster.start_restored(restored.ids.cluster, &source, is_bumped);
+        if let Some(programs) = self.programs.get() {
+            programs.finish_restore(step.bump_revision).await;
+        }
         self.fault_ended();
         self.ended(id, None);
     }
@@ -88,7 +94,10 @@ impl Nemesis {
 
     fn roll_back(&self, rollback: &Rollback) {
         let (Rollback::Backup { head: revision, .. } | Rollback::Disks { revision, .. }) = rollback;
-        self.run_log.roll_back(rollback);
+        match self.programs.get() {
+            Some(programs) => programs.forget_members(),
+            None => self.run_log.roll_back(rollback),
+        }
         self.workload.newest.store(revision.0, Ordering::Relaxed);
         self.workload.compacted.fetch_min(revision.0, Ordering::Relaxed);
         self.workload.rollbacks.fetch_add(1, Ordering::Relaxed);

@@ -95,10 +95,10 @@ impl Names {
     }
 
     /// Starts over with the members of a restored cluster. Late responses of the old cluster remain acceptable.
-    pub fn start_over(&self, ids: Vec<u64>, cluster: u64) {
+    pub fn start_over(&self, ids: Vec<u64>, cluster: Option<u64>) {
         let old = std::mem::take(&mut *self.membership());
         let replaced_clusters = old.replaced_clusters.into_iter().chain([old.cluster]).collect();
-        let (numbers, stray, cluster) = (old.numbers, old.stray, Some(cluster));
+        let (numbers, stray) = (old.numbers, old.stray);
         *self.membership() = Membership { numbers, stray, cluster, replaced_clusters, ..Membership::default() };
         self.bootstrap(ids);
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use evenkeel_check::{LeaseId, Revision};
+use evenkeel_check::{Index, LeaseId, Revision, Rollback};
 use evenkeel_client::raw::{Call, Channel};
 use evenkeel_proto::etcdserverpb as pb;
 use prost::Message;
@@ -84,6 +84,17 @@ impl Programs {
             if let Ok((_watcher, mut responses)) = channel.watch(create).await {
                 while let Some(Ok(response)) = responses.next().await {
                     let (mut state, bytes) = (self.state(), response.encoded_len());
+                    if 0 < response.compact_revision
+                        && let Some((since, Some(bump))) = state.restoring
+                    {
+                        // A restore compacts the history at its bumped revision.
+                        let (head, outage) = (response.compact_revision, since.as_nanos() as u64..self.moment().nanos);
+                        let backup = Revision(head - bump as i64);
+                        if (Revision::FIRST..=state.history.store.model().head()).contains(&backup) {
+                            state.history.store.restore(outage, backup, Revision(head));
+                            state.restoring = None;
+                        }
+                    }
                     let events: Vec<_> = response.events.into_iter().map(convert::event).collect();
                     if events.last().is_none_or(|last| last.kv.modified <= state.history.store.model().head()) {
                         continue;
@@ -116,6 +127,34 @@ impl Programs {
                     let channel = self.channel(number);
                     goal = self.cluster.spawn(async move { revision(&channel).await }).await.ok().flatten();
                 }
+            }
+            self.run_log.time().sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    /// Disconnects the programs before a restore, and records all that they can have seen of the old cluster.
+    pub async fn begin_restore(&self) {
+        self.state().restoring = Some((self.run_log.now(), None));
+        self.changed.send_replace(());
+        self.catch_up().await;
+    }
+
+    /// Starts the checks of the members over. They follow no keys in a run with a program.
+    pub fn forget_members(&self) {
+        let (index, revision, compacted, leases) = (Index(0), Revision::FIRST, Revision(0), Vec::new());
+        self.run_log.lock().oracles.expect_rollback();
+        self.run_log.roll_back(&Rollback::Backup { index, revision, head: revision, compacted, leases });
+    }
+
+    /// Lets the programs connect again once the restored revision is known.
+    pub async fn finish_restore(&self, bump: u64) {
+        self.state().restoring.iter_mut().for_each(|restoring| restoring.1 = Some(bump));
+        let deadline = self.run_log.now() + CATCH_UP_MAX;
+        while self.state().restoring.is_some() {
+            if deadline < self.run_log.now() {
+                return self.give_up(
+                    "the restored cluster has not continued above the old revisions: raise `bump_revision`".into(),
+                );
             }
             self.run_log.time().sleep(RETRY_INTERVAL).await;
         }

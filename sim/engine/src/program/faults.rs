@@ -13,7 +13,7 @@ use evenkeel_check::program::Response;
 use evenkeel_scenario::Action;
 use evenkeel_scenario::verb::{CallKind, EndWatch, KeyPrefix, Name, Way};
 
-use super::Programs;
+use super::{Programs, State};
 
 /// The interval at which a step looks for its lease or its watch.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -25,6 +25,8 @@ const WATCH_AGE_MIN: Duration = Duration::from_millis(200);
 pub(super) struct Faults {
     last_id: u64,
     waiting: BTreeMap<u64, Waiting>,
+    /// The steps that have found their stream, and wait for its next responses.
+    following: BTreeSet<u64>,
     /// The instance that each waiting step has found.
     hits: BTreeMap<u64, usize>,
     /// The steps that wait for a lease, a watch or a running instance.
@@ -70,12 +72,16 @@ pub(super) struct Target {
 /// What happens to a call.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Treatment {
+    pub loses_request: bool,
     pub loses_response: bool,
+    /// The number of responses after which the stream breaks, unless it is 0, and the ID of that fault.
+    pub breaks_after: (u64, u64),
     pub delay: Duration,
 }
 
 /// The faults that apply to a connection now.
 pub(super) struct Orders {
+    pub breaks: bool,
     pub cuts_requests: bool,
     pub cuts_responses: bool,
     /// Whether a step waits for a request to delay.
@@ -87,6 +93,14 @@ fn has_prefix(key: &[u8], prefix: Option<&KeyPrefix>) -> bool {
     prefix.is_none_or(|KeyPrefix(prefix)| key.starts_with(prefix.as_bytes()))
 }
 
+/// Returns the leases that the instances have received.
+fn granted(state: &State) -> impl Iterator<Item = (usize, LeaseId)> {
+    state.history.calls.iter().filter_map(|call| match call.received()? {
+        (_, Response { body: Some(Body::LeaseGrant { lease, .. }), .. }) => Some((state.owners[call.process], *lease)),
+        _ => None,
+    })
+}
+
 impl Programs {
     pub(super) fn orders(&self, instance: usize, connection: u64) -> Orders {
         let state = &mut *self.state();
@@ -94,6 +108,7 @@ impl Programs {
         let is_cut =
             |way: Way| faults.cuts.values().any(|cut| *cut == (instance, way) || *cut == (instance, Way::Both));
         Orders {
+            breaks: state.restoring.is_some(),
             cuts_requests: is_cut(Way::Requests),
             cuts_responses: is_cut(Way::Answers) || faults.silent.contains(&connection),
             may_delay: faults.waiting.values().any(|it| !it.treatment.delay.is_zero()),
@@ -115,11 +130,18 @@ impl Programs {
         };
         let found = state.faults.waiting.extract_if(.., |_, waiting| is_due(waiting)).next();
         let Some((id, Waiting { treatment, .. })) = found else { return Treatment::default() };
+        if 0 < treatment.breaks_after.0 {
+            state.faults.following.insert(id);
+            return Treatment { breaks_after: (treatment.breaks_after.0, id), ..treatment };
+        }
         state.faults.hits.insert(id, call.instance);
         state.faults.busy_until = state.faults.busy_until.max(self.run_log.now() + treatment.delay);
         drop(state);
         self.changed.send_replace(());
         match treatment.loses_response {
+            _ if treatment.loses_request => {
+                self.log(call.instance, &format!("sends {text}, which is lost with its connection"))
+            }
             true => self.log(call.instance, &format!("sends {text}, whose response will be lost")),
             false => self.log(
                 call.instance,
@@ -127,6 +149,15 @@ impl Programs {
             ),
         }
         treatment
+    }
+
+    /// Returns whether the fault with this ID still wants to break its stream, which then counts as done.
+    pub(super) fn breaks_stream(&self, instance: usize, id: u64, method: &str) -> bool {
+        let is_due = self.change(|faults| faults.following.remove(&id) && faults.hits.insert(id, instance).is_none());
+        if is_due {
+            self.log(instance, &format!("loses the next response of its `{method}` stream, and the connection breaks"));
+        }
+        is_due
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut Faults) -> T) -> T {
@@ -140,6 +171,7 @@ impl Programs {
         self.change(|faults| {
             faults.searching.clear();
             faults.waiting.clear();
+            faults.following.clear();
         });
     }
 
@@ -166,7 +198,8 @@ impl Programs {
 
     /// Returns whether a request is still being delayed, or an instance is still waiting for its restart.
     pub fn is_disturbed(&self) -> bool {
-        self.run_log.now() < self.state().faults.busy_until
+        let state = self.state();
+        self.run_log.now() < state.faults.busy_until || state.restoring.is_some()
     }
 
     /// Executes a step, and returns whether it found something to act on. `compact` compacts the whole history.
@@ -181,7 +214,11 @@ impl Programs {
         };
         let done = match action {
             Action::LoseResponse(step) => {
-                let treatment = Treatment { loses_response: true, ..Treatment::default() };
+                let treatment = match (step.executed, step.responses) {
+                    (Some(false), _) => Treatment { loses_request: true, ..Treatment::default() },
+                    (_, Some(responses @ 1..)) => Treatment { breaks_after: (responses, 0), ..Treatment::default() },
+                    _ => Treatment { loses_response: true, ..Treatment::default() },
+                };
                 self.next_call(id, waiting(step.call, &step.key, step.skip, treatment)).await.map(drop)
             }
             Action::DelayRequest(step) => {
@@ -191,8 +228,8 @@ impl Programs {
                     return false;
                 };
                 let until = self.run_log.now() + treatment.delay;
-                for (_, lease) in self.leases(&[instance], None).into_iter().filter(|_| step.end_lease) {
-                    self.end_lease(instance, lease).await;
+                if step.end_lease {
+                    self.end_leases(instance).await;
                 }
                 self.run_log.time().alarm(until).await;
                 Some(())
@@ -212,7 +249,8 @@ impl Programs {
         let mut changed = self.changed.subscribe();
         let id = self.change(Faults::next_id);
         self.change(|faults| faults.waiting.insert(id, waiting));
-        while self.state().faults.waiting.contains_key(&id) {
+        let is_pending = |faults: &Faults| faults.waiting.contains_key(&id) || faults.following.contains(&id);
+        while is_pending(&self.state().faults) {
             changed.changed().await.ok()?;
         }
         let faults = &mut self.state().faults;
@@ -238,14 +276,22 @@ impl Programs {
     fn leases(&self, instances: &[usize], prefix: Option<&KeyPrefix>) -> Vec<(usize, LeaseId)> {
         let state = self.state();
         let model = state.history.store.model();
-        let granted = state.history.calls.iter().filter_map(|call| match call.received()? {
-            (_, Response { body: Some(Body::LeaseGrant { lease, .. }), .. }) => {
-                Some((state.owners[call.process], *lease))
-            }
-            _ => None,
-        });
         let has_key = |lease: LeaseId| model.attached(lease, model.head()).any(|key| has_prefix(key, prefix));
-        granted.filter(|(instance, lease)| instances.contains(instance) && has_key(*lease)).collect()
+        granted(&state).filter(|(instance, lease)| instances.contains(instance) && has_key(*lease)).collect()
+    }
+
+    /// Revokes the instance's leases that have keys, or else its newest one, which a delayed request may be about to use.
+    async fn end_leases(&self, instance: usize) {
+        let mut leases = self.leases(&[instance], None);
+        if leases.is_empty() {
+            leases.extend(granted(&self.state()).filter(|(owner, _)| *owner == instance).last());
+        }
+        if leases.is_empty() {
+            self.log(instance, "has no lease that could be revoked");
+        }
+        for (_, lease) in leases {
+            self.end_lease(instance, lease).await;
+        }
     }
 
     async fn end_lease(&self, instance: usize, lease: LeaseId) -> bool {

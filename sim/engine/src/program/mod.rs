@@ -3,22 +3,29 @@
 //! Every connection of the program passes a `tap`, which forwards its bytes, lets `calls` record them in the history,
 //! and carries out the `faults` that are aimed at calls. `audit` records every revision of the store over separate
 //! connections, and `statements` parses the program's assertions. [`evenkeel_check::program`] checks the history once the
-//! run has ended.
+//! run has ended, and `activity` compares it with a run without faults.
 //!
 //! Only the host of the instances depends on the build: `processes` starts a command, and `guest` drives a Rust test
 //! binary in simulated time.
 
+mod activity;
 mod audit;
 mod calls;
 mod decode;
 mod faults;
 #[cfg(madsim)]
 mod guest;
+mod http1;
+mod json;
 #[cfg(not(madsim))]
 mod processes;
+mod recorder;
+#[cfg(not(madsim))]
+mod setup;
 mod statements;
 mod summary;
 mod tap;
+mod wire;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -94,9 +101,33 @@ struct State {
     served: BTreeMap<u64, Duration>,
     /// The first reason why the run cannot be checked.
     obstacle: Option<String>,
+    /// When the instances were started, and the time from which steps count.
+    started: Duration,
+    origin: Duration,
+    has_faults: bool,
+    /// While the cluster is being restored: since when, and the revision bump once the old members are gone.
+    restoring: Option<(Duration, Option<u64>)>,
 }
 
 impl State {
+    fn instance_of(&self, process: usize) -> &Instance {
+        &self.instances[self.owners[process]]
+    }
+
+    /// Whether all instances except those of background programs have exited.
+    fn has_finished(&self, spec: &Spec) -> bool {
+        self.instances.iter().all(|it| it.has_finished || spec.programs[it.program].is_background)
+    }
+
+    fn step_time_ms(&self, nanos: u64) -> u64 {
+        Duration::from_nanos(nanos).saturating_sub(self.origin).as_millis() as u64
+    }
+
+    fn end(&mut self, now: Duration, healthy_for: Option<Duration>) {
+        self.history.end = now.as_nanos() as u64;
+        self.history.healthy_for = healthy_for.map(|time| time.as_nanos() as u64);
+    }
+
     fn is_running(&self, instance: usize) -> bool {
         self.history.processes.get(self.instances[instance].process).is_some_and(|process| process.ended.is_none())
     }
@@ -147,7 +178,27 @@ impl Programs {
         if let Err(error) = self.host.open(self).await {
             return self.give_up(error);
         }
+        self.state().started = self.run_log.now();
         (0..self.spec.instances().count()).for_each(|instance| self.start_instance(instance));
+    }
+
+    /// Records the time from which steps count, and whether there are any.
+    pub fn steps_begin(&self, origin: Duration, has_faults: bool) {
+        let mut state = self.state();
+        (state.origin, state.has_faults) = (origin, has_faults);
+    }
+
+    /// Fails the run because of an instance that should have exited.
+    pub fn fail_unfinished(&self) {
+        let state = &mut *self.state();
+        for instance in
+            state.instances.iter().filter(|it| !it.has_finished && !self.spec.programs[it.program].is_background)
+        {
+            let process = &mut state.history.processes[instance.process];
+            process.ended = Some(self.run_log.now().as_nanos() as u64);
+            process.failure =
+                Some("has stopped making progress and does not exit, as it does without faults".to_owned());
+        }
     }
 
     fn start_instance(self: &Arc<Self>, instance: usize) {
@@ -230,10 +281,9 @@ impl Programs {
     /// instances except those of background programs have exited.
     pub fn is_over(&self) -> bool {
         let state = self.state();
-        let mut awaited = state.instances.iter().filter(|it| !self.spec.programs[it.program].is_background);
         state.obstacle.is_some() && !self.spec.is_interactive
             || state.history.processes.iter().any(|process| process.failure.is_some())
-            || awaited.all(|instance| instance.has_finished)
+            || state.has_finished(&self.spec)
     }
 
     /// Waits up to `timeout` for the first connection of a program under test, and returns whether there has been one.
@@ -254,8 +304,7 @@ impl Programs {
         self.host.read_assertions(self);
         let mut state = self.state();
         state.is_closed = true;
-        state.history.end = self.run_log.now().as_nanos() as u64;
-        state.history.healthy_for = healthy_for.map(|time| time.as_nanos() as u64);
+        state.end(self.run_log.now(), healthy_for);
     }
 
     /// Ends all instances.

@@ -69,8 +69,9 @@ impl Host {
         self.0.lock().expect("one thread")
     }
 
-    /// Opens the ports and the assertion files.
+    /// Prepares the cluster, and opens the ports and the assertion files.
     pub async fn open(&self, programs: &Arc<Programs>) -> Result<(), String> {
+        programs.set_up().await?;
         for instance in 0..programs.spec.instances().count() {
             let path = programs.file(instance, "assertions");
             let file = File::create(&path).and_then(|_| File::open(&path));
@@ -101,6 +102,7 @@ impl Host {
             ("ETCD_ENDPOINTS", endpoints.join(",")),
             ("EVENKEEL_ASSERTIONS", programs.file(instance, "assertions").display().to_string()),
             ("EVENKEEL_INSTANCE", programs.state().instances[instance].name.clone()),
+            ("EVENKEEL_RUN_DIR", programs.run_directory().display().to_string()),
             ("EVENKEEL_LIVE", cluster.control_socket().display().to_string()),
         ];
         variables.push(("EVENKEEL_INSTANCE_NUMBER", programs.state().instances[instance].number.to_string()));

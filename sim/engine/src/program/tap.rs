@@ -1,8 +1,8 @@
 //! Forwards one connection between an instance and a member, and applies the faults that are aimed at it.
 //!
 //! The tap does not terminate HTTP/2, so pings, settings and flow control work as they do without it. Bytes are never
-//! reordered: whatever follows a delayed request waits for it. A connection that is not gRPC, such as one to the JSON
-//! gateway, is forwarded without being recorded.
+//! reordered: whatever follows a delayed request waits for it. A connection that cannot be decoded, such as a
+//! WebSocket, is forwarded without being recorded.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -12,12 +12,13 @@ use std::time::Duration;
 use bytes::{Buf, Bytes, BytesMut};
 use evenkeel_check::MemberId;
 use evenkeel_client::Duplex;
-use evenkeel_http2::passive::{self, Content, Reader};
-use evenkeel_http2::{ErrorCode, StreamId};
+use evenkeel_http2::{ErrorCode, StreamId, passive};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::Programs;
-use super::calls::{Calls, Opaque, Recorder};
+use super::calls::Calls;
+use super::recorder::Recorder;
+use super::wire::{Content, Opaque, Reader};
 
 /// The tap stops reading from a side while this many of its bytes wait to be forwarded.
 const QUEUED_BYTES_MAX: usize = 4 << 20;
@@ -37,8 +38,9 @@ const WATCH_ENDED: &str = "the test ended this watch";
 /// The bytes of one connection and what is known about them. This type performs no I/O.
 struct Tap {
     calls: Calls,
-    /// The readers for the program's bytes and for the member's, until the traffic turns out not to be gRPC.
+    /// The readers for the program's bytes and for the member's, once the protocol is known.
     readers: Option<(Reader, Reader)>,
+    is_opaque: bool,
     /// The bytes for the member, each with the earliest time at which they may be sent.
     requests: VecDeque<(Duration, Bytes)>,
     request_bytes: usize,
@@ -65,15 +67,21 @@ impl Tap {
     }
 
     fn decode_requests(&mut self, input: &mut BytesMut, now: Duration, may_delay: bool) -> Result<(), Opaque> {
+        if self.readers.is_none() && !self.is_opaque {
+            self.readers = Reader::pair(input);
+        }
         while let Some((reader, _)) = &mut self.readers
-            && let Some(unit) = reader.next_unit(input).map_err(|_| Opaque)?
+            && let Some(unit) = reader.next_unit(input)?
         {
             if may_delay && matches!(unit.content, Content::Headers(_)) {
                 self.not_before = self.not_before.max(now + MESSAGE_WAIT);
             }
-            let delay = self.calls.sent(&unit);
+            let treatment = self.calls.sent(&unit);
             self.send(unit.bytes);
-            let due = Some(delay?).filter(|delay| !delay.is_zero()).map(|delay| self.not_before.max(now + delay));
+            let treatment = treatment?;
+            self.is_broken |= treatment.loses_request;
+            let due =
+                Some(treatment.delay).filter(|delay| !delay.is_zero()).map(|delay| self.not_before.max(now + delay));
             if let Some(due) = due {
                 self.requests.iter_mut().for_each(|request| request.0 = due);
                 self.not_before = due + GAP;
@@ -84,16 +92,17 @@ impl Tap {
 
     fn decode_responses(&mut self, input: &mut BytesMut) -> Result<(), Opaque> {
         while let Some((_, reader)) = self.readers.as_mut().filter(|_| !self.is_broken)
-            && let Some(unit) = reader.next_unit(input).map_err(|_| Opaque)?
+            && let Some(unit) = reader.next_unit(input)?
         {
             // Headers are never discarded, because the program's HPACK state depends on them.
             if self.ended.contains(&unit.stream) && !matches!(unit.content, Content::Headers(_)) {
-                self.send(unit.refund());
+                self.send(unit.refund);
                 continue;
             }
+            let is_withheld = matches!(reader, Reader::Http1(_)) && self.calls.withholds(unit.stream);
             let is_delivered = self.calls.received(&unit);
             self.is_broken = matches!(is_delivered, Ok(false));
-            self.responses.extend_from_slice(if self.is_broken { &[] } else { &unit.bytes });
+            self.responses.extend_from_slice(if self.is_broken || is_withheld { &[] } else { &unit.bytes });
             is_delivered?;
         }
         Ok(())
@@ -101,7 +110,11 @@ impl Tap {
 
     /// Ends the stream of a watch on both sides, as a load balancer does that drains its connections.
     fn end_watch(&mut self, watch: usize) {
-        let Some(stream) = self.calls.stream_of(watch) else { return };
+        let Some((stream, is_grpc)) = self.calls.stream_of(watch) else { return };
+        if !is_grpc {
+            self.is_broken = true;
+            return;
+        }
         self.calls.end(stream, &format!("Unavailable: {WATCH_ENDED}"), false);
         self.ended.insert(stream);
         let trailers = passive::trailers(stream, &[(b"grpc-status", b"14"), (b"grpc-message", WATCH_ENDED.as_bytes())]);
@@ -144,7 +157,8 @@ impl Programs {
             Recorder { programs: Arc::clone(&self), instance, process, connection, member: MemberId(member) };
         let mut tap = Tap {
             calls: Calls::new(recorder),
-            readers: Some((Reader::new(true), Reader::new(false))),
+            readers: None,
+            is_opaque: false,
             requests: VecDeque::new(),
             request_bytes: 0,
             not_before: Duration::ZERO,
@@ -158,15 +172,18 @@ impl Programs {
         let (mut changed, mut is_open, mut needs_flush) = (self.changed.subscribe(), true, false);
         loop {
             let orders = self.orders(instance, connection);
+            if orders.breaks {
+                return tap.calls.end_all("the connection broke", false);
+            }
             orders.ended_watches.into_iter().for_each(|watch| tap.end_watch(watch));
             let mut decoded = tap.decode_requests(&mut requests, time.now(), orders.may_delay);
             decoded = decoded.and_then(|()| tap.decode_responses(&mut responses));
             if decoded.is_err() {
-                tap.readers = None;
+                (tap.readers, tap.is_opaque) = (None, true);
                 tap.calls.end_all("the connection could not be decoded", true);
                 self.state().opaque_connections += 1;
             }
-            if tap.readers.is_none() {
+            if tap.is_opaque {
                 tap.send(requests.split().freeze());
                 tap.responses.extend_from_slice(&responses.split());
             }

@@ -217,6 +217,10 @@ pub fn unsupported(action: &Action, env: &ProcessEnv, programs: Option<&Spec>) -
             Some("the store cannot replace a member in one step")
         }
         Action::DiskStep(step) if step.wiped == Some(true) => Some("the disk of a real server cannot be wiped"),
+        Action::Users(_) if programs.is_some() => Some("a program gets its users from --user or --setup"),
+        Action::Restore(_) if programs.is_some() => {
+            store.restore_binary().is_none().then_some("the program of the store's `restore_command` was not found")
+        }
         Action::Users(_) | Action::Permit(_) => {
             Some("a real server does not report at which revision its users change")
         }

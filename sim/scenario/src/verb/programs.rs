@@ -64,10 +64,14 @@ section! {
         instance: Option<Name> = unset(),
         /// The kind of call.
         call: CallKind = Some(CallKind::Write),
-        /// The call must name a key with this prefix.
+        /// The call must read or write a key with this prefix. Comparisons count only if it does neither.
         key: Option<KeyPrefix> = unset(),
         /// Number of matching calls that pass first.
         skip: u64 = Some(0),
+        /// Number of responses that the call's stream delivers first. A watch's first one confirms its creation.
+        responses: Option<u64> = unset(),
+        /// If false, the connection breaks before the request reaches the member.
+        executed: Option<bool> = unset(),
     }
 }
 section! {
@@ -77,7 +81,7 @@ section! {
         instance: Option<Name> = unset(),
         /// The kind of call.
         call: CallKind = Some(CallKind::Any),
-        /// The call must name a key with this prefix.
+        /// The call must read or write a key with this prefix. Comparisons count only if it does neither.
         key: Option<KeyPrefix> = unset(),
         /// Number of matching calls that pass first.
         skip: u64 = Some(0),

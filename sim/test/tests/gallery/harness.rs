@@ -133,7 +133,45 @@ tests! {
                 let job = format!("jobs/{}", unique());
                 while members.next().await.put(job.as_str(), "new", None).await.is_err() {}
             }
-        }), "repeated-write");
+        }).deny("repeated-write", "jobs/"), "repeated-write");
+    }
+
+    fn a_hang_needs_no_assertion_but_finished_work_is_none() {
+        let sim = |jobs: u32| Sim::new().program("app", 1, move |me| async move {
+            let mut client = Members::of(&me).next().await;
+            for job in 0..jobs {
+                if client.put(format!("jobs/{job}"), "done", None).await.is_err() {
+                    break;
+                }
+                pause(300).await;
+            }
+            std::future::pending::<()>().await;
+        });
+        warns(sim(u32::MAX), "stalled");
+        sim(40).seeds(0..5).strict().run();
+    }
+
+    fn a_cache_that_never_goes_back_is_found_by_a_restore() {
+        let writer = |me: Instance| async move {
+            let mut members = Members::of(&me);
+            loop {
+                let _ = members.next().await.put(format!("{ROUTES}{}", unique()), "", None).await;
+                pause(200).await;
+            }
+        };
+        // No route is ever deleted, so merging is harmless under every other fault.
+        let cache = |me: Instance| async move {
+            let (mut members, mut routes) = (Members::of(&me), std::collections::BTreeMap::new());
+            loop {
+                if let Ok(list) = members.next().await.get(ROUTES, Some(etcd_client::GetOptions::new().with_prefix())).await {
+                    routes.extend(list.kvs().iter().map(|kv| (kv.key().to_vec(), kv.value().to_vec())));
+                    me.view(ROUTES, &routes);
+                }
+                pause(200).await;
+            }
+        };
+        let sim = Sim::new().program("writer", 1, writer).program("cache", 1, cache);
+        assert_says(&sim.shrink_time(Duration::ZERO).try_run().unwrap_err(), "view", "instead of merging the list");
     }
 
     fn an_unfenced_write_needs_no_assertion() {

@@ -4,7 +4,7 @@
 //! kind of call that a [`clean`] run has shown.
 
 use evenkeel_scenario::Selector::{All, Any, Follower, Leader, Others};
-use evenkeel_sim_base::record::program::CallGroup;
+use evenkeel_sim_base::record::program::{CallGroup, ProgramSummary};
 
 use super::choice::Choices;
 use super::draft::{Draft, Table, table};
@@ -18,21 +18,47 @@ const USUAL_WINDOW_MS: f64 = 6_000.0;
 /// The maximum number of faults in one run.
 const FAULTS_MAX: u64 = 40;
 
+/// The age of the backup that is restored, and the revision bump, which exceeds the revisions of that time.
+const RESTORE: (f64, u64) = (1_000.0, 20_000);
+/// A program whose work begins later than this has a slow start.
+const PROMPT_MS: f64 = 2_000.0;
+
 /// When faults can meet the program.
 #[derive(Clone, Copy, Debug)]
 pub struct Window {
-    /// The time of the program's first call.
+    /// The time at which the program begins its work.
     pub start_ms: f64,
     /// How long after that faults may begin.
     pub length_ms: f64,
     /// The number of members.
     pub nodes: u64,
+    /// Whether the cluster can be restored from a backup.
+    pub restores: bool,
 }
 
 impl Default for Window {
     fn default() -> Window {
-        Window { start_ms: 0.0, length_ms: USUAL_WINDOW_MS, nodes: 3 }
+        Window { start_ms: 0.0, length_ms: USUAL_WINDOW_MS, nodes: 3, restores: true }
     }
+}
+
+impl Window {
+    /// Fits the window to a run without faults. It begins with the program's work, and covers the start of each repeated call.
+    pub fn fitted(self, clean: &ProgramSummary) -> Window {
+        if let Some(ms) = clean.exited_after_ms {
+            return Window { length_ms: ms as f64, ..self };
+        }
+        let late = |ms: Option<u64>| {
+            ms.map(|ms| ms as f64).filter(|ms| self.start_ms + PROMPT_MS < *ms).unwrap_or(self.start_ms)
+        };
+        let starts = || clean.groups.iter().filter(|it| it.kind != "get" || 3 <= it.count).map(|it| it.sent_ms.0);
+        let (start_ms, last_ms) = (late(starts().min()), late(starts().max()));
+        Window { start_ms, length_ms: self.length_ms + last_ms - start_ms, ..self }
+    }
+}
+
+fn restore(at_ms: f64) -> Table {
+    step(at_ms, Verb::Restore).with("node", Leader).with("age", ms(RESTORE.0)).with("bump_revision", RESTORE.1)
 }
 
 fn draft(name: String, about: &str, seed: u64, window: Window, end_ms: f64, steps: Vec<Table>) -> Draft {
@@ -72,6 +98,9 @@ pub fn random(seed: u64, window: Window) -> Draft {
         steps.push(
             step(window.start_ms + window.length_ms * choices.unit("at"), Verb::Cut).with("link", two_way(Any, Others)),
         );
+    } else if window.restores && choices.chance("restore", 0.2) {
+        steps.push(restore(end_ms));
+        end_ms += 2.0 * RESTORE.0;
     }
     let mut draft =
         draft(format!("random-{seed}"), "The program runs under random faults.", seed, window, end_ms, steps);
@@ -101,6 +130,10 @@ fn on_calls(choices: &mut Choices, at: f64, lasts: f64) -> (Vec<Table>, f64) {
         2 => (step(at, Verb::EndLease), 0.0),
         _ if choices.chance("compacted", 0.5) => {
             (step(at, Verb::EndWatch).with("silence", ms(lasts)).with("compact", true), lasts)
+        }
+        _ if choices.chance("broken", 0.5) => {
+            let call = choices.pick("stream", &["watch", "watch", "keep_alive"]);
+            (step(0.0, Verb::LoseResponse).with("call", call).with("responses", choices.range("responses", 0, 3)), 0.0)
         }
         _ => (step(at, Verb::EndWatch), 0.0),
     };
@@ -132,7 +165,8 @@ fn on_processes(choices: &mut Choices, at: f64, lasts: f64) -> (Vec<Table>, f64)
 pub fn aimed(groups: &[CallGroup], window: Window) -> Vec<Draft> {
     const DELAY_MS: f64 = 2_000.0;
     let mut drafts = Vec::new();
-    for CallGroup { program, kind, prefix, is_write, count } in groups {
+    let (writes, others): (Vec<_>, Vec<_>) = groups.iter().partition(|group| group.is_write);
+    for CallGroup { program, kind, prefix, is_write, count, sent_ms } in writes.into_iter().chain(others) {
         let (has_leases, later) =
             (groups.iter().any(|it| it.program == *program && it.kind == "lease_grant"), (count - 1).min(2));
         let aimed = |at: f64, verb: Verb| {
@@ -144,11 +178,18 @@ pub fn aimed(groups: &[CallGroup], window: Window) -> Vec<Draft> {
             aimed(0.0, Verb::DelayRequest).with("call", kind.as_str()).with("skip", skip).with("by", ms(DELAY_MS))
         };
         let soon = window.start_ms + (window.length_ms / 4.0).min(1_000.0);
-        let mut faults = Vec::new();
+        let (mut faults, unsent) = (Vec::new(), ("lose", lose(0).with("executed", false)));
         match kind.as_str() {
             "watch" => {
                 let compacted = aimed(soon, Verb::EndWatch).with("silence", ms(DELAY_MS)).with("compact", true);
                 faults.extend([("delay", delay(0)), ("end", aimed(soon, Verb::EndWatch)), ("compact", compacted)]);
+                faults.extend([unsent, ("lose the response to", lose(0))]);
+                faults.push(("lose the first event of", lose(0).with("responses", 1)));
+                faults.push(("lose the second event of", lose(0).with("responses", 2)));
+            }
+            "keep_alive" => {
+                faults.extend([("lose the response to", lose(0)), ("delay", delay(later.min(1))), unsent]);
+                faults.extend((0 < later).then(|| ("lose a later response to", lose(later))));
             }
             "lease_grant" => {
                 faults.extend([("lose the response to", lose(0)), ("revoke the lease of", aimed(soon, Verb::EndLease))])
@@ -157,15 +198,22 @@ pub fn aimed(groups: &[CallGroup], window: Window) -> Vec<Draft> {
                 let fenced =
                     has_leases.then(|| ("delay, and revoke the leases during,", delay(later).with("end_lease", true)));
                 faults.extend([("lose the response to", lose(later)), fenced.unwrap_or(("delay", delay(later)))]);
+                // A lock whose release is lost stays held.
+                faults.extend((has_leases && kind == "delete").then_some(unsent));
             }
             // The second request of a kind is often the second page of a list.
             _ => faults.extend([("lose the response to", lose(0)), ("delay", delay(later.min(1)))]),
         }
+        let end_ms = (window.start_ms + window.length_ms).max(sent_ms.1 as f64 + DELAY_MS);
         for (what, fault) in faults {
             let on = if prefix.is_empty() { String::new() } else { format!(" on {prefix}") };
             let (name, about) = (format!("aimed-{}", drafts.len() + 1), format!("{what} a {kind}{on} of {program}"));
-            drafts.push(draft(name, &about, 0, window, window.start_ms + window.length_ms, vec![fault]));
+            drafts.push(draft(name, &about, 0, window, end_ms, vec![fault]));
         }
+    }
+    if window.restores && !drafts.is_empty() {
+        let (name, at) = (format!("aimed-{}", drafts.len() + 1), window.start_ms + window.length_ms / 2.0);
+        drafts.push(draft(name, "restore a backup", 0, window, at + 2.0 * RESTORE.0, vec![restore(at)]));
     }
     drafts
 }

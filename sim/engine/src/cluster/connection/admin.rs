@@ -142,3 +142,19 @@ fn permission(wanted: authpb::Permission) -> api::Permission {
     assert_eq!(built, wanted.into());
     built
 }
+
+impl Connection {
+    /// Downloads a complete snapshot file. Also returns the revision in the response header.
+    pub async fn save(&self) -> Result<(bytes::Bytes, i64), tonic::Status> {
+        let mut pieces = self.snapshot().await?;
+        let (mut file, mut last) = (Vec::new(), None);
+        while let Some(piece) = pieces.message().await? {
+            file.extend_from_slice(piece.blob());
+            // The checksum follows the chunk whose `remaining_bytes` is 0.
+            if last.replace(piece.remaining_bytes()) == Some(0) {
+                return Ok((file.into(), piece.header().map_or(0, |header| header.revision())));
+            }
+        }
+        Err(tonic::Status::unavailable("the stream ended"))
+    }
+}

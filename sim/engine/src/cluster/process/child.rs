@@ -81,6 +81,18 @@ impl Process {
     }
 }
 
+/// Runs a command to its end. The error is a clause without its subject.
+pub async fn run(command: Command, log: &Path, timeout: std::time::Duration) -> Result<(), String> {
+    let process = Process::spawn(command, log).map_err(|error| format!("cannot start: {error}"))?;
+    let _ = tokio::time::timeout(timeout, process.ended().wait_for(Option::is_some)).await;
+    process.signal(Signal::KILL);
+    match process.end() {
+        Some(End { succeeded: true, .. }) => Ok(()),
+        Some(End { how, last, .. }) => Err(format!("failed ({how}): {last}")),
+        None => Err(format!("did not end within {} s", timeout.as_secs())),
+    }
+}
+
 async fn wait(mut child: Child, log: std::path::PathBuf, sender: watch::Sender<Option<End>>) {
     let ended = child.wait().await;
     let succeeded = ended.as_ref().is_ok_and(std::process::ExitStatus::success);

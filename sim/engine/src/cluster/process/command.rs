@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use super::members::{ProcessCluster, TOKEN, url};
+use super::members::{ProcessCluster, url};
 use super::store::expand;
 use crate::cluster::Cluster;
 use crate::cluster::machine::name;
@@ -24,6 +24,15 @@ impl ProcessCluster {
         command
     }
 
+    /// Returns the command that restores a snapshot file on a machine.
+    pub(super) fn restore_command(&self, number: u64, snapshot: &std::path::Path, bump: u64) -> Option<Command> {
+        let (store, mut values) = (&self.env.store, self.values(number));
+        values.extend([("snapshot", snapshot.display().to_string()), ("bump_revision", bump.to_string())]);
+        let mut command = Command::new(store.restore_binary()?);
+        command.args(store.restore_command[1..].iter().map(|argument| expand(argument, &values)));
+        Some(command)
+    }
+
     /// Returns the value of each placeholder.
     fn values(&self, number: u64) -> Vec<(&'static str, String)> {
         let (machine, settings) = (self.machine(number), &self.settings);
@@ -40,7 +49,7 @@ impl ProcessCluster {
             ("advertise_peer_urls", self.peer_url(number)),
             ("initial_cluster", members.collect::<Vec<_>>().join(",")),
             ("initial_cluster_state", if options.joins { "existing" } else { "new" }.to_owned()),
-            ("cluster_token", TOKEN.to_owned()),
+            ("cluster_token", self.token()),
             ("heartbeat_ms", (tick * settings.heartbeat_ticks as u32).as_millis().to_string()),
             ("election_ms", (tick * settings.election_ticks as u32).as_millis().to_string()),
             ("pre_vote", settings.pre_vote.to_string()),

@@ -5,7 +5,7 @@
 #![allow(clippy::disallowed_methods, reason = "real files")]
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ use tempfile::TempDir;
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 
-use super::child::Process;
+use super::child::{self, Process};
 use super::observer::{Agreement, MemberObserver};
 use super::ports;
 use super::proxy::{self, Proxies};
@@ -38,8 +38,10 @@ use crate::env::rng::Draws;
 use crate::observe::names::Names;
 use crate::observe::run_log::RunLog;
 
-/// The cluster token of every run.
-pub(super) const TOKEN: &str = "parity";
+/// How long the restore of one member may take.
+const RESTORE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The cluster token, until a restore.
+const TOKEN: &str = "parity";
 /// A member counts as caught up if it has applied everything that was committed this long ago.
 const CATCH_UP: Duration = Duration::from_secs(1);
 /// How long a proxy may take to listen once its member does.
@@ -132,6 +134,9 @@ pub struct ProcessCluster {
     /// Present if the run has a program.
     certificates: Option<Certificates>,
     directory: PathBuf,
+    restores: AtomicU64,
+    /// Keeps the members from starting.
+    is_restoring: AtomicBool,
     _temporary: Option<TempDir>,
 }
 
@@ -176,7 +181,21 @@ impl Cluster for ProcessCluster {
             names.joined(machine.number);
         }
         let (run_log, settings, env) = (run_log.clone(), settings.clone(), env.clone());
-        ProcessCluster { machines, names, run_log, net, settings, env, agreement, certificates, directory, _temporary }
+        let (restores, is_restoring) = Default::default();
+        ProcessCluster {
+            restores,
+            is_restoring,
+            machines,
+            names,
+            run_log,
+            net,
+            settings,
+            env,
+            agreement,
+            certificates,
+            directory,
+            _temporary,
+        }
     }
 
     /// Allows for black-box observation on a host that may be busy.
@@ -225,6 +244,9 @@ impl Cluster for ProcessCluster {
 
     /// The new process starts as soon as the previous one has exited.
     fn start(&self, number: u64) {
+        if self.is_restoring.load(Ordering::Relaxed) {
+            return;
+        }
         let machine = self.machine(number);
         assert!(!machine.is_up(), "n{number} is already running");
         let incarnation = Incarnation { process: Arc::default(), over: Arc::default() };
@@ -237,6 +259,7 @@ impl Cluster for ProcessCluster {
         let (member, server) = (self.net.member(number).clone(), command.get_program().to_owned());
         let binary = if machine.runs_old_binary() { "the old binary" } else { &self.env.store.name };
         self.run_log.aside("starting", || serde_json::json!({"node": number, "release": binary}));
+        let has_program = self.env.has_program;
         tokio::spawn(async move {
             if let Some(before) = before {
                 let _ = before.ended().wait_for(Option::is_some).await;
@@ -257,7 +280,7 @@ impl Cluster for ProcessCluster {
             run_log.observe(Observation::Booted { member: MemberId(number), found: Booted::default() });
             let (alive, over) = (Arc::clone(&process), Arc::clone(&incarnation.over));
             let is_running = move || alive.end().is_none() && !over.load(Ordering::Relaxed);
-            tokio::spawn(Arc::clone(&observer).watch(connection, port, is_running));
+            tokio::spawn(Arc::clone(&observer).watch(connection, port, has_program, is_running));
             let mut ended = process.ended();
             let Ok(end) = ended.wait_for(Option::is_some).await.map(|end| end.clone()) else { return };
             incarnation.over.store(true, Ordering::Relaxed);
@@ -358,6 +381,40 @@ impl Cluster for ProcessCluster {
 }
 
 impl ProcessCluster {
+    /// Kills all members, and restores a snapshot file on the initial machines as a new cluster, which is not started.
+    pub async fn restore(&self, file: &[u8], bump: u64) -> Result<(), String> {
+        self.is_restoring.store(true, Ordering::Relaxed);
+        self.machines.iter().for_each(|machine| self.kill(machine.number, Crash::Kill));
+        self.end().await;
+        self.restores.fetch_add(1, Ordering::Relaxed);
+        let (path, numbers) = (self.directory.join("snapshot.db"), 1..=self.settings.nodes);
+        std::fs::write(&path, file).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
+        for number in numbers.clone() {
+            self.wipe(number);
+            self.machine(number).found_with(numbers.clone().collect());
+            self.machine(number).observer.change(|seen| seen.standing = Default::default());
+            let command = self.restore_command(number, &path, bump).ok_or("the restore command is gone")?;
+            let outcome = child::run(command, &self.directory.join("restore-command.log"), RESTORE_TIMEOUT).await;
+            outcome.map_err(|why| format!("the restore command {why}"))?;
+        }
+        self.agreement.start_over();
+        self.names.start_over(numbers.map(|it| member_id(&[self.peer_url(it)], &self.token(), None)).collect(), None);
+        self.is_restoring.store(false, Ordering::Relaxed);
+        Ok(())
+    }
+
+    pub(super) fn token(&self) -> String {
+        match self.restores.load(Ordering::Relaxed) {
+            0 => TOKEN.to_owned(),
+            restores => format!("{TOKEN}-{restores}"),
+        }
+    }
+
+    /// Returns the URL on which the member itself serves clients without TLS.
+    pub fn plain_url(&self, number: u64) -> String {
+        url(self.machine(number).ports.client)
+    }
+
     /// Returns the store and the options of the run.
     pub fn env(&self) -> &ProcessEnv {
         &self.env

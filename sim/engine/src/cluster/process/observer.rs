@@ -26,6 +26,8 @@ use crate::observe::status::StatusReporter;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The interval between requests for the metrics and the hash of the revision history.
 const PAGE_INTERVAL: Duration = Duration::from_millis(500);
+/// Both are this much longer if the run tests a program. It measures no times, and many such runs share the CPU.
+const PROGRAM_SLOWDOWN: u32 = 12;
 /// The timeout of each request.
 const TIMEOUT: Duration = Duration::from_millis(500);
 /// The number of terms, revisions and commit indexes that are remembered.
@@ -55,6 +57,12 @@ impl Agreement {
     pub fn committed(&self, until: Duration) -> u64 {
         let agreed = self.0.lock().expect("one thread");
         agreed.committed.iter().rev().find(|(at, _)| *at <= until).map_or(0, |(_, index)| *index)
+    }
+
+    /// Forgets the values of a cluster that has been replaced.
+    pub(super) fn start_over(&self) {
+        let mut agreed = self.0.lock().expect("one thread");
+        *agreed = Agreed { broken: agreed.broken.take(), ..Agreed::default() };
     }
 
     fn commits(&self, now: Duration, index: u64) {
@@ -140,18 +148,25 @@ impl MemberObserver {
     }
 
     /// Polls the member for as long as `is_running` returns true.
-    pub async fn watch(self: Arc<MemberObserver>, connection: Connection, port: u16, is_running: impl Fn() -> bool) {
+    pub async fn watch(
+        self: Arc<MemberObserver>,
+        connection: Connection,
+        port: u16,
+        has_program: bool,
+        is_running: impl Fn() -> bool,
+    ) {
+        let slowdown = if has_program { PROGRAM_SLOWDOWN } else { 1 };
         let time = self.run_log.time().clone();
         let mut page_due = Duration::ZERO;
         while is_running() {
-            let next = time.now() + POLL_INTERVAL;
+            let next = time.now() + slowdown * POLL_INTERVAL;
             let status = tokio::time::timeout(TIMEOUT, connection.plain_status(pb::StatusRequest {})).await;
             if let Ok(Ok(status)) = status
                 && is_running()
             {
                 self.record_status(&status);
                 if page_due <= time.now() {
-                    page_due = time.now() + PAGE_INTERVAL;
+                    page_due = time.now() + slowdown * PAGE_INTERVAL;
                     if let Some(version) = self.page(port).await {
                         self.version(version, &status, &connection).await;
                     }

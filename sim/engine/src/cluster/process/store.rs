@@ -13,7 +13,7 @@ pub const BUILT_IN: [(&str, &str); 2] = [
 ];
 
 /// The placeholders that a description may use.
-pub const PLACEHOLDERS: [&str; 24] = [
+pub const PLACEHOLDERS: [&str; 27] = [
     "name",
     "data_dir",
     "client_port",
@@ -38,6 +38,9 @@ pub const PLACEHOLDERS: [&str; 24] = [
     "replace",
     "indirect_paths",
     "certificates",
+    "server",
+    "snapshot",
+    "bump_revision",
 ];
 
 /// A store file.
@@ -55,6 +58,9 @@ pub struct Store {
     /// runs, so that it keeps its access if the program enables authentication.
     #[serde(default)]
     pub tls_arguments: Vec<String>,
+    /// The command that restores a snapshot file into a member's data directory.
+    #[serde(default)]
+    pub restore_command: Vec<String>,
     /// The verbs of the steps that the store does not support, and the names of the checks that do not apply to it.
     #[serde(default)]
     pub lacks: Vec<String>,
@@ -107,8 +113,17 @@ impl Store {
         beside_this_program("evenkeel").or_else(|| find("evenkeel".as_ref()))
     }
 
+    /// Returns the program of `restore_command`, which may be beside the server or on the `PATH`.
+    #[allow(clippy::disallowed_methods, reason = "looks for a real program")]
+    pub fn restore_binary(&self) -> Option<PathBuf> {
+        let name = expand(self.restore_command.first()?, &[("server", self.command[0].clone())]);
+        let beside =
+            std::fs::canonicalize(&self.command[0]).ok().and_then(|server| find(&server.with_file_name(&name)));
+        beside.or_else(|| find(name.as_ref())).filter(|_| self.lacks.iter().all(|verb| verb != "restore"))
+    }
+
     fn templates(&self) -> impl Iterator<Item = &String> {
-        self.command.iter().chain(self.environment.values()).chain(&self.tls_arguments)
+        self.command.iter().chain(self.environment.values()).chain(&self.tls_arguments).chain(&self.restore_command)
     }
 
     /// Returns whether the description uses a placeholder. If it does not, the store lacks that setting.

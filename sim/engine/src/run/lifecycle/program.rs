@@ -23,6 +23,9 @@ const CONNECT_WITHIN: Duration = Duration::from_secs(600);
 /// How long a run waits for a program that is expected to exit.
 const EXIT_WITHIN: Duration = Duration::from_secs(3600);
 
+/// The interval at which the history is checked during a grace period.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
 /// Runs one resolved scenario to completion, with these programs in place of its clients.
 pub async fn run_programs(
     mut resolved: Resolved,
@@ -47,6 +50,11 @@ pub async fn run_programs(
     run.loaded = Some(run.run_log.now());
     run.nemesis.quiesce();
     programs.stop().await;
+    // A restore must end before the history can be completed.
+    let deadline = run.run_log.now() + AVAILABLE_WITHIN;
+    while run.nemesis.is_operated() && run.run_log.now() < deadline {
+        run.run_log.time().sleep(POLL_INTERVAL).await;
+    }
     if outcome.is_ok() {
         programs.catch_up().await;
     }
@@ -107,9 +115,14 @@ impl Run {
                     return Ok(None);
                 }
             }
+            #[cfg(not(madsim))]
+            if !programs.become_ready().await {
+                return Ok(None);
+            }
             self.nemesis.start_clock();
             script = self.start_steps();
         }
+        programs.steps_begin(self.nemesis.origin(), !self.resolved.steps.is_empty());
         let (began, mut script_done_at) = (self.run_log.now(), None);
         loop {
             let now = self.run_log.now() - self.nemesis.origin();
@@ -149,6 +162,7 @@ impl Run {
         mut healthy_since: Duration,
     ) -> Result<Option<Duration>, RunFailure> {
         let (began, spec) = (self.run_log.now(), programs.spec());
+        let mut next_check = began;
         while !programs.is_over() {
             let now = self.run_log.now();
             if !programs.is_available(false) || programs.is_disturbed() || self.nemesis.is_operated() {
@@ -161,8 +175,18 @@ impl Run {
             if spec.waits && began + EXIT_WITHIN < now {
                 programs
                     .give_up(format!("the program did not exit within {} s after the faults", EXIT_WITHIN.as_secs()));
-            } else if !spec.waits && healthy_since + spec.recovery <= now {
-                return Ok(Some(now - healthy_since));
+            } else if next_check.max(healthy_since + spec.recovery) <= now {
+                next_check = now + CHECK_INTERVAL;
+                match programs.grace(now - healthy_since) {
+                    Some(grace) if now < healthy_since + spec.recovery + grace.time => {
+                        if grace.needs_healing && !self.nemesis.is_healed() {
+                            self.nemesis.quiesce();
+                        }
+                    }
+                    Some(grace) if spec.waits && grace.is_stalled => programs.fail_unfinished(),
+                    _ if spec.waits || programs.is_unexplored() => {}
+                    _ => return Ok(Some(now - healthy_since)),
+                }
             } else if !spec.waits && began + AVAILABLE_WITHIN < healthy_since {
                 programs.give_up("the cluster did not recover after the faults".to_owned());
             }

@@ -10,6 +10,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use evenkeel_check::program::WARNINGS;
 use evenkeel_scenario::Decisions;
 use evenkeel_sim_base::error::Error;
 use evenkeel_sim_base::os::output::unwritable;
@@ -31,6 +32,8 @@ use crate::triage::shrink::{Limits, shrink};
 
 /// The time by which a simulated cluster has elected a leader and the program has started.
 const START_MS: f64 = 600.0;
+/// The length of the run without faults that others are compared with. It outlasts all generated faults.
+const BASELINE_MS: f64 = 30_000.0;
 /// The maximum number of runs whose attempts and results are held at once.
 const BATCH: usize = 256;
 
@@ -82,9 +85,20 @@ pub fn test(world: &World, out: &mut dyn Write) -> Result<bool, Error> {
             "evenkeel-test {version} needs the same version of sim, but this is {EVENKEEL}"
         )));
     }
-    let request: Request =
+    let mut request: Request =
         serde_json::from_value(request).map_err(|error| Error::Usage(format!("invalid request: {error}")))?;
     request.spec.validate().map_err(Error::Usage)?;
+    if let Some(rule) = request.spec.rules.iter().find(|rule| !WARNINGS.contains(&&*rule.warning)) {
+        return Err(Error::Usage(format!(
+            "there is no warning {:?}; the warnings are {}",
+            rule.warning,
+            WARNINGS.join(", ")
+        )));
+    }
+    (world.test_programs)(request.spec.clone());
+    let baseline =
+        attempt_of(&clean(Window { length_ms: BASELINE_MS, ..Window::default() })).run(&Extras::default(), world);
+    request.spec.baseline = ProgramSummary::of(&baseline).filter(|_| baseline.verdict.passed()).map(|it| it.activity);
     (world.test_programs)(request.spec.clone());
     let mut search = Search { request: &request, world, outcome: Outcome::default() };
     search.all()?;
@@ -112,7 +126,7 @@ impl Search<'_> {
                 .map(drop);
         }
         let summary = self.run([attempt_of(&clean(window))])?.unwrap_or_default();
-        let window = Window { length_ms: summary.exited_after_ms.map_or(window.length_ms, |ms| ms as f64), ..window };
+        let window = window.fitted(&summary);
         if request.aims {
             self.run(aimed(&summary.groups, window).iter().map(attempt_of))?;
         }

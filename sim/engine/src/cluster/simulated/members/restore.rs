@@ -24,11 +24,7 @@ impl SimCluster {
     pub async fn restore(&self, file: &Bytes, options: Options) -> Result<Restored, RestoreError> {
         self.machines.iter().for_each(|machine| machine.erase());
         let on_machine = async |machine: &Machine<SimHost>| {
-            {
-                let mut options = machine.start_options();
-                (options.members, options.joins, options.replaces) =
-                    ((1..=self.initial_members).collect(), false, false);
-            }
+            machine.found_with((1..=self.initial_members).collect());
             let restored = restore(&start_config(machine), &machine.disk.mount(), file, options).await;
             machine.disk.crash(Crash::PowerLoss(Keep::Nothing));
             restored
@@ -43,7 +39,7 @@ impl SimCluster {
 
     /// Starts the restored members, each of which must have the contents of `source`.
     pub fn start_restored(&self, cluster_id: u64, source: &Contents, is_bumped: bool) {
-        self.names.start_over((1..=self.initial_members).map(|number| station(number).0).collect(), cluster_id);
+        self.names.start_over((1..=self.initial_members).map(|number| station(number).0).collect(), Some(cluster_id));
         self.is_shut_down.store(false, Ordering::Relaxed);
         self.is_restored.store(true, Ordering::Relaxed);
         for number in 1..=self.initial_members {
