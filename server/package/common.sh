@@ -34,6 +34,7 @@ choose() {
     esac
     arch=$1 gnu=$cpu-linux-gnu triple=$cpu-unknown-linux-gnu programs=$packages/$1
     deb=evenkeel_${deb_version}_$1.deb image=evenkeel_${version}_$1.oci.tar shell_image=evenkeel_${version}-shell_$1.oci.tar
+    archive=evenkeel-tools_${version}_$1.tar.gz
 }
 
 is_of_arch() {
