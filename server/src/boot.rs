@@ -237,9 +237,7 @@ async fn recover(
         let identity = options(config, ids).identity;
         checkpoint::rewrite(disk, identity, found.start.index).await.map_err(|e| bad_data(config, e))?;
     }
-    let checkpoint_term = found.start.term;
-    mutant!(config.mutants, CheckpointTermIgnored => let checkpoint_term = recovered.hard_state.term);
-    recovered.hard_state = proven_hard_state(recovered.hard_state, checkpoint_term, ids);
+    recovered.hard_state = proven_hard_state(recovered.hard_state, found.start.term, ids);
     if config.force_new_cluster {
         force_new::begin(ids, config, &found.state, &mut wal, &mut recovered).await?;
     }

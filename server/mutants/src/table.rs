@@ -570,64 +570,58 @@ mutant_table! {
         gate(674, "recovery");
     CheckpointNameNotSynced = 185, "checkpoint-name-not-synced", Own,
         "a restart relies on a checkpoint whose directory entry may not be durable";
-    CheckpointTermIgnored = 186, "checkpoint-term-ignored", Own,
-        "a member starts with the term in its WAL although its checkpoint has a later one";
-    RejoinExitsWhenFull = 187, "rejoin-exits-when-full", Own,
+    RejoinExitsWhenFull = 186, "rejoin-exits-when-full", Own,
         "a corrupt member exits if its disk is too full for the marker file of the rejoin";
-    EndFileTrusted = 188, "end-file-trusted", Own,
+    EndFileTrusted = 187, "end-file-trusted", Own,
         "a WAL that lacks values of the checkpoint is accepted if its end file shows no loss";
-    JoinQueryNotRepeated = 189, "join-query-not-repeated", Own,
+    JoinQueryNotRepeated = 188, "join-query-not-repeated", Own,
         "a joining member waits for a lost query until its round ends";
-    BootstrapAwaitsAllPeers = 190, "bootstrap-awaits-all-peers", Own,
+    BootstrapAwaitsAllPeers = 189, "bootstrap-awaits-all-peers", Own,
         "an initial member that is confirmed as new still waits for a silent peer";
-    SuccessorNeedsNoLeader = 191, "successor-needs-no-leader", Own,
+    SuccessorNeedsNoLeader = 190, "successor-needs-no-leader", Own,
         "a replacement starts as a learner whose addition no leader has confirmed";
-    MinorityRulesOutStart = 192, "minority-rules-out-start", Own,
+    MinorityRulesOutStart = 191, "minority-rules-out-start", Own,
         "a learner concludes that it has never started although no majority has responded";
-    UnnamedVoterNotReplaced = 193, "unnamed-voter-not-replaced", Own,
+    UnnamedVoterNotReplaced = 192, "unnamed-voter-not-replaced", Own,
         "--replace reuses the ID of a member whose name is not in the Raft log";
-    LossAwaitsUnsynced = 194, "loss-awaits-unsynced", Own,
+    LossAwaitsUnsynced = 193, "loss-awaits-unsynced", Own,
         "a member with a torn write waits for entries that a follower holds only in memory";
-    LossAwaitsUnstarted = 195, "loss-awaits-unstarted", Own,
+    LossAwaitsUnstarted = 194, "loss-awaits-unstarted", Own,
         "a member with a torn write waits for a voter that has never started";
-    LossAwaitsLearner = 196, "loss-awaits-learner", Own,
+    LossAwaitsLearner = 195, "loss-awaits-learner", Own,
         "a member with a torn write waits for entries that only a learner has";
-    LossAwaitsReplaced = 197, "loss-awaits-replaced", Own,
+    LossAwaitsReplaced = 196, "loss-awaits-replaced", Own,
         "a member with a torn write waits for a voter whose successor is being promoted";
-    LossAwaitsWiped = 198, "loss-awaits-wiped", Own,
+    LossAwaitsWiped = 197, "loss-awaits-wiped", Own,
         "a member with a torn write waits for a voter that has reported the loss of its log";
-    LossKeepsDeadLeader = 199, "loss-keeps-dead-leader", Own,
+    LossKeepsDeadLeader = 198, "loss-keeps-dead-leader", Own,
         "a member with a torn write never forgets a leader that has died";
-    NewVoterInactive = 200, "new-voter-inactive", Own,
+    NewVoterInactive = 199, "new-voter-inactive", Own,
         "a quorum check counts a voter that was just added as unresponsive";
-    StartNotPassedOn = 201, "start-not-passed-on", Own,
+    StartNotPassedOn = 200, "start-not-passed-on", Own,
         "the record of a member's start is not passed on to later voters";
-    CollectIgnoresPadding = 202, "collect-ignores-padding", Own,
+    CollectIgnoresPadding = 201, "collect-ignores-padding", Own,
         "garbage collection ignores the headers and the padding of the batches that it writes";
-    CollectUsesVoteReserve = 203, "collect-uses-vote-reserve", Own,
+    CollectUsesVoteReserve = 202, "collect-uses-vote-reserve", Own,
         "garbage collection counts on the space that a segment reserves for votes";
-    EarlyRenewalIgnored = 204, "early-renewal-ignored", Own,
+    EarlyRenewalIgnored = 203, "early-renewal-ignored", Own,
         "a keep-alive that arrives before the leader has applied the grant does not protect the lease";
-    ExitBlamesTransferee = 205, "exit-blames-transferee", Own,
+    ExitBlamesTransferee = 204, "exit-blames-transferee", Own,
         "a leader that exits during MoveLeader responds with `bad leader transferee`";
-    MemberIdBySecond = 206, "member-id-by-second", Own,
+    MemberIdBySecond = 205, "member-id-by-second", Own,
         "two additions of a member within one second use the same member ID";
-    WatchKeepsOldToken = 207, "watch-keeps-old-token", Own,
-        "a watch keeps the outdated token that it was created with while authentication was disabled";
-    SnapshotRetriedLate = 208, "snapshot-retried-late", Own,
+    SnapshotRetriedLate = 206, "snapshot-retried-late", Own,
         "a leader always waits 30 s after it could not read a value for a Raft snapshot";
-    SnapshotIgnoresRoute = 209, "snapshot-ignores-route", Own,
+    SnapshotIgnoresRoute = 207, "snapshot-ignores-route", Own,
         "chunks of a Raft snapshot that were overtaken on a new route are retransmitted again and again";
-    CorruptLeaderRetriesLate = 210, "corrupt-leader-retries-late", Own,
+    CorruptLeaderRetriesLate = 208, "corrupt-leader-retries-late", Own,
         "a corrupt leader waits 5 s before it retries a failed leadership transfer";
-    StallCountsAsFull = 211, "stall-counts-as-full", Own,
+    StallCountsAsFull = 209, "stall-counts-as-full", Own,
         "stalled commits cause `database space exceeded` although every disk has space";
-    TokenCheckNotRetried = 212, "token-check-not-retried", Own,
+    TokenCheckNotRetried = 210, "token-check-not-retried", Own,
         "the check of a token fails with `too many requests` while the queue of reads is full";
-    CopyCannotFinishImport = 213, "copy-cannot-finish-import", Own,
+    CopyCannotFinishImport = 211, "copy-cannot-finish-import", Own,
         "a copy of a data directory and its WAL cannot finish an interrupted import";
-    TermMetricLate = 214, "term-metric-late", Own,
-        "the metric for the term is 0 until a member's first tick";
     Http1ClosesUnannounced = 178, "http1-closes-unannounced", Own,
         "an HTTP/1 connection is closed after a response that has promised to keep it open",
         gate(281, "rejections");

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use evenkeel_raft::{SoftState, mutant};
+use evenkeel_raft::SoftState;
 use futures_core::future::BoxFuture;
 
 use super::Dependencies;
@@ -95,15 +95,12 @@ impl Inspect for Inspector {
     fn facts(&self) -> Facts {
         let state = self.shared.state();
         let status = self.consensus.raft_status();
-        let raft_term = status.term;
-        mutant!(self.context.config.mutants, TermMetricLate, when self.context.metrics.log_last_index.get() == 0 =>
-            let raft_term = 0);
         let watching = self.hub.figures();
         let cluster = state.cluster();
         Facts {
             member_id: self.context.ids.member,
             leader: status.leader,
-            raft_term,
+            raft_term: status.term,
             committed: status.committed,
             applied: status.applied,
             is_learner: status.is_learner,

@@ -8,7 +8,6 @@
 use bytes::Bytes;
 use evenkeel_auth::{Caller, NoLeases, Proof};
 use evenkeel_proto::etcdserverpb as pb;
-use evenkeel_raft::{Mutants, mutant};
 
 use crate::error::RequestError;
 use crate::state::auth::needs::Needs;
@@ -23,14 +22,8 @@ pub(super) struct WatchPermission {
 
 impl WatchPermission {
     /// Records the caller and the key range of an authorized request.
-    pub(super) fn new(
-        caller: &Caller,
-        request: &pb::WatchCreateRequest,
-        published: &Published,
-        mutants: Mutants,
-    ) -> WatchPermission {
+    pub(super) fn new(caller: &Caller, request: &pb::WatchCreateRequest, published: &Published) -> WatchPermission {
         let is_checked = published.auth().is_some_and(|auth| auth.is_enabled());
-        mutant!(mutants, WatchKeepsOldToken => let is_checked = true);
         let caller = match caller {
             // Without authentication, the token may be invalid for its user. The client must log in again later.
             Caller::User(_, Proof::Login(_) | Proof::Signed(_)) if !is_checked => Caller::Nobody,

@@ -274,7 +274,7 @@ impl WatchStream {
         };
         self.next_auto_id += i64::from(wanted_id == CHOOSE_ID);
         self.by_id.insert(id, watcher);
-        let right = WatchPermission::new(caller, &request, self.shared.published(), self.context.config.mutants);
+        let right = WatchPermission::new(caller, &request, self.shared.published());
         self.rest.iter_mut().for_each(|rest| rest.add(&right, self.shared.published()));
         self.watching
             .insert(watcher, Box::new(Watching { id, watcher, right, prev_kv, fragment, progress, _memory, _keys }));
