@@ -6,6 +6,9 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
+use evenkeel_sim::catalog::mutants::{CATALOG, Origin};
+use evenkeel_sim::runner::repro_file::{Repro, Today};
+
 fn scenarios() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios")
 }
@@ -51,19 +54,38 @@ fn every_regression_has_its_recorded_outcome_and_passes_without_its_mutant() {
     assert_eq!(odd, None, "{text}");
 }
 
+/// Returns the saved repro files with their names.
+fn saved_repros() -> Vec<(String, Repro)> {
+    let entries = std::fs::read_dir(scenarios().join("regressions")).expect("the folder");
+    let paths = entries.map(|entry| entry.expect("an entry").path());
+    let read = |path: PathBuf| {
+        let repro = Repro::parse(&std::fs::read_to_string(&path).expect("the repro")).expect("a repro");
+        (path.file_stem().expect("a name").to_string_lossy().into_owned(), repro)
+    };
+    paths.filter(|path| path.extension().is_some_and(|extension| extension == "toml")).map(read).collect()
+}
+
+fn enables(repro: &Repro, mutant: &str) -> bool {
+    repro.run.scenario.contains(&format!("\nmutants = [\"{mutant}\"]\n"))
+}
+
 #[test]
 fn every_kept_repro_is_listed_and_each_bug_of_ours_explained() {
-    let folder = scenarios().join("regressions");
-    let readme = std::fs::read_to_string(folder.join("README.md")).expect("the page");
-    for path in std::fs::read_dir(&folder).expect("the folder").map(|entry| entry.expect("an entry").path()) {
-        let name = path.file_stem().expect("a name").to_string_lossy().into_owned();
-        if path.extension().is_some_and(|extension| extension == "toml") {
-            let text = std::fs::read_to_string(&path).expect("the repro");
-            let repro = evenkeel_sim::runner::repro_file::Repro::parse(&text).expect("a repro");
-            assert!(readme.contains(&format!("]({name}.toml) |")), "{name} has no row");
-            let is_ours = repro.today == evenkeel_sim::runner::repro_file::Today::Passes;
-            assert_eq!(readme.contains(&format!("\n## {name}\n")), is_ours, "a section on {name}");
-        }
+    let readme = std::fs::read_to_string(scenarios().join("regressions/README.md")).expect("the page");
+    for (name, repro) in saved_repros() {
+        assert!(readme.contains(&format!("]({name}.toml) |")), "{name} has no row");
+        // A file that is named after its mutant is described by the table of mutants.
+        assert!(enables(&repro, &name) || readme.contains(&format!("\n## {name}\n")), "{name} has no section");
+    }
+}
+
+#[test]
+fn a_mutant_without_a_gate_or_a_scenario_has_a_repro_file() {
+    let repros = saved_repros();
+    for info in CATALOG.iter().filter(|info| matches!(info.origin, Origin::Own)) {
+        let has_repro = repros.iter().any(|(_, repro)| repro.today == Today::Fails && enables(repro, info.name));
+        let is_tested = info.gate.is_some() || !info.scenarios.is_empty() || has_repro;
+        assert!(is_tested, "add `gate` or `scenario` to the row of {}, or add a repro file", info.name);
     }
 }
 
@@ -84,8 +106,7 @@ fn a_shrunk_failure_is_small_the_same_and_replays_to_the_last_event() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let repro = shrunk(folder.path(), "ack-before-fsync");
     let path = repro.to_str().expect("a plain path");
-    let file = evenkeel_sim::runner::repro_file::Repro::parse(&std::fs::read_to_string(&repro).expect("the repro"))
-        .expect("a repro");
+    let file = Repro::parse(&std::fs::read_to_string(&repro).expect("the repro")).expect("a repro");
     let sizes = file.shrunk.expect("it was shrunk");
     assert_eq!(file.signature.as_str(), "ledger");
     assert!(sizes.to.events() <= 8, "{sizes:?}");
@@ -124,7 +145,7 @@ fn another_run_is_told_with_the_place_where_it_parts() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let repro = shrunk(folder.path(), "vote-not-durable");
     let text = std::fs::read_to_string(&repro).expect("the repro");
-    let mut file = evenkeel_sim::runner::repro_file::Repro::parse(&text).expect("a repro");
+    let mut file = Repro::parse(&text).expect("a repro");
     // The same bug, in a run whose members start differently.
     file.run.scenario = file.run.scenario.replacen("tick = \"100ms\"", "tick = \"90ms\"", 1);
     std::fs::write(&repro, file.to_toml()).expect("a file");

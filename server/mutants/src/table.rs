@@ -5,6 +5,8 @@
 //! - `gate(seed, check)`: a generated run at or shortly after `seed` must fail `check` in `sim mutants --gate`.
 //! - `scenario(file, check)`: the scenario must fail `check` with the mutant, and pass without it.
 //!
+//! A bug without either needs a repro file in `scenarios/regressions/` that enables it.
+//!
 //! Reports list the mutants in the order of the rows, so the known bugs come first. Numbers are part of the public API
 //! and never change. After an edit, `UPDATE_EXPECT=1 cargo test -p evenkeel-mutants` rewrites `scenarios/MUTANTS.md`.
 

@@ -24,13 +24,12 @@ fn the_twenty_nine_known_bugs_come_first() {
 }
 
 #[test]
-fn every_mutant_has_a_test() {
-    for MutantInfo { name, origin, gate, scenarios, .. } in CATALOG {
+fn known_bugs_have_a_gate_seed_and_controls_have_none() {
+    for MutantInfo { name, origin, gate, .. } in CATALOG {
         match origin {
             Origin::Known { .. } => assert!(gate.is_some(), "add `gate` to the row of {name}"),
-            Origin::Own => {
-                assert!(gate.is_some() || !scenarios.is_empty(), "add `gate` or `scenario` to the row of {name}");
-            }
+            // `sim/tests/regressions.rs` requires a gate, a scenario or a repro file.
+            Origin::Own => {}
             Origin::Benign | Origin::Canary => assert!(gate.is_none(), "the gate runs {name} without a seed"),
         }
     }
@@ -40,6 +39,9 @@ fn detected_by(info: &MutantInfo) -> String {
     match info.origin {
         Origin::Benign => "no run, because it is harmless".to_owned(),
         Origin::Canary => "every run".to_owned(),
+        Origin::Own if info.gate.is_none() && info.scenarios.is_empty() => {
+            "a [repro file](regressions/README.md)".to_owned()
+        }
         Origin::Known { .. } | Origin::Own => {
             let scenarios = info.scenarios.iter().map(|test| format!("`{}`", test.scenario));
             scenarios.chain(info.gate.map(|_| "fuzzing".to_owned())).collect::<Vec<_>>().join(", ")
