@@ -33,14 +33,10 @@ mod scan;
 #[cfg(test)]
 mod tests;
 
+use crate::node_size::{inner_max, leaf_max};
 pub(crate) use build::Builder;
 pub use fetch::FETCHED_KEYS_MAX;
 
-/// The maximum number of entries in a leaf. It is small because copying a leaf updates the reference count of every
-/// key. Tests use tiny nodes, so that a few keys make a deep tree.
-const LEAF_MAX: usize = if cfg!(test) { 4 } else { 32 };
-/// The maximum number of children of an inner node.
-const INNER_MAX: usize = if cfg!(test) { 4 } else { 16 };
 /// A node's capacity grows by this many entries at a time, so that memory use follows its actual size.
 const GROWTH: usize = 4;
 

@@ -39,7 +39,9 @@ pub fn all() -> Vec<Limit> {
 /// Lowers a threshold. A value above its default has no effect. Returns false if there is no such threshold.
 pub fn set(name: &str, value: u64) -> bool {
     let found = ALL.iter().find(|it| it.name == name);
-    found.inspect(|it| it.value.store(value.clamp(it.least as u64, it.default as u64) as usize, Relaxed)).is_some()
+    found.inspect(|it| it.value.store(value.clamp(it.least as u64, it.default as u64) as usize, Relaxed));
+    evenkeel_mvcc::lower_leaf_max(INDEX_LEAF.get());
+    found.is_some()
 }
 
 macro_rules! thresholds {
@@ -59,6 +61,9 @@ macro_rules! thresholds {
 }
 
 thresholds! {
+    /// Keys in a leaf of the index. The sizes of its other nodes follow from this.
+    INDEX_LEAF "index_leaf" = 32, least 4;
+
     /// Watchers that the fast path serves per acquisition of the hub's lock.
     FED_WATCHERS "fed_watchers" = 256, least 1;
     /// Bytes of events that the fast path gives one stream before it serves the next, and puts into one response.

@@ -13,9 +13,6 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Bound;
 
-/// The maximum number of versions in a pack. A lookup decodes the pack from its start.
-const PACKED_MAX: usize = if cfg!(test) { 3 } else { 16 };
-
 #[derive(Clone)]
 struct Sealed(Arc<[u8]>);
 
@@ -106,7 +103,7 @@ impl Versions {
         if self.is_single() {
             self.dead_at = self.latest.dead_at(Some(&next));
         }
-        if self.open_len == PACKED_MAX {
+        if self.open_len == crate::node_size::packed_max() {
             // A key that has filled one pack will probably fill the next, so keep the buffer.
             let mut full = core::mem::take(&mut self.open);
             self.seal(&full);

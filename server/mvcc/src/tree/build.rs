@@ -3,8 +3,9 @@
 use super::*;
 
 /// The fill level of new nodes, which leaves space for some inserts before the first split.
-const LEAF_FILL: usize = LEAF_MAX - LEAF_MAX / 8;
-const INNER_FILL: usize = INNER_MAX - INNER_MAX / 8;
+fn fill(max: usize) -> usize {
+    max - max / 8
+}
 
 /// Collects entries in strictly ascending key order.
 pub(crate) struct Builder<K, V: Summarize> {
@@ -21,11 +22,11 @@ impl<K: Ord + Clone, V: Summarize + Clone> Builder<K, V> {
     /// Adds an entry; its key must be above every key added before.
     pub fn push(&mut self, key: K, value: V) {
         debug_assert!(self.leaf.last().is_none_or(|(last, _)| *last < key), "entries come in ascending order");
-        if self.leaf.len() == LEAF_FILL {
+        if self.leaf.len() == fill(leaf_max()) {
             self.close_leaf();
         }
         if self.leaf.is_empty() {
-            self.leaf.reserve_exact(LEAF_FILL);
+            self.leaf.reserve_exact(fill(leaf_max()));
         }
         self.leaf.push((key, value));
         self.len += 1;
@@ -45,10 +46,10 @@ impl<K: Ord + Clone, V: Summarize + Clone> Builder<K, V> {
         }
         let mut level = self.leaves;
         while 1 < level.len() {
-            let mut above = Vec::with_capacity(level.len().div_ceil(INNER_FILL));
+            let mut above = Vec::with_capacity(level.len().div_ceil(fill(inner_max())));
             let mut rest = level.into_iter();
             loop {
-                let children: Vec<_> = rest.by_ref().take(INNER_FILL).collect();
+                let children: Vec<_> = rest.by_ref().take(fill(inner_max())).collect();
                 let Some(first) = children.first() else { break };
                 let first = first.first.clone();
                 let node = Node::Inner(children);

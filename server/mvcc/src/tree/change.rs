@@ -112,7 +112,8 @@ fn upsert<K: Ord + Clone + Borrow<Q>, V: Summarize + Clone, Q: Ord + ?Sized, R>(
                 debug_assert!(entry.0.borrow() == key, "an entry is inserted under its own key");
                 *inserted = true;
                 let new = entry.1.summarize();
-                let right = insert_at(entries, place, entry, LEAF_MAX).map(|right| child(Arc::new(Node::Leaf(right))));
+                let right =
+                    insert_at(entries, place, entry, leaf_max()).map(|right| child(Arc::new(Node::Leaf(right))));
                 let split = right.is_some();
                 (right, Delta { old: V::Summary::empty(), new, split }, result)
             }
@@ -126,7 +127,7 @@ fn upsert<K: Ord + Clone + Borrow<Q>, V: Summarize + Clone, Q: Ord + ?Sized, R>(
             }
             let delta = Delta { split: false, ..delta };
             let Some(right) = right else { return (None, delta, result) };
-            match insert_at(children, at + 1, right, INNER_MAX) {
+            match insert_at(children, at + 1, right, inner_max()) {
                 None => (None, delta, result),
                 Some(right) => (Some(child(Arc::new(Node::Inner(right)))), Delta { split: true, ..delta }, result),
             }
@@ -202,7 +203,7 @@ fn rebalance<K: Ord + Clone, V: Summarize + Clone>(children: &mut Vec<Child<K, V
         children.remove(at);
         return;
     }
-    let max = if matches!(*children[at].node, Node::Leaf(_)) { LEAF_MAX } else { INNER_MAX };
+    let max = if matches!(*children[at].node, Node::Leaf(_)) { leaf_max() } else { inner_max() };
     if max / 4 < len {
         return;
     }

@@ -55,14 +55,14 @@ where
             assert!(root || 0 < node.len());
             match node {
                 Node::Leaf(entries) => {
-                    assert!(entries.len() <= LEAF_MAX);
+                    assert!(entries.len() <= leaf_max());
                     assert!(entries.is_sorted_by(|a, b| a.0 < b.0));
                     assert!(entries.iter().all(|(key, _)| lower.is_none_or(|lower| lower <= key)), "{lower:?}");
                     assert!(entries.iter().all(|(key, _)| upper.is_none_or(|upper| key < upper)), "{upper:?}");
                     (1, entries.len())
                 }
                 Node::Inner(children) => {
-                    assert!(children.len() <= INNER_MAX);
+                    assert!(children.len() <= inner_max());
                     assert!(!root || 2 <= children.len(), "a root has a choice to make");
                     let (mut depth, mut len) = (0, 0);
                     for (at, child) in children.iter().enumerate() {
@@ -206,7 +206,7 @@ fn ascending_inserts_leave_full_nodes() {
             Node::Inner(children) => children.iter().map(|child| leaves(&child.node)).sum(),
         }
     }
-    assert_eq!(leaves(&tree.root), 10_000usize.div_ceil(LEAF_MAX));
+    assert_eq!(leaves(&tree.root), 10_000usize.div_ceil(leaf_max()));
 }
 
 #[test]
