@@ -7,10 +7,10 @@
 //! `submitted` is the last index that was passed to the disk. A snapshot that is being installed counts as durable
 //! up to the base, even before the disk has confirmed it.
 
-use crate::Raft;
 use crate::mutant;
 use crate::progress::Progress;
 use crate::role::RoleState;
+use crate::{Payload, Raft};
 
 impl Raft {
     pub(crate) fn check(&self) {
@@ -24,6 +24,10 @@ impl Raft {
         mutant!(self.config.mutants, AckBeforeFsync, when durable < self.delivered => let durable = self.delivered);
         mutant!(self.config.mutants, SingleNodeAck, when durable < self.delivered => let durable = self.delivered);
         assert!(self.delivered <= durable, "delivered {} > durable {durable}", self.delivered);
+
+        let index = self.configuration_index();
+        let is_logged = || self.log.get(index).is_some_and(|entry| matches!(entry.payload, Payload::Config(_)));
+        assert!(index <= self.applied || is_logged(), "the configuration of entry {index} is not in the log");
 
         let term = self.hard_state.term;
         assert!(self.log.last_term() <= term, "an entry of term {} in term {term}", self.log.last_term());

@@ -105,6 +105,14 @@ impl Published {
         self.membership_version.fetch_add(1, Ordering::Release);
     }
 
+    /// Asserts that every change of the membership has been published.
+    pub(super) fn check_members(&self, state: &State) {
+        let known = self.known.read().expect("not poisoned");
+        let [published, applied] =
+            [&*known.1, state.cluster()].map(|it| it.members.iter().map(|(id, info)| (id, info.is_learner)));
+        assert!(published.eq(applied), "the published members differ from those of the state");
+    }
+
     /// Whether the data format has users and roles.
     pub fn has_users(&self) -> bool {
         self.auth_mark.load(Ordering::Acquire) != 0

@@ -380,6 +380,7 @@ impl Writer {
 
     /// Publishes the applied index and wakes the tasks that are waiting for it.
     pub fn publish_applied(&self, index: Index) {
+        self.0.published.check_members(&self.0.read());
         self.0.applied.send_replace(index);
     }
 }
