@@ -6,6 +6,7 @@
 //! therefore violations.
 
 use std::sync::atomic::Ordering;
+use std::task::Poll;
 use std::time::Duration;
 
 use evenkeel_check::history::WatchRequest;
@@ -142,7 +143,20 @@ impl Client {
         run_log.observe(Observation::WatchCreated { watch, watch_id: 0, header: last });
         let mut interruptions = 0;
         let (compacted, reason) = loop {
-            let answer = match answers.message().await {
+            // A resumption needs a login too. Each of the library's attempts polls this future.
+            let mut broken_at = None;
+            let locked_out = std::future::poll_fn(|_| {
+                let is_late = interruptions < watcher.interruptions()
+                    && *broken_at.get_or_insert(run_log.now()) + self.group.knobs.timeout.to_std() <= run_log.now();
+                let gives_up = is_late && self.library_password().is_some_and(|it| self.is_outdated(&it));
+                if gives_up { Poll::Ready(()) } else { Poll::Pending }
+            });
+            let message = tokio::select! {
+                biased;
+                message = answers.message() => message,
+                () = locked_out => return Ok(()),
+            };
+            let answer = match message {
                 Ok(Some(_)) if is_excused() => return Ok(()),
                 Ok(Some(answer)) if answer.canceled && self.watch_ended(watch, &answer.cancel_reason).is_some() => {
                     run_log.happened("watch_cancelled", None);

@@ -140,8 +140,9 @@ impl Contender<'_> {
 
     /// Acquires and releases a few times. Returns whether the session is to be closed instead of abandoned.
     async fn rounds(&self, is_election: bool) -> Result<bool, Error> {
+        let mut earlier = None;
         for _ in 0..1 + self.client.below("lock", ROUNDS_MAX) {
-            let goes_on = if is_election { self.lead().await? } else { self.lock().await? };
+            let goes_on = if is_election { self.lead(&mut earlier).await? } else { self.lock().await? };
             if !goes_on || self.client.stopped() {
                 return Ok(goes_on);
             }
@@ -221,7 +222,8 @@ impl Contender<'_> {
         Ok(true)
     }
 
-    async fn lead(&self) -> Result<bool, Error> {
+    /// `earlier` is the key of the session's previous leadership.
+    async fn lead(&self, earlier: &mut Option<LeaderKey>) -> Result<bool, Error> {
         let (calls, name) = (&self.calls, &self.calls.name);
         let Some(mut won) = self.wait(calls.campaign(self.announce(self.client.value()))).await? else {
             return Ok(true);
@@ -233,6 +235,14 @@ impl Contender<'_> {
             .with_key(key.key_str()?)
             .with_rev(key.rev())
             .with_lease(key.lease());
+        let share = self.client.group.knobs.rare_options.0;
+        // A request of an earlier leadership may arrive late, and must have no effect.
+        if let Some(stale) = earlier.replace(key.clone()).filter(|it| it.rev() != key.rev())
+            && 0.0 < share
+            && self.client.chance("lock-stale", share)
+        {
+            calls.resign(&stale).await?;
+        }
         if !self.hold(won.header(), vec![key.is_held()]).await? {
             return Ok(false);
         }

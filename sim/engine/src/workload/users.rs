@@ -147,15 +147,20 @@ impl Client {
         (self.library().with_user(user.0.clone(), password.clone()), Some(password))
     }
 
+    /// Whether this client's user has a newer password.
+    pub(super) fn is_outdated(&self, used: &str) -> bool {
+        self.group.knobs.user.iter().any(|user| used != password(&user.0, self.shared.users.newest_password(&user.0)))
+    }
+
     /// Resolves after a request timeout at which the library has an outdated password. A member throttles repeated logins
     /// with a wrong password, and the library retries a throttled login, so it may take long to report the rejection.
     pub(super) async fn library_password_outdated(&self) {
-        let (Some(user), Some(used)) = (&self.group.knobs.user, self.library_password()) else {
+        let (Some(_), Some(used)) = (&self.group.knobs.user, self.library_password()) else {
             return std::future::pending().await;
         };
         loop {
             self.shared.run_log.time().sleep(self.group.knobs.timeout.to_std()).await;
-            if used != password(&user.0, self.shared.users.newest_password(&user.0)) {
+            if self.is_outdated(&used) {
                 return;
             }
         }
