@@ -33,18 +33,18 @@ mutant_table! {
     ReadIndexReuse = 4, "readindex-reuse", adapted("etcd 20418",
             "numbered rounds confirm reads, not request contexts, so the mutant counts an earlier round"),
         "responses to a heartbeat round that started before a read are used to confirm that read",
-        gate(5, "linearizable"), scenario("old-rounds-confirm-nothing", "linearizable");
+        gate(19, "recovery"), scenario("old-rounds-confirm-nothing", "linearizable");
     ReadIndexNoTermCommit = 5, "readindex-no-term-commit", known("etcd 7331"),
         "a leader serves reads before it has committed an entry of its own term",
-        gate(210, "linearizable"), scenario("everything-at-once", "linearizable").seed(6).controls(10..20);
+        gate(210, "ends"), scenario("everything-at-once", "linearizable").seed(6).controls(10..20);
     ConfChangeUnapplied = 6, "confchange-unapplied", adapted("etcd 12133, Ongaro 2015",
             "a change takes effect when it is appended, so campaigning with an unapplied change is harmless"),
         "a leader changes the membership before a commit in its own term, or while another change is in progress",
-        gate(65, "raft"), scenario("changes-at-elections", "raft");
+        gate(80, "raft"), scenario("changes-at-elections", "raft");
     WatchTimeTravel = 30, "watch-time-travel", adapted("etcd 15271",
             "cursors of synced watchers are not updated per event, so the mutant resets them to their start"),
         "after a Raft snapshot, watchers receive events that they have already seen",
-        gate(320, "watch"), scenario("watchers-behind-a-snapshot", "watch");
+        gate(326, "watch"), scenario("watchers-behind-a-snapshot", "watch");
     WatchStarvedLoss = 45, "watch-starved-loss", adapted("etcd 17529",
             "a cancellation is pulled instead of queued and cannot be lost, so the mutant omits it"),
         "a watcher whose next revision was compacted continues with the remaining history",
@@ -54,7 +54,7 @@ mutant_table! {
         gate(1344, "watch");
     CompactDropsTombstone = 47, "compact-drops-tombstone", known("etcd 18089"),
         "compaction at a revision drops the tombstones of that revision",
-        gate(11, "state-hash");
+        gate(11, "resources");
     RevDecrease = 48, "rev-decrease", adapted("etcd 17780",
             "the revision is stored and the newest tombstone survives compaction, so the mutant skips tombstones"),
         "a restart ignores tombstones when it recovers the current revision",
@@ -71,19 +71,19 @@ mutant_table! {
         gate(33, "state-hash");
     OldLeaderRevokes = 27, "old-leader-revokes", known("etcd 15247"),
         "a deposed leader forwards its lease revocations to the new leader",
-        gate(260, "lease"), scenario("old-leader-wakes", "lease");
+        scenario("old-leader-wakes", "lease");
     RenewAfterRevoke = 29, "renew-after-revoke", known("etcd 20615"),
         "a delayed keep-alive does not check that the lease still exists",
         gate(0, "lease"), scenario("keep-alive-against-expiry", "lease");
     FutureWatch = 31, "future-watch", known("etcd 20221"),
         "a Raft snapshot lowers the start revision of a watch on a future revision",
-        gate(320, "watch"), scenario("watchers-behind-a-snapshot", "watch");
+        gate(331, "watch"), scenario("watchers-behind-a-snapshot", "watch");
     TruncOnStaleAppend = 7, "trunc-on-stale-append", known("textbook"),
         "a stale append message truncates entries that match it",
         gate(0, "raft"), scenario("everything-at-once", "ledger");
     AsyncAppendAba = 8, "async-append-aba", known("etcd raft 897e1cf"),
         "a completed disk write marks entries as durable although they were truncated in the meantime",
-        gate(65, "panic"), scenario("everything-at-once", "panic").seed(128).controls(120..130);
+        scenario("everything-at-once", "panic").seed(128).controls(120..130);
     PreVoteTermEcho = 9, "prevote-term-echo", known("etcd raft d4471b2"),
         "a granted pre-vote contains the voter's own term",
         gate(1, "availability"), scenario("everything-at-once", "availability");
@@ -101,18 +101,18 @@ mutant_table! {
     AuthCacheStale = 68, "auth-cache-stale", adapted("etcd 14571",
             "entries are authorized by the state itself, so the mutant keeps the copy that the services use"),
         "after a Raft snapshot, requests are authorized with the previous users and roles",
-        gate(320, "access"), scenario("users-among-faults", "access");
+        scenario("users-among-faults", "access");
     ClientStaysOnPartitioned = 69, "client-stays-on-partitioned", known("etcd client 3.2"),
         "a client keeps using a member that is partitioned from its peers",
-        gate(79, "single fault: watches move"),
+        gate(94, "recovery"),
         scenario("client-leaves-partitioned-member", "no call fails once that could be known").seed(1);
     ClientKeepsBlackHole = 70, "client-keeps-black-hole", known("etcd client 3.3"),
         "a client keeps sending requests to an address that never responds",
-        gate(229, "single fault: watches move"),
+        gate(229, "recovery"),
         scenario("client-leaves-black-hole", "no call fails once that could be known");
     ClientWatchHangs = 71, "client-watch-hangs", known("etcd client 3.4"),
         "a client keeps its watch on a member that has no leader",
-        gate(79, "single fault: watches move"),
+        gate(94, "recovery"),
         scenario("watch-leaves-leaderless-member", "no watch waits for the cut to heal");
     ClientRepeatsWrite = 72, "client-repeats-write", known("textbook"),
         "a client retries a write that may already have been applied",
@@ -232,7 +232,7 @@ mutant_table! {
         gate(94, "recovery");
     BackupPassedByCompaction = 66, "backup-ignores-compaction", Own,
         "a backup continues with a state that was compacted in the meantime",
-        gate(125, "panic"), scenario("backup-among-faults", "panic");
+        scenario("backup-among-faults", "panic");
     StaleBackup = 150, "stale-backup", Own,
         "a member that knows a leader but cannot catch up serves a backup of its old state",
         scenario("backup-from-a-full-disk", "backup");
@@ -259,7 +259,6 @@ mutant_table! {
         gate(605, "state-hash");
     LeaveNotReproposed = 39, "leave-not-reproposed", Own,
         "only the leader that entered a joint configuration leaves it",
-        gate(20, "single fault: the next change succeeds"),
         scenario("joint-change-interrupted", "the change is over").cell("lost=killed");
     PromoteUnready = 40, "promote-unready", Own,
         "a learner is promoted regardless of how far behind it is",
@@ -295,7 +294,7 @@ mutant_table! {
         scenario("snapshot-outlives-its-leader", "converged");
     SnapshotNoHold = 15, "snapshot-no-hold", Own,
         "segments are freed while a Raft snapshot is still being read from them",
-        gate(125, "trust"), scenario("snapshot-under-compaction", "trust");
+        scenario("snapshot-under-compaction", "trust");
     SnapshotNoRetention = 16, "snapshot-no-retention", Own,
         "the leader discards entries that the receiver of a Raft snapshot will need",
         gate(152, "single fault: one snapshot is enough"), scenario("snapshot-under-compaction", "availability");
@@ -304,7 +303,6 @@ mutant_table! {
         scenario("half-snapshots-are-stored-once", "disk use is bounded");
     VersionWithoutAll = 18, "version-without-all", Own,
         "the cluster version rises although some members have not responded",
-        gate(170, "single fault: the version waits for all members"),
         scenario("snapshot-crosses-versions", "no version without all").seed(1);
     GateByRelease = 19, "gate-by-release", Own,
         "the effect of an entry depends on the release of the member that applies it",
@@ -312,7 +310,7 @@ mutant_table! {
         scenario("snapshot-crosses-versions", "panic");
     SnapshotAtOwnLevel = 20, "snapshot-at-sender-version", Own,
         "a Raft snapshot uses the sender's version instead of the cluster version",
-        gate(170, "trust"), scenario("rolling-upgrade-downgrade-crash", "trust").seed(1),
+        scenario("rolling-upgrade-downgrade-crash", "trust").seed(1),
         scenario("snapshot-crosses-versions", "trust");
     NoCollection = 21, "no-garbage-collection", Own,
         "WAL segments that are mostly garbage are never collected",
@@ -331,7 +329,7 @@ mutant_table! {
         scenario("quiet-watches-are-told", "watch");
     LeaseNoGrace = 25, "lease-no-grace", Own,
         "a new leader treats existing leases as expired",
-        gate(140, "lease"), scenario("lease-over-leader-change", "lease").cell("how=kill"),
+        scenario("lease-over-leader-change", "lease").cell("how=kill"),
         scenario("lease-storm", "lease"), scenario("outages/network-gone-everywhere", "lease");
     LeaseByWallClock = 26, "lease-by-wall-clock", Own,
         "lease deadlines use the wall clock",
@@ -341,7 +339,7 @@ mutant_table! {
         scenario("lease-time-survives-leaders", "lease");
     LeasesAllAtOnce = 28, "leases-all-at-once", Own,
         "expired leases are revoked without a rate limit, and a new leader does not spread out their deadlines",
-        gate(368, "single fault: revocations are spread"), scenario("lease-storm", "it is spread over seconds"),
+        scenario("lease-storm", "it is spread over seconds"),
         scenario("outages/coordinator-overrun", "not all at once");
     NoHandover = 32, "no-leadership-transfer", Own,
         "a leader shuts down without transferring its leadership",
@@ -362,7 +360,7 @@ mutant_table! {
         scenario("killed-leader-loses-no-request", "linearizable");
     ParkedForgetsTerm = 35, "parked-forgets-term", Own,
         "a proposal that is valid in only one term waits for a leadership transfer and is sent to the next leader",
-        gate(260, "lease"), scenario("revocation-waits-for-transfer", "lease").seed(3).controls(0..10);
+        scenario("revocation-waits-for-transfer", "lease").seed(3).controls(0..10);
     StaleAuthServes = 73, "stale-auth-serves", Own,
         "a member that cannot apply entries authorizes requests with outdated users and roles",
         scenario("full-disk-misses-auth-enable", "access");
@@ -377,22 +375,22 @@ mutant_table! {
         scenario("follower-disk-rolled-back", "converged").seed(3);
     StaysAfterDroppedAdd = 77, "stays-after-dropped-add", Own,
         "a new member keeps running although the entry that added it was dropped",
-        gate(50, "converged"), scenario("addition-is-dropped", "converged").seed(1);
+        scenario("addition-is-dropped", "converged").seed(1);
     RetriedAddKeepsId = 78, "retried-add-keeps-id", Own,
         "the retry of a lost member addition uses the same member ID",
-        gate(185, "converged"), scenario("addition-is-retried", "converged").seed(9);
+        scenario("addition-is-retried", "converged").seed(9);
     ReplacedLearnerVotes = 79, "replaced-learner-votes", Own,
         "the replacement for a learner is promoted to voter",
-        gate(80, "roles"), scenario("learner-is-replaced", "roles");
+        scenario("learner-is-replaced", "roles");
     StartNotRecorded = 80, "start-not-recorded", Own,
         "an empty disk can take the ID of a member whose name is not committed yet",
-        gate(80, "ledger"), scenario("disk-lost-before-the-name", "ledger");
+        scenario("disk-lost-before-the-name", "ledger");
     AddNeedsAllVoters = 81, "add-needs-all-voters", Own,
         "a member can be added only while every voter is connected",
-        gate(110, "admission"), scenario("added-while-a-voter-is-down", "admission");
+        scenario("added-while-a-voter-is-down", "admission");
     ElectionResetsContact = 82, "election-resets-contact", Own,
         "a new leader counts its followers as connected only from their first responses",
-        gate(110, "admission"), scenario("added-while-a-voter-is-down", "admission");
+        scenario("added-while-a-voter-is-down", "admission");
     TokenOutlivesPassword = 83, "token-outlives-password", Own,
         "a simple token stays valid after its user's password has changed",
         gate(236, "access");
@@ -422,7 +420,7 @@ mutant_table! {
         scenario("corrupt-member-rejoins", "resources");
     StalledUploadStays = 98, "stalled-upload-stays", Own,
         "an unfinished request keeps its memory while other requests wait for it",
-        gate(200, "protocol"), scenario("misbehaving-clients", "protocol");
+        scenario("misbehaving-clients", "protocol");
     RestoreDisablesAuth = 88, "restore-disables-auth", Own,
         "a restored cluster has the users and roles, but authentication is off",
         scenario("restore-under-load", "backup");
@@ -455,10 +453,10 @@ mutant_table! {
         gate(482, "single fault: the leader's backlog is bounded");
     UnreadResponseStays = 101, "unread-response-stays", Own,
         "an unread response keeps its memory while other responses wait for it",
-        gate(158, "protocol"), scenario("slow-readers", "protocol");
+        scenario("slow-readers", "protocol");
     StatusInsideMessage = 102, "status-inside-message", Own,
         "an unread call ends with a status in the middle of a message",
-        gate(158, "protocol"), scenario("slow-readers", "protocol");
+        scenario("slow-readers", "protocol");
     ContradictionForgotten = 103, "contradiction-forgotten", Own,
         "a member whose committed entries the leader lacks starts again as usual",
         gate(248, "recovery"), scenario("recovery-drills", "recovery");

@@ -176,6 +176,16 @@ fn cut(frame: &Frame, fault: &Fault, choices: &mut Choices) -> Table {
     kinds(step, &fault.at("kinds"), 0.25, choices)
 }
 
+/// In some runs, all messages to one member arrive only after its timeouts, so that it gets responses to requests that it has retried.
+pub(super) fn outlast_timeouts(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
+    if 3 <= frame.nodes && choices.chance("late", 0.12) {
+        let link = one_way(Others, Node(choices.range("late/node", 1, frame.nodes)));
+        let late = frame.election_ms.max(500.0) * choices.log("late/by", 1.0, 2.0);
+        let step = Table::step(frame.from_ms, Verb::Slow).with("link", link).with("add", ms(late));
+        draft.steps.insert(0, step.with("for", ms(frame.until_ms - frame.from_ms)));
+    }
+}
+
 fn message_fault(frame: &Frame, fault: &Fault, choices: &mut Choices) -> Table {
     let link = if choices.chance(&fault.at("everywhere"), 0.3) {
         one_way(All, All)

@@ -191,7 +191,7 @@ pub(super) fn limits(table: &mut Table, choices: &mut Choices) {
 
 /// Lowers some of the server's thresholds, so that a small run takes the code paths for large work.
 pub(super) fn thresholds(draft: &mut Draft, choices: &mut Choices) {
-    let share = choices.pick("thresholds", &[0.0, 0.0, 0.2, 0.6]);
+    let share = choices.pick("thresholds", &[0.0, 0.1, 0.4, 0.8]);
     for Limit { name, usual, least, .. } in evenkeel_types::thresholds::all() {
         if choices.chance(name, share) {
             // Workloads reach about the square root of a default.

@@ -195,9 +195,13 @@ pub fn aimed(groups: &[CallGroup], window: Window) -> Vec<Draft> {
                 faults.extend([("lose the response to", lose(0)), ("revoke the lease of", aimed(soon, Verb::EndLease))])
             }
             _ if *is_write => {
-                let fenced =
-                    has_leases.then(|| ("delay, and revoke the leases during,", delay(later).with("end_lease", true)));
-                faults.extend([("lose the response to", lose(later)), fenced.unwrap_or(("delay", delay(later)))]);
+                faults.extend([("lose the response to", lose(later)), ("delay", delay(later))]);
+                let fenced = ("delay, and revoke the leases during,", delay(later).with("end_lease", true));
+                faults.extend(has_leases.then_some(fenced));
+                // Similar calls can come from different places of the program, such as a claim and its release.
+                faults.extend(
+                    ["lose the first response to", "lose the second response to"].into_iter().zip((0..later).map(lose)),
+                );
                 // A lock whose release is lost stays held.
                 faults.extend((has_leases && kind == "delete").then_some(unsent));
             }

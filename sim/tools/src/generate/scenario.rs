@@ -144,7 +144,12 @@ pub fn draft(profile: &Profile, seed: u64, mutants: &MutantList) -> Draft {
     }
     if !is_staged {
         super::knobs::thresholds(&mut draft, choices);
+        if has_features {
+            faults::outlast_timeouts(&mut draft, &frame, choices);
+            users::narrow(&mut draft, &frame, choices);
+        }
         load::slow_clients(&mut draft, &frame, choices);
+        draft.clients.iter_mut().filter(|it| it.has("lock_services")).for_each(|it| it.set("rare_options", 0.3));
         if profile.focus == Some(Focus::Connections) || has_all_features && choices.chance("connections", CONNECTIONS) {
             draft.cluster.set("transport", "connections");
             draft.mention("connections");

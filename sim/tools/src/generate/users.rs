@@ -74,3 +74,16 @@ pub(super) fn add_always(draft: &mut Draft, frame: &Frame, choices: &mut Choices
     draft.steps.splice(0..0, steps);
     draft.mention("users");
 }
+
+/// In some runs with users, one of them loses a part of its permissions while its calls and watches are open.
+pub(super) fn narrow(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
+    if draft.steps.iter().any(|step| step.is("id", "secured")) && choices.chance("users/narrow", 0.4) {
+        let group = draft.group_like_first("n").with("user", "viewer").with("permissions", list(["read"]));
+        let kept = format!("read 0..{}", group.number("keys").map_or(1, |keys| (keys as u64).div_ceil(2)));
+        draft
+            .clients
+            .push(group.with("mix", table! { watch = 2, get = 1, range = 1 }).with("rate", 15).with("count", 3));
+        let permit = moment(frame, "users/narrow", choices).with("do", Verb::Permit).with("user", "viewer");
+        draft.steps.insert(0, permit.with("permissions", list([kept])));
+    }
+}

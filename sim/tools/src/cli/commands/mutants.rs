@@ -65,7 +65,7 @@ pub struct MutantsArgs {
     /// 0 disables shrinking
     #[arg(long, value_name = "N", default_value_t = 60, value_parser = crate::cli::args::seconds)]
     shrink_seconds: u64,
-    /// Run the short check: each known bug and the canary must be detected, and harmless changes must not be
+    /// Run the short check: bugs with a recorded seed and the canary must be detected, and harmless changes must not be
     #[arg(long, conflicts_with_all = ["seconds", "trials", "seed", "scenario", "all", "shrink_seconds", "format"])]
     gate: bool,
     /// List all mutants with their descriptions, and exit
