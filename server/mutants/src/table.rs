@@ -54,7 +54,7 @@ mutant_table! {
         gate(1344, "watch");
     CompactDropsTombstone = 47, "compact-drops-tombstone", known("etcd 18089"),
         "compaction at a revision drops the tombstones of that revision",
-        gate(11, "resources");
+        gate(11, "state-hash");
     RevDecrease = 48, "rev-decrease", adapted("etcd 17780",
             "the revision is stored and the newest tombstone survives compaction, so the mutant skips tombstones"),
         "a restart ignores tombstones when it recovers the current revision",
@@ -77,7 +77,7 @@ mutant_table! {
         gate(0, "lease"), scenario("keep-alive-against-expiry", "lease");
     FutureWatch = 31, "future-watch", known("etcd 20221"),
         "a Raft snapshot lowers the start revision of a watch on a future revision",
-        gate(331, "watch"), scenario("watchers-behind-a-snapshot", "watch");
+        gate(390, "watch"), scenario("watchers-behind-a-snapshot", "watch");
     TruncOnStaleAppend = 7, "trunc-on-stale-append", known("textbook"),
         "a stale append message truncates entries that match it",
         gate(0, "raft"), scenario("everything-at-once", "ledger");
