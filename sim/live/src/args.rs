@@ -145,6 +145,9 @@ pub struct RunArgs {
     /// The command exits on its own, like a test suite: wait for it instead of stopping it after the faults
     #[arg(long, requires = "command")]
     pub wait: bool,
+    /// Fail if the command has not exited this long after the faults (default: compare with the run without faults)
+    #[arg(long, value_name = "TIME", value_parser = seconds, requires = "wait")]
+    pub timeout: Option<u64>,
     /// Period in which generated faults begin (default: 6s from the start of the program's work, or until it exits)
     #[arg(long, value_name = "TIME", value_parser = seconds, requires = "command")]
     pub duration: Option<u64>,

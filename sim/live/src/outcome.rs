@@ -112,7 +112,9 @@ impl Outcome {
         let mut faults = Vec::new();
         for step in &resolved.steps {
             match report.outcomes.iter().find(|(id, _)| id.strip_prefix(STEP_CLAIM) == Some(&step.id)) {
-                Some((_, wire::Outcome::Untested(why))) if job.origin == Origin::Written => {
+                Some((_, wire::Outcome::Untested(why)))
+                    if job.origin == Origin::Written && summary.obstacle.is_none() =>
+                {
                     let why = if step.action.instance().is_some() && why == STEP_MISSED {
                         "nothing matched it"
                     } else if summary.exited_after_ms.is_some() && why == STEP_NEVER_FIRED {

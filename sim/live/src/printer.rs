@@ -7,6 +7,7 @@ use std::path::Path;
 use evenkeel_check::program::inert;
 use evenkeel_sim_base::error::Error;
 use evenkeel_sim_base::os::output::unwritable;
+use evenkeel_sim_engine::program::Spec;
 use evenkeel_sim_tools::cli::args::Format;
 use evenkeel_sim_tools::cli::output::text::quoted;
 use serde_json::json;
@@ -72,9 +73,15 @@ impl<'a> Printer<'a> {
         self.gaps.push(why.to_owned());
     }
 
-    fn command(&self, place: &Path) -> String {
+    fn command(&self, place: &Path, outcome: &Outcome) -> String {
+        // A single scenario has no run without faults that would show that the program hangs.
+        let hangs = outcome.failure().is_some_and(|(_, message)| message.contains(Spec::UNFINISHED));
+        let timeout = outcome.job.programs.as_ref().and_then(|spec| spec.timeout).or(hangs.then_some(outcome.took));
+        let timeout = timeout.map(|time| format!("--timeout={}", time.as_secs()));
         let scenario = place.join("scenario.toml").display().to_string();
-        let words = ["evenkeel-live", "run", &scenario].into_iter().chain(self.options.iter().map(String::as_str));
+        let words = ["evenkeel-live", "run", &scenario]
+            .into_iter()
+            .chain(timeout.iter().chain(&self.options).map(String::as_str));
         words.map(|word| quoted(word).to_string()).collect::<Vec<_>>().join(" ")
     }
 
@@ -88,7 +95,7 @@ impl<'a> Printer<'a> {
             Vec::from_iter(warnings.filter(|((check, it), _)| self.warned.insert(check.clone()) || is_failure(it)));
         self.count(outcome);
         let (place, is_kept) = (outcome.place(&self.args.out), *status != Status::Passed || !warnings.is_empty());
-        let (command, rank) = (self.command(&place), (*status, !summary.warnings.is_empty()));
+        let (command, rank) = (self.command(&place, outcome), (*status, !summary.warnings.is_empty()));
         let calls = if job.programs.is_some() {
             summary.calls
         } else {
@@ -138,6 +145,12 @@ impl<'a> Printer<'a> {
             "restarts": summary.restarts, "faults": outcome.faults, "check": failure.as_ref().map(|it| it.0), "message": failure.as_ref().map(|it| &it.1),
             "incomplete": outcome.gaps, "ignored": outcome.ignored, "warnings": summary.warnings, "kept": is_kept.then_some(&place),
         }))
+    }
+
+    /// Prints a smaller form of a failed run, which does not count as another run.
+    pub fn reduced(&mut self, outcome: &Outcome) -> Result<(), Error> {
+        let counts = self.counts.clone();
+        self.run(outcome, "").map(|()| self.counts = counts)
     }
 
     /// The file is written after each run, so that it exists even if CI ends the test early.

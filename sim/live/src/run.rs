@@ -116,6 +116,7 @@ pub fn run(args: &RunArgs, out: &mut dyn Write) -> Result<Status, Error> {
     let spec = spec.map(|spec| Spec {
         recovery: Duration::from_secs(args.recovery),
         waits: args.wait,
+        timeout: args.timeout.map(Duration::from_secs),
         ready: args.ready.clone(),
         ..spec
     });

@@ -186,7 +186,7 @@ impl<'a> Runner<'a> {
             && !self.args.no_reduce
             && let Some(outcome) = reduce(&job, &check, self.parallel, &mut self.printer)?
         {
-            self.printer.run(&outcome, "")?;
+            self.printer.reduced(&outcome)?;
             job = outcome.job;
         }
         if times == 0 {

@@ -139,6 +139,9 @@ fn a_failure_through_the_gateway_is_reduced_and_reported_as_junit() {
     assert!(xml.contains("<failure ") && xml.contains("&lt;&amp;&gt;") && !xml.contains("<&>"), "{xml}");
     let script = r#"curl -s --noproxy '*' "$ETCD_ENDPOINTS/version""#;
     place.expect("up --members 1", script, 3, &["no call"]);
+    let script = r#"put="--next -s --noproxy 127.0.0.1 $ETCD_ENDPOINTS/v3/kv/put -d"
+        curl -sI --noproxy '*' "$ETCD_ENDPOINTS/version" $put '{"key": "!"}' $put '{]' $put '{"key": "YQ=="}'"#;
+    place.expect("up --members 1", script, 0, &[" 3 calls"]);
 }
 
 #[test]
@@ -237,6 +240,12 @@ fn the_exit_code_of_the_command_counts() {
         script,
         1,
         &["sh failed (exit status: 7)", "| last words"],
+    );
+    place.expect(
+        "run s.toml --wait --timeout 1",
+        "ctl put a 1; sleep 600",
+        1,
+        &["has still not exited", "--timeout=1 "],
     );
     place.expect("run s.toml --restart --recovery 2", "ctl put a 1; exit 1", 0, &["failed exits"]);
     let script = "ctl put a 1; evenkeel-live down || evenkeel-live do end_lease";

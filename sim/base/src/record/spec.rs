@@ -42,6 +42,8 @@ pub struct Spec {
     /// The file that receives the output of all instances. By default, each real instance has a log file of its own, and
     /// the output of a simulated one is discarded.
     pub output: Option<PathBuf>,
+    /// The time after the faults in which the programs must exit.
+    pub timeout: Option<Duration>,
     /// The exceptions from `is_strict`.
     pub rules: Vec<Rule>,
     /// What the programs do without faults.
@@ -81,6 +83,8 @@ impl Spec {
     pub const RECOVERY: Duration = Duration::from_secs(10);
     /// The maximum number of instances of all programs together.
     pub const INSTANCES_MAX: u64 = 32;
+    /// The failure of a program that the run has waited for in vain.
+    pub const UNFINISHED: &str = "has still not exited";
     /// The largest revision bump of a restore. The history has an entry for each revision.
     const BUMP_MAX: u64 = 1_000_000;
 

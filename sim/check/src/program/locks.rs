@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::effects::Effects;
+use super::effects::{Effects, has_written};
 use super::history::*;
 use super::words::key;
 use super::{Finding, LAG_NANOS, LOCK_STUCK};
@@ -43,6 +43,11 @@ impl Lock<'_> {
         &self.key[..self.key.iter().rposition(|byte| *byte == b'/').unwrap_or(self.key.len())]
     }
 
+    /// A candidate's key has a value, and a mutex's has none.
+    fn is_mutex(&self) -> bool {
+        self.is_queued() && self.live.value.is_empty()
+    }
+
     /// Whether the key is a place in a queue, which etcd's recipes name after the lease.
     fn is_queued(&self) -> bool {
         self.key.ends_with(format!("/{:x}", self.live.lease.0).as_bytes())
@@ -52,11 +57,12 @@ impl Lock<'_> {
 /// Returns the keys that a call creates only if they are absent.
 fn claimed(call: &Call) -> impl Iterator<Item = &Bytes> {
     let compares = if let Some(Request::Txn(txn)) = call.request() { &txn.compares[..] } else { &[] };
-    let is_absent = |it: &&Compare| {
-        it.relation == Relation::Equal
-            && matches!(it.target, Target::Created(Revision(0)) | Target::Modified(Revision(0)) | Target::Version(0))
-    };
-    compares.iter().filter(is_absent).map(|it| &it.keys.key)
+    compares.iter().filter(|it| it.relation == Relation::Equal && is_zero(&it.target)).map(|it| &it.keys.key)
+}
+
+/// Whether only a missing key equals this.
+pub(super) fn is_zero(target: &Target) -> bool {
+    matches!(target, Target::Created(Revision(0)) | Target::Modified(Revision(0)) | Target::Version(0))
 }
 
 fn releases(call: &Call, key: &Bytes, lease: LeaseId) -> bool {
@@ -112,9 +118,13 @@ pub(super) fn stuck(history: &History, locks: &[Lock<'_>]) -> Option<Finding> {
         let all = queued.chain(history.calls.iter().filter(is_waiting));
         Vec::from_iter(all.filter(|call| history.due(call.process).is_some()))
     };
-    // A candidate's key has a value, and a mutex's has none.
-    let mutexes = holders.iter().filter(|it| it.is_queued() && it.live.value.is_empty());
-    let waits = Vec::from_iter(mutexes.flat_map(|it| waiters(it).into_iter().map(move |call| (call, **it))));
+    let mutexes = holders.iter().filter(|it| it.is_mutex());
+    let mut waits = Vec::from_iter(mutexes.flat_map(|it| waiters(it).into_iter().map(move |call| (call, **it))));
+    // A process that still writes has independent tasks, and one of them may simply stand by.
+    let writes_after = |wait: &Call| {
+        history.calls.iter().any(|it| it.process == wait.process && wait.sent < it.sent && has_written(it))
+    };
+    waits.retain(|(wait, _)| !writes_after(wait));
     holders.iter().filter(|it| history.due(it.process).is_some()).find_map(|holder| {
         let (waiting, name) = (waiters(holder), history.name(holder.process));
         let mut own = history.calls.iter().filter(|it| it.process == holder.process && holder.call.sent <= it.sent);
@@ -124,6 +134,10 @@ pub(super) fn stuck(history: &History, locks: &[Lock<'_>]) -> Option<Finding> {
             format!(
                 "{name} keeps that key's lease alive after its {last} has failed. Repeat the call, or close the session"
             )
+        } else if let Some(failed) = abandoned_after(history, locks, holder).filter(|it| it.sent.nanos < settled) {
+            format!("{name} has done nothing since its {failed} failed. Release the lock after an error too")
+        } else if deadlock(&waits, holder, settled)?.key == holder.key {
+            "that key is its own. Release the lock, or close its session, before taking it again".to_owned()
         } else {
             let other = deadlock(&waits, holder, settled)?;
             format!("{name} waits for {} in turn. Take locks in one order", key(other.name()))
@@ -133,6 +147,13 @@ pub(super) fn stuck(history: &History, locks: &[Lock<'_>]) -> Option<Finding> {
         let keys = KeyRange::one(holder.key.clone());
         Some(Finding { check: LOCK_STUCK, process: holder.process, at: history.end, keys, message })
     })
+}
+
+/// Returns the holder's last call if that has failed, and if the mutex is of a kind that its holders release.
+fn abandoned_after<'a>(history: &'a History, locks: &[Lock<'_>], holder: &Lock<'_>) -> Option<&'a Call> {
+    let is_released = |it: &Lock<'_>| it.name() == holder.name() && it.release.is_some_and(|it| !it.keys().is_empty());
+    let last = history.calls.iter().rfind(|it| holder.precedes(it) && !it.keys().is_empty())?;
+    (last.error.is_some() && holder.is_mutex() && locks.iter().any(is_released)).then_some(last)
 }
 
 fn is_acquire(call: &Call, lock: &Lock<'_>) -> bool {
@@ -147,9 +168,7 @@ fn is_final(call: &Call, lock: &Lock<'_>) -> bool {
 /// Returns the lock that the holder waits for, if the waits lead back to its own.
 fn deadlock<'a>(waits: &[(&Call, &'a Lock<'a>)], holder: &Lock<'_>, settled: u64) -> Option<&'a Lock<'a>> {
     let awaited = |process: usize| {
-        let is_own = |(call, lock): &&(&Call, &Lock<'_>)| {
-            call.process == process && lock.process != process && call.sent.nanos < settled
-        };
+        let is_own = |(call, _): &&(&Call, &Lock<'_>)| call.process == process && call.sent.nanos < settled;
         waits.iter().find(is_own).map(|(_, lock)| *lock)
     };
     let mut chain = std::iter::successors(awaited(holder.process), |lock| awaited(lock.process)).take(waits.len());

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::effects::Effects;
 use super::history::*;
-use super::locks::Lock;
+use super::locks::{Lock, is_zero};
 use super::reads::{Knowledge, Read};
 use super::words::{change, key};
 use super::{ACTS_AS, Finding, Findings, LOST_UPDATE, REPEATED_WRITE, UNFENCED_WRITE};
@@ -98,8 +98,12 @@ struct LockedWrite<'a> {
 }
 
 impl LockedWrite<'_> {
-    fn compares(&self) -> &[Compare] {
-        if let Some(Request::Txn(txn)) = self.call.request() { &txn.compares } else { &[] }
+    /// The comparisons that can protect the write. It is no protection that the written key exists.
+    fn compares(&self) -> impl Iterator<Item = &Compare> {
+        let all = if let Some(Request::Txn(txn)) = self.call.request() { &txn.compares[..] } else { &[] };
+        let tests_existence =
+            |it: &Compare| matches!(it.relation, Relation::Greater | Relation::NotEqual) && is_zero(&it.target);
+        all.iter().filter(move |it| !(it.keys.contains(self.written) && tests_existence(it)))
     }
 
     /// The prefix of the role in which the write was made.
@@ -115,10 +119,16 @@ impl LockedWrite<'_> {
     /// Returns the lock under which `call` was sent and the revision of its deletion, if that precedes the write. A lock
     /// that the process gave up before it sent the write was not lost.
     fn lost_lock(&self, call: &Call) -> Option<(&Lock<'_>, Revision)> {
-        let lock = self.own.iter().rfind(|lock| lock.precedes(call)).filter(|lock| lock.covers(call))?;
-        let deleted = lock.deleted.filter(|deleted| *deleted < self.revision && lock.key != self.written)?;
-        let was_released = |it: &Call| it.sent < self.call.sent && it.sent.nanos <= self.history.store.time_of(deleted);
-        (!lock.release.is_some_and(was_released)).then_some((lock, deleted))
+        let newest = self.own.iter().rfind(|lock| lock.precedes(call))?;
+        // The newest lock may be nested in others.
+        let mut held =
+            self.own.iter().rev().filter(|lock| lock.covers(call) && lock.exists_at(newest.live.created.next()));
+        held.find_map(|lock| {
+            let deleted = lock.deleted.filter(|deleted| *deleted < self.revision && lock.key != self.written)?;
+            let was_released =
+                |it: &Call| it.sent < self.call.sent && it.sent.nanos <= self.history.store.time_of(deleted);
+            (!lock.release.is_some_and(was_released)).then_some((*lock, deleted))
+        })
     }
 
     /// Returns the last change of `keys` after a revision that another contender for the lock has made before this write.
@@ -146,7 +156,7 @@ impl LockedWrite<'_> {
 
     /// `previous` is the revision of the process's previous write to the key.
     fn lost_update(&self, reads: &[Read<'_>], previous: Revision) -> Option<String> {
-        if self.compares().iter().any(|it| it.keys.contains(self.written)) {
+        if self.compares().any(|it| it.keys.contains(self.written)) {
             return None;
         }
         let earlier = &reads[..reads.partition_point(|read| read.call.sent < self.call.sent)];
@@ -179,7 +189,7 @@ impl LockedWrite<'_> {
     /// Returns the lost lock of a write that has neither a comparison nor another lock.
     fn unprotected(&self) -> Option<(&Lock<'_>, Revision)> {
         let is_held = |lock: &&Lock<'_>| lock.precedes(self.call) && lock.exists_at(self.revision);
-        self.lost_lock(self.call).filter(|_| self.compares().is_empty() && !self.own.iter().any(is_held))
+        self.lost_lock(self.call).filter(|_| self.compares().next().is_none() && !self.own.iter().any(is_held))
     }
 
     fn after_successor(&self, keys: &KeyRange) -> Option<String> {

@@ -251,10 +251,39 @@ fn a_new_lock_does_not_protect_what_was_read_under_a_lost_one() {
 }
 
 #[test]
+fn neither_a_nested_lock_nor_a_test_of_existence_hides_a_lost_update() {
+    differs("lost-update", |run, is_wrong| {
+        run.lock(A);
+        run.claim(A, "inner");
+        run.call(A, Request::DeleteRange(DeleteRange { keys: KeyRange::one("inner"), prev_kv: false }));
+        run.list();
+        run.expire(A);
+        run.lock(B);
+        run.put(B, "k/1", "b");
+        let (relation, version) = if is_wrong { (Relation::Greater, 0) } else { (Relation::Equal, 1) };
+        let compares = vec![Compare { keys: KeyRange::one("k/1"), relation, target: Target::Version(version) }];
+        run.call(A, Request::Txn(Txn { compares, success: vec![TxnOp::Put(put("k/1", "a"))], failure: Vec::new() }));
+    });
+}
+
+#[test]
 fn waiting_is_wrong_in_a_cycle_or_behind_a_failed_release() {
     differs("lock-stuck", |run, is_wrong| {
         let claims = [(A, "x/1"), (B, "y/2"), (A, "y/1"), (B, "x/2")];
-        claims[..if is_wrong { 4 } else { 3 }].iter().for_each(|(process, key)| run.claim(*process, key));
+        claims.iter().for_each(|(process, key)| run.claim(*process, key));
+        (!is_wrong).then(|| run.put(A, "k/1", "another task"));
+        run.recover();
+    });
+    differs("lock-stuck", |run, is_wrong| {
+        run.claim(B, "x/2");
+        run.call(B, Request::DeleteRange(DeleteRange { keys: KeyRange::one("x/2"), prev_kv: false }));
+        run.claim(A, "x/1");
+        run.claim(B, "x/2");
+        if is_wrong {
+            run.put_unknown(A, "k/1", "x")
+        } else {
+            _ = run.put(A, "k/1", "x")
+        }
         run.recover();
     });
     differs("lock-stuck", |run, is_wrong| {

@@ -1,5 +1,8 @@
 //! Follows one direction of an HTTP/1 connection. The n-th request and the n-th response form the stream n.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+
 use bytes::{Bytes, BytesMut};
 use evenkeel_http2::StreamId;
 use httparse::Status::{Complete, Partial};
@@ -26,11 +29,17 @@ pub(super) struct Reader {
     is_client: bool,
     next: Next,
     stream: u32,
+    /// The stream of the last `HEAD` request, whose response announces a body that it does not have.
+    bodiless: Arc<AtomicU32>,
 }
 
 impl Reader {
-    pub fn new(is_client: bool) -> Reader {
-        Reader { is_client, next: Next::Head, stream: 0 }
+    /// Returns the readers for the client's bytes and for the server's.
+    pub fn pair() -> (Reader, Reader) {
+        let bodiless = Arc::new(AtomicU32::new(u32::MAX));
+        [true, false]
+            .map(|is_client| Reader { is_client, next: Next::Head, stream: 0, bodiless: bodiless.clone() })
+            .into()
     }
 
     pub fn next_unit(&mut self, input: &mut BytesMut) -> Result<Option<Unit>, Opaque> {
@@ -70,8 +79,10 @@ impl Reader {
         let (len, (name, value), unframed) = if self.is_client {
             let mut request = httparse::Request::new(&mut fields);
             let Complete(len) = request.parse(input).map_err(|_| Opaque)? else { return Ok(None) };
-            // The response to `HEAD` announces a body that it does not have.
-            (len, (":path", request.path.filter(|_| request.method != Some("HEAD")).ok_or(Opaque)?.to_owned()), 0)
+            if request.method == Some("HEAD") {
+                self.bodiless.store(self.stream, Relaxed);
+            }
+            (len, (":path", request.path.ok_or(Opaque)?.to_owned()), 0)
         } else {
             let mut response = httparse::Response::new(&mut fields);
             let Complete(len) = response.parse(input).map_err(|_| Opaque)? else { return Ok(None) };
@@ -84,6 +95,7 @@ impl Reader {
         let mut headers = Headers::from_iter(fields.iter().map(|it| field(it.name.as_bytes(), it.value)));
         headers.insert(name.to_owned(), value);
         let next = match headers.get("content-length") {
+            _ if !self.is_client && self.bodiless.load(Relaxed) == self.stream => Next::Head,
             _ if headers.contains_key("transfer-encoding") => Next::ChunkSize,
             Some(length) => body(length.trim().parse().map_err(|_| Opaque)?),
             None => body(unframed),
@@ -107,7 +119,7 @@ mod tests {
                     HTTP/1.0 200 OK\r\n\r\nrest";
         for size in 1..=text.len() {
             let (mut reader, mut input, mut forwarded, mut bodies) =
-                (Reader::new(false), BytesMut::new(), vec![], vec![]);
+                (Reader::pair().1, BytesMut::new(), vec![], vec![]);
             for part in text.as_bytes().chunks(size) {
                 input.extend_from_slice(part);
                 while let Some(unit) = reader.next_unit(&mut input).unwrap() {

@@ -28,6 +28,9 @@ const ROUTES: [(&str, &str); 13] = [
     ("election/resign", "Resign"),
 ];
 
+/// Stands for an invalid request. It is no protobuf message either, so the call is recorded without its arguments.
+const UNREADABLE: Bytes = Bytes::from_static(&[0xff]);
+
 static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
     DescriptorPool::decode(evenkeel_proto::DESCRIPTORS).expect("the build generated valid descriptors")
 });
@@ -77,10 +80,15 @@ impl Body {
         let mut value = match (values.next(), &self.failure) {
             (Some(Ok(value)), _) => value,
             (_, Some(status)) => return Ok(is_last.then(|| Err(Status::unknown(format!("HTTP status {status}"))))),
+            (Some(Err(_)), _) if self.is_empty_request && is_last => {
+                *self = Body::default();
+                return Ok(Some(Ok(UNREADABLE)));
+            }
             (Some(Err(error)), _) if !error.is_eof() => return Err(Opaque),
             (None, _) if is_last && self.is_empty_request => json!({}),
             _ => return Ok(None),
         };
+        let unreadable = self.is_empty_request.then_some(UNREADABLE);
         let used = values.byte_offset();
         self.text.drain(..used);
         (self.may_be_complete, self.is_empty_request) = (true, false);
@@ -93,6 +101,6 @@ impl Body {
         let Some(descriptor) = self.descriptor.clone() else { return Ok(Some(Ok(Bytes::new()))) };
         let (value, options) = (value.get_mut("result").map(Value::take).unwrap_or(value), DeserializeOptions::new());
         let message = DynamicMessage::deserialize_with_options(descriptor, value, &options.deny_unknown_fields(false));
-        Ok(Some(Ok(message.map_err(|_| Opaque)?.encode_to_vec().into())))
+        Ok(Some(Ok(message.ok().map(|it| it.encode_to_vec().into()).or(unreadable).ok_or(Opaque)?)))
     }
 }

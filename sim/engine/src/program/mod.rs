@@ -196,8 +196,7 @@ impl Programs {
         {
             let process = &mut state.history.processes[instance.process];
             process.ended = Some(self.run_log.now().as_nanos() as u64);
-            process.failure =
-                Some("has stopped making progress and does not exit, as it does without faults".to_owned());
+            process.failure = Some(Spec::UNFINISHED.to_owned());
         }
     }
 

@@ -36,6 +36,14 @@ struct Slot {
 
 pub(super) struct Host(Mutex<Vec<Slot>>);
 
+/// Replaces names such as `{ETCD_ENDPOINTS}`, so that no shell is needed. A shell's own `${ETCD_ENDPOINTS}` is left alone.
+pub(super) fn expand(argument: &str, variables: &[(&str, String)]) -> String {
+    let expand = |part: &str| {
+        variables.iter().fold(part.to_owned(), |text, (name, value)| text.replace(&format!("{{{name}}}"), value))
+    };
+    argument.split("${").map(expand).collect::<Vec<_>>().join("${")
+}
+
 impl Programs {
     fn file(&self, instance: usize, extension: &str) -> PathBuf {
         self.cluster.directory().join(format!("{}.{extension}", self.state().instances[instance].name))
@@ -117,14 +125,8 @@ impl Host {
         let program = programs.state().instances[instance].program;
         let Some((name, arguments)) = programs.spec.programs[program].command.split_first() else { return Ok(()) };
         let variables = self.environment(programs, instance);
-        // `{ETCD_ENDPOINTS}` in an argument stands for that variable, so that no shell is needed. A shell's own
-        // `${ETCD_ENDPOINTS}` is left alone.
-        let expand = |part: &str| {
-            variables.iter().fold(part.to_owned(), |text, (name, value)| text.replace(&format!("{{{name}}}"), value))
-        };
-        let expand = |argument: &String| argument.split("${").map(expand).collect::<Vec<_>>().join("${");
         let mut command = Command::new(name);
-        command.args(arguments.iter().map(expand)).envs(variables.iter().cloned());
+        command.args(arguments.iter().map(|it| expand(it, &variables))).envs(variables.iter().cloned());
         let log = programs.spec.output.clone().unwrap_or_else(|| programs.file(instance, "log"));
         let process = Arc::new(Process::spawn(command, &log).map_err(|error| format!("cannot start {name}: {error}"))?);
         let mut slots = self.slots();

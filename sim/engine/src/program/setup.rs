@@ -14,13 +14,16 @@ use crate::cluster::process::child::run;
 /// How long the setup command may take, and how long a program may take to become ready.
 const TIMEOUT: Duration = Duration::from_secs(600);
 const READY_INTERVAL: Duration = Duration::from_millis(200);
+const NOTICE_INTERVAL: Duration = Duration::from_secs(15);
 
 impl Programs {
     /// Runs a command whose connections meet no fault and are not recorded.
     async fn shell(&self, name: &str, line: &str) -> Result<(), String> {
         let (cluster, mut command) = (&self.cluster, Command::new("sh"));
         let endpoints = Vec::from_iter(cluster.numbers().map(|number| cluster.plain_url(number))).join(",");
-        command.args(["-c", line]).env("ETCD_ENDPOINTS", endpoints).env("EVENKEEL_RUN_DIR", self.run_directory());
+        let variables =
+            [("ETCD_ENDPOINTS", endpoints), ("EVENKEEL_RUN_DIR", self.run_directory().display().to_string())];
+        command.args(["-c", &super::processes::expand(line, &variables)]).envs(variables);
         let outcome = run(command, &cluster.directory().join(format!("{name}-command.log")), TIMEOUT).await;
         outcome.map_err(|why| format!("the command of --{name} {why}"))
     }
@@ -58,7 +61,12 @@ impl Programs {
     /// Repeats the readiness command until it succeeds. Returns false if the run cannot continue.
     pub async fn become_ready(&self) -> bool {
         let (Some(line), deadline) = (&self.spec.ready, self.run_log.now() + TIMEOUT) else { return true };
+        let mut notice = self.run_log.now() + NOTICE_INTERVAL;
         while let Err(why) = self.shell("ready", line).await {
+            if notice < self.run_log.now() {
+                notice = self.run_log.now() + NOTICE_INTERVAL;
+                eprintln!("Still waiting, because {}", evenkeel_check::program::inert(&why));
+            }
             // The shell's status for a command that does not exist.
             if self.is_over() || deadline < self.run_log.now() || why.contains("exit status: 127") {
                 self.give_up(format!("the program never became ready: {why}"));

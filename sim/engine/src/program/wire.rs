@@ -42,12 +42,13 @@ pub(super) fn field(name: &[u8], value: &[u8]) -> (String, String) {
 impl Reader {
     /// Returns the readers for a client's bytes and for the server's, once the client's first bytes show the protocol.
     pub fn pair(start: &[u8]) -> Option<(Reader, Reader)> {
-        let is_http2 = start.get(..4)? == b"PRI ";
-        let reader = |is_client| match is_http2 {
-            true => Reader::Http2(Box::new(passive::Reader::new(is_client))),
-            false => Reader::Http1(http1::Reader::new(is_client)),
-        };
-        Some((reader(true), reader(false)))
+        if start.get(..4)? == b"PRI " {
+            return Some(
+                [true, false].map(|is_client| Reader::Http2(Box::new(passive::Reader::new(is_client)))).into(),
+            );
+        }
+        let (client, server) = http1::Reader::pair();
+        Some((Reader::Http1(client), Reader::Http1(server)))
     }
 
     pub fn next_unit(&mut self, input: &mut BytesMut) -> Result<Option<Unit>, Opaque> {

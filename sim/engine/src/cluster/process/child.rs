@@ -42,7 +42,11 @@ pub struct Process {
 impl Process {
     /// Starts a command and appends its output to the file `log`.
     pub fn spawn(mut command: Command, log: &Path) -> io::Result<Process> {
-        let file = File::options().append(true).create(true).open(log)?;
+        // A redirected standard error that is opened again would have a second position in its file.
+        let file = match log == Path::new("/dev/stderr") {
+            true => std::os::fd::AsFd::as_fd(&io::stderr()).try_clone_to_owned()?.into(),
+            false => File::options().append(true).create(true).open(log)?,
+        };
         command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file).process_group(0);
         dies_with_its_parent(&mut command);
         let child = tokio::process::Command::from(command).spawn()?;

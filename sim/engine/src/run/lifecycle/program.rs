@@ -172,7 +172,9 @@ impl Run {
                     self.nemesis.quiesce();
                 }
             }
-            if spec.waits && began + EXIT_WITHIN < now {
+            if spec.timeout.is_some_and(|timeout| timeout < now - began) {
+                programs.fail_unfinished();
+            } else if spec.waits && spec.timeout.is_none() && began + EXIT_WITHIN < now {
                 programs
                     .give_up(format!("the program did not exit within {} s after the faults", EXIT_WITHIN.as_secs()));
             } else if next_check.max(healthy_since + spec.recovery) <= now {
@@ -183,7 +185,9 @@ impl Run {
                             self.nemesis.quiesce();
                         }
                     }
-                    Some(grace) if spec.waits && grace.is_stalled => programs.fail_unfinished(),
+                    Some(grace) if spec.waits && spec.timeout.is_none() && grace.is_stalled => {
+                        programs.fail_unfinished()
+                    }
                     _ if spec.waits || programs.is_unexplored() => {}
                     _ => return Ok(Some(now - healthy_since)),
                 }
