@@ -79,6 +79,7 @@ impl Host {
 
     /// Prepares the cluster, and opens the ports and the assertion files.
     pub async fn open(&self, programs: &Arc<Programs>) -> Result<(), String> {
+        std::fs::create_dir(programs.run_directory()).map_err(|error| format!("cannot create a directory: {error}"))?;
         programs.set_up().await?;
         for instance in 0..programs.spec.instances().count() {
             let path = programs.file(instance, "assertions");

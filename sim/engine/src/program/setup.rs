@@ -34,7 +34,6 @@ impl Programs {
     }
 
     pub(super) async fn set_up(&self) -> Result<(), String> {
-        std::fs::create_dir(self.run_directory()).map_err(|error| format!("cannot create a directory: {error}"))?;
         if let Some(line) = &self.spec.setup {
             self.shell("setup", line).await?;
         }
