@@ -22,7 +22,7 @@ async fn a_backup_that_was_copied_over_newer_files_is_refused_and_keeps_its_chec
     node.terminate();
     paths.iter().zip(backup).for_each(|(path, bytes)| std::fs::write(path, bytes).unwrap());
     node.start();
-    assert!(node.ends().1.contains("a copy of a running member"));
+    assert!(node.ends().1.contains("an older copy was probably written over this directory"));
     assert!(paths[0].exists());
 }
 

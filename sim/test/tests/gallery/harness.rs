@@ -136,19 +136,12 @@ tests! {
         }).deny("repeated-write", "jobs/"), "repeated-write");
     }
 
-    fn a_hang_needs_no_assertion_but_finished_work_is_none() {
-        let sim = |jobs: u32| Sim::new().program("app", 1, move |me| async move {
-            let mut client = Members::of(&me).next().await;
-            for job in 0..jobs {
-                if client.put(format!("jobs/{job}"), "done", None).await.is_err() {
-                    break;
-                }
-                pause(300).await;
-            }
-            std::future::pending::<()>().await;
-        });
-        warns(sim(u32::MAX), "stalled");
-        sim(40).seeds(0..5).strict().run();
+    fn a_hang_needs_no_assertion() {
+        warns(worker(u32::MAX), "stalled");
+    }
+
+    fn finished_work_is_no_hang() {
+        worker(40).seeds(0..5).strict().run();
     }
 
     fn a_cache_that_never_goes_back_is_found_by_a_restore() {
@@ -187,4 +180,18 @@ tests! {
             }
         }), "unfenced-write");
     }
+}
+
+/// A program that idles after its jobs, or after its first error.
+fn worker(jobs: u32) -> Sim {
+    Sim::new().program("app", 1, move |me| async move {
+        let mut client = Members::of(&me).next().await;
+        for job in 0..jobs {
+            if client.put(format!("jobs/{job}"), "done", None).await.is_err() {
+                break;
+            }
+            pause(300).await;
+        }
+        std::future::pending::<()>().await;
+    })
 }
