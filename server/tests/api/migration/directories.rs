@@ -92,7 +92,7 @@ async fn unusable_directories_are_rejected_and_left_untouched() {
         // Until then the database looks like one of etcd 3.5, whose member list an import cannot rely on.
         let client = connect(&cluster.nodes[0]).await;
         let is_set = async || client.status().await.unwrap().storage_version() == "3.7.0";
-        crate::support::until("etcd has set its storage version", is_set).await;
+        until("etcd has set its storage version", is_set).await;
     }
     let (node, foreign) = (&mut cluster.nodes[0], &mut other.nodes[0]);
     let expected = contents(node).await;
