@@ -15,6 +15,7 @@ use evenkeel_storage::SegmentUse;
 use evenkeel_storage::guard::GUARD;
 use evenkeel_storage::wal::segment_capacity;
 use evenkeel_types::limits::Limits;
+use evenkeel_types::thresholds::COLLECTED_BYTES;
 
 use super::{Findings, GARBAGE, Machine, Probe, SimHost, rules};
 
@@ -167,7 +168,7 @@ pub(super) fn check_garbage(
     state.store.each_value(|value| *values.entry(value.segment).or_default() += 1);
     let is_garbage = |it: &&SegmentUse| {
         let Some(count) = values.get(&it.segment).filter(|_| it.segment < replayed_from) else { return false };
-        let batches = count.div_ceil(limits.collect_values as u64) + (it.live_bytes >> 20);
+        let batches = count.div_ceil(limits.collect_values as u64) + it.live_bytes / COLLECTED_BYTES.get() as u64;
         2 * (it.live_bytes + count * RECORD_BYTES + batches * BATCH_BYTES) <= segment_capacity(it.file_bytes.into())
     };
     findings.exactly(GARBAGE, segments.iter().filter(is_garbage).count(), 0);
