@@ -58,6 +58,14 @@ pub fn read(config: &Config, files: &dyn Files, source: &EtcdDirectory) -> Resul
         Release::V3_5 => replay.after_snapshot(files)?,
         _ => replay.after(source.database.index, stored.clone(), BTreeSet::new())?,
     };
+    // Up to 3.5, the database file can also list the members from before a restore. But each member that has served since is in it.
+    let is_known = |id| cluster.members.contains_key(id) || cluster.removed.contains(id);
+    if !source.is_restored && !stored.members.is_empty() && !stored.members.keys().any(is_known) {
+        return Err(format!(
+            "the database file lists none of the members in the WAL, so the two are from different clusters. Only if the \
+             cluster has not served since it was restored, {LET_ETCD_APPLY}"
+        ));
+    }
     if replay.release == Release::V3_6 {
         let roles = |of: &Cluster| BTreeSet::from_iter(of.members.iter().map(|(id, info)| (*id, info.is_learner)));
         if let Some((id, _)) = (&roles(&cluster) ^ &roles(&replay.after_snapshot(files)?)).first() {

@@ -89,10 +89,6 @@ async fn unusable_directories_are_rejected_and_left_untouched() {
     for cluster in [&mut cluster, &mut other] {
         cluster.start();
         fill(&cluster.nodes[0], 1).await;
-        // Until then the database looks like one of etcd 3.5, whose member list an import cannot rely on.
-        let client = connect(&cluster.nodes[0]).await;
-        let is_set = async || client.status().await.unwrap().storage_version() == "3.7.0";
-        until("etcd has set its storage version", is_set).await;
     }
     let (node, foreign) = (&mut cluster.nodes[0], &mut other.nodes[0]);
     let expected = contents(node).await;
@@ -109,13 +105,21 @@ async fn unusable_directories_are_rejected_and_left_untouched() {
     let overwrite = |path: &Path, offset, bytes: &[u8]| open(path).write_all_at(bytes, offset).unwrap();
     let value = fs::read(&database).unwrap().windows(12).rposition(|bytes| bytes == b"1-391-391-39").unwrap() as u64;
     let from_foreign = |path: &Path| _ = fs::copy(foreign.data().join("member/snap/db"), path).unwrap();
-    let cases: [(&Path, Corruption<'_>, &str); 10] = [
+    // A database without a storage version is one of etcd 3.5, for which the import takes the members from the WAL.
+    let from_foreign_3_5 = |path: &Path| {
+        from_foreign(path);
+        let bytes = fs::read(path).unwrap();
+        let names = bytes.windows(14).zip(0..).filter(|(name, _)| name == b"storageVersion");
+        names.for_each(|(_, offset)| overwrite(path, offset, b"storageVersioo"));
+    };
+    let cases: [(&Path, Corruption<'_>, &str); 11] = [
         (&wal, &|path| overwrite(path, 9_000, b"rot"), "a checksum does not match"),
         (&wal, &|path| overwrite(path, 8_192, &[0; 1_024]), "data after a gap"),
         (&wal, &|path| open(path).set_len(9_000).unwrap(), "the file is truncated"),
         (&wal, &|path| overwrite(path, 8_192, &vec![0; 1 << 20]), "the WAL is truncated"),
         (&wal, &|path| fs::remove_file(path).unwrap(), "there is no WAL file"),
         (&database, &from_foreign, "different clusters"),
+        (&database, &from_foreign_3_5, "different clusters"),
         (&database, &|path| open(path).set_len(20_000).unwrap(), "the file is truncated"),
         (&database, &|path| overwrite(path, 0, &[7; 8_192]), "invalid database"),
         (&database, &|path| overwrite(path, 8_192, &vec![7; value as usize]), "is corrupt"),
