@@ -237,7 +237,10 @@ async fn recover(
         let identity = options(config, ids).identity;
         checkpoint::rewrite(disk, identity, found.start.index).await.map_err(|e| bad_data(config, e))?;
     }
-    recovered.hard_state = proven_hard_state(recovered.hard_state, found.start.term, ids);
+    let proven = proven_hard_state(recovered.hard_state, found.start.term, ids);
+    mutant!(config.mutants, CheckpointTermIgnored, differs proven != recovered.hard_state =>
+        let proven = recovered.hard_state);
+    recovered.hard_state = proven;
     if config.force_new_cluster {
         force_new::begin(ids, config, &found.state, &mut wal, &mut recovered).await?;
     }

@@ -40,7 +40,7 @@ mutant_table! {
     ConfChangeUnapplied = 6, "confchange-unapplied", adapted("etcd 12133, Ongaro 2015",
             "a change takes effect when it is appended, so campaigning with an unapplied change is harmless"),
         "a leader changes the membership before a commit in its own term, or while another change is in progress",
-        gate(80, "raft"), scenario("changes-at-elections", "raft");
+        gate(65, "raft"), scenario("changes-at-elections", "raft");
     WatchTimeTravel = 30, "watch-time-travel", adapted("etcd 15271",
             "cursors of synced watchers are not updated per event, so the mutant resets them to their start"),
         "after a Raft snapshot, watchers receive events that they have already seen",
@@ -71,7 +71,7 @@ mutant_table! {
         gate(33, "state-hash");
     OldLeaderRevokes = 27, "old-leader-revokes", known("etcd 15247"),
         "a deposed leader forwards its lease revocations to the new leader",
-        scenario("old-leader-wakes", "lease");
+        gate(260, "lease"), scenario("old-leader-wakes", "lease");
     RenewAfterRevoke = 29, "renew-after-revoke", known("etcd 20615"),
         "a delayed keep-alive does not check that the lease still exists",
         gate(0, "lease"), scenario("keep-alive-against-expiry", "lease");
@@ -83,7 +83,7 @@ mutant_table! {
         gate(0, "raft"), scenario("everything-at-once", "ledger");
     AsyncAppendAba = 8, "async-append-aba", known("etcd raft 897e1cf"),
         "a completed disk write marks entries as durable although they were truncated in the meantime",
-        scenario("everything-at-once", "panic").seed(128).controls(120..130);
+        gate(50, "panic"), scenario("everything-at-once", "panic").seed(128).controls(120..130);
     PreVoteTermEcho = 9, "prevote-term-echo", known("etcd raft d4471b2"),
         "a granted pre-vote contains the voter's own term",
         gate(1, "availability"), scenario("everything-at-once", "availability");
@@ -101,10 +101,10 @@ mutant_table! {
     AuthCacheStale = 68, "auth-cache-stale", adapted("etcd 14571",
             "entries are authorized by the state itself, so the mutant keeps the copy that the services use"),
         "after a Raft snapshot, requests are authorized with the previous users and roles",
-        scenario("users-among-faults", "access");
+        gate(320, "access"), scenario("users-among-faults", "access");
     ClientStaysOnPartitioned = 69, "client-stays-on-partitioned", known("etcd client 3.2"),
         "a client keeps using a member that is partitioned from its peers",
-        gate(94, "recovery"),
+        gate(19, "recovery"),
         scenario("client-leaves-partitioned-member", "no call fails once that could be known").seed(1);
     ClientKeepsBlackHole = 70, "client-keeps-black-hole", known("etcd client 3.3"),
         "a client keeps sending requests to an address that never responds",
@@ -112,7 +112,7 @@ mutant_table! {
         scenario("client-leaves-black-hole", "no call fails once that could be known");
     ClientWatchHangs = 71, "client-watch-hangs", known("etcd client 3.4"),
         "a client keeps its watch on a member that has no leader",
-        gate(94, "recovery"),
+        gate(19, "recovery"),
         scenario("watch-leaves-leaderless-member", "no watch waits for the cut to heal");
     ClientRepeatsWrite = 72, "client-repeats-write", known("textbook"),
         "a client retries a write that may already have been applied",
@@ -214,7 +214,7 @@ mutant_table! {
         gate(160, "single fault: the removal is rejected");
     TopOutlivesRole = 134, "top-outlives-role", Own,
         "`top` responds to a user who has lost the root role during its interval",
-        gate(49, "recovery");
+        gate(34, "recovery");
     ImportDropsStartRecords = 135, "import-drops-start-records", Own,
         "an import from etcd forgets which members have started",
         gate(4, "recovery");
@@ -226,10 +226,10 @@ mutant_table! {
         gate(4, "recovery");
     ProxyJoinsFutureWatch = 136, "proxy-joins-future-watch", Own,
         "the gRPC proxy moves a watcher to a watch whose start revision does not exist yet",
-        gate(94, "recovery");
+        gate(19, "recovery");
     SnapshotEndsWithTerm = 137, "snapshot-ends-with-term", Own,
         "a Raft snapshot transfer is abandoned as soon as there is no leader",
-        gate(94, "recovery");
+        gate(19, "recovery");
     BackupPassedByCompaction = 66, "backup-ignores-compaction", Own,
         "a backup continues with a state that was compacted in the meantime",
         scenario("backup-among-faults", "panic");
@@ -270,7 +270,7 @@ mutant_table! {
             .cell("cut=target-before");
     WipedDiskAccepted = 43, "wiped-disk-accepted", Own,
         "a member with an empty disk rejoins under its old ID",
-        gate(323, "recovery"), scenario("wiped-disk-under-old-id", "ledger"),
+        gate(68, "recovery"), scenario("wiped-disk-under-old-id", "ledger"),
         scenario("outages/wrong-disk-removed", "ledger");
     DowngradeUnchecked = 41, "downgrade-unchecked", Own,
         "the target version of a downgrade is not validated",
@@ -459,10 +459,10 @@ mutant_table! {
         scenario("slow-readers", "protocol");
     ContradictionForgotten = 103, "contradiction-forgotten", Own,
         "a member whose committed entries the leader lacks starts again as usual",
-        gate(248, "recovery"), scenario("recovery-drills", "recovery");
+        gate(8, "recovery"), scenario("recovery-drills", "recovery");
     SplitRaisesNoAlarm = 104, "split-raises-no-alarm", Own,
         "writes continue although no majority has the same data",
-        gate(53, "recovery"), scenario("recovery-drills", "recovery");
+        gate(38, "recovery"), scenario("recovery-drills", "recovery");
     FixedElectionTimeout = 105, "fixed-election-timeout", Own,
         "the election timeout is not randomized",
         gate(72, "single fault: election timeouts are random");
@@ -480,16 +480,16 @@ mutant_table! {
         gate(12, "resources");
     AlarmRaisedAgain = 110, "alarm-raised-again", Own,
         "every rejected write proposes the active NOSPACE alarm again",
-        gate(49, "recovery");
+        gate(34, "recovery");
     PutsFillTheWal = 111, "puts-fill-the-wal", Own,
         "a member with a full disk accepts puts until no compaction fits into its WAL",
-        gate(94, "recovery");
+        gate(19, "recovery");
     LongReadsUnlimited = 112, "long-reads-unlimited", Own,
         "long reads do not wait for each other",
-        gate(49, "recovery");
+        gate(34, "recovery");
     HotValuesOverLimit = 138, "hot-values-over-limit", Own,
         "the cache of large values grows to twice its limit",
-        gate(49, "recovery");
+        gate(34, "recovery");
     NoSpool = 139, "no-spool", Own,
         "the entries for the receiver of a Raft snapshot are kept only in memory",
         gate(4, "recovery");
@@ -498,19 +498,19 @@ mutant_table! {
         gate(4, "recovery");
     SpoolUnlimited = 141, "spool-unlimited", Own,
         "the spool grows beyond its limit",
-        gate(94, "recovery");
+        gate(19, "recovery");
     ApplyQueueUncounted = 142, "apply-queue-uncounted", Own,
         "the entries in the apply queue do not count against the limit on unapplied bytes",
         gate(4, "recovery");
     NoGroupCommit = 143, "no-group-commit", Own,
         "each write to the WAL has its own fsync",
-        gate(49, "recovery");
+        gate(34, "recovery");
     PreVoteIgnoresLog = 144, "prevote-ignores-log", Own,
         "a pre-vote is granted to a candidate with an outdated log",
         gate(4, "recovery");
     SweepStaysPaused = 145, "sweep-stays-paused", Own,
         "the removal of compacted versions does not resume after a pause",
-        gate(188, "resources");
+        gate(53, "resources");
     CachedEventsSentWhole = 146, "cached-events-sent-whole", Own,
         "a watcher that needs some events of a cached buffer receives all of them",
         gate(9, "watch");
@@ -519,19 +519,19 @@ mutant_table! {
         gate(440, "ledger");
     ResponseNotPinned = 113, "response-not-pinned", Own,
         "the values of a write's response can be freed before they are sent",
-        gate(94, "recovery");
+        gate(19, "recovery");
     CheckpointNotDeferred = 114, "checkpoint-not-deferred", Own,
         "checkpoints follow each other without a pause under heavy load",
         gate(4, "recovery");
     ParkedRequestStays = 115, "parked-request-stays", Own,
         "a request that waits for a leader is kept after its timeout",
-        gate(94, "recovery");
+        gate(19, "recovery");
     ApplySkipsRepair = 116, "apply-skips-repair", Own,
         "a member exits instead of waiting for the repair of a value that an entry needs",
         gate(4, "recovery");
     ApplyWaitsForWalQueue = 148, "apply-waits-for-wal-queue", Own,
         "committed entries are not passed to the apply task while the WAL queue is full",
-        gate(94, "recovery");
+        gate(19, "recovery");
     ReplaceNeedsConfirmedList = 149, "replace-needs-confirmed-list", Own,
         "a replacement corrects an outdated member list only if the cluster has a leader",
         gate(4, "recovery");
@@ -641,6 +641,14 @@ mutant_table! {
         "a member never reconnects to a peer whose process it has seen exit";
     LanesOutliveLink = 184, "lanes-outlive-link", Own,
         "a member keeps connecting to a peer that has been removed";
+    CheckpointTermIgnored = 212, "checkpoint-term-ignored", Own,
+        "a member starts in the term of its WAL, although its checkpoint has a later one";
+    TermMetricLate = 213, "term-metric-late", Own,
+        "the metric of the Raft term is 0 until a tick has seen the member's first entry";
+    WatchKeepsOldToken = 214, "watch-keeps-old-token", Own,
+        "a watch that began without authentication is later judged by the unchecked token that it came with";
+    BackupOutsidePool = 215, "backup-outside-pool", Own,
+        "a backup takes its memory without waiting for room in the budget";
     BenignSmallBatches = 54, "benign-small-batches", Benign,
         "a group commit omits the one pending write that is queued behind it";
     BenignExtraHeartbeat = 55, "benign-extra-heartbeat", Benign,

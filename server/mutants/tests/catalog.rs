@@ -24,12 +24,10 @@ fn the_twenty_nine_known_bugs_come_first() {
 }
 
 #[test]
-fn known_bugs_have_a_test_and_controls_have_no_gate() {
-    for MutantInfo { name, origin, gate, scenarios, .. } in CATALOG {
+fn known_bugs_have_a_gate_and_controls_have_none() {
+    for MutantInfo { name, origin, gate, .. } in CATALOG {
         match origin {
-            Origin::Known { .. } => {
-                assert!(gate.is_some() || !scenarios.is_empty(), "add `gate` or `scenario` to the row of {name}")
-            }
+            Origin::Known { .. } => assert!(gate.is_some(), "add `gate` to the row of {name}"),
             // `sim/tests/regressions.rs` requires a gate, a scenario or a repro file.
             Origin::Own => {}
             Origin::Benign | Origin::Canary => assert!(gate.is_none(), "the gate runs {name} without a seed"),

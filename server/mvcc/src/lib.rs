@@ -82,7 +82,7 @@ pub use key_usage::KeyUsage;
 pub use lease::{LEASE_TTL_SECONDS_MAX, Lease};
 pub use list::List;
 pub use load::Loader;
-pub use node_size::lower_leaf_max;
+pub use node_size::{LEAF_DEFAULT, lower_leaf_max};
 pub use revision::{LeaseId, Revision};
 pub use slots::Slots;
 pub use store::{Store, Usage};

@@ -2,8 +2,11 @@
 
 use core::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-/// It is small because copying a leaf updates the reference count of every key.
-static LEAF_MAX: AtomicUsize = AtomicUsize::new(if cfg!(test) { 4 } else { 32 });
+/// The usual number of entries in a full leaf. It is small because copying a leaf updates the reference count of every key.
+#[doc(hidden)]
+pub const LEAF_DEFAULT: usize = 32;
+
+static LEAF_MAX: AtomicUsize = AtomicUsize::new(if cfg!(test) { 4 } else { LEAF_DEFAULT });
 
 /// Lowers the size of a leaf for the whole process. A test calls this before it creates a store.
 #[doc(hidden)]

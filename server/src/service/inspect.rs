@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use evenkeel_raft::SoftState;
+use evenkeel_raft::{SoftState, mutant};
 use futures_core::future::BoxFuture;
 
 use super::Dependencies;
@@ -97,10 +97,13 @@ impl Inspect for Inspector {
         let status = self.consensus.raft_status();
         let watching = self.hub.figures();
         let cluster = state.cluster();
+        let raft_term = status.term;
+        mutant!(self.context.config.mutants, TermMetricLate, differs self.metrics().log_last_index.get() == 0 =>
+            let raft_term = 0);
         Facts {
             member_id: self.context.ids.member,
             leader: status.leader,
-            raft_term: status.term,
+            raft_term,
             committed: status.committed,
             applied: status.applied,
             is_learner: status.is_learner,

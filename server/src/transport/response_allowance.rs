@@ -146,6 +146,7 @@ impl ResponseAllowance {
 
     /// Reserves the memory of a backup.
     pub(crate) async fn backup(&self, context: &Context) -> Result<Reservation, RequestError> {
+        evenkeel_raft::mutant!(context.config.mutants, BackupOutsidePool => return Ok(self.account.charge(BACKUP_BYTES)));
         self.wait(context, self.account.clone().reserve(Pool::Backups, BACKUP_BYTES)).await
     }
 

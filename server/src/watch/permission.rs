@@ -21,9 +21,8 @@ pub(super) struct WatchPermission {
 }
 
 impl WatchPermission {
-    /// Records the caller and the key range of an authorized request.
-    pub(super) fn new(caller: &Caller, request: &pb::WatchCreateRequest, published: &Published) -> WatchPermission {
-        let is_checked = published.auth().is_some_and(|auth| auth.is_enabled());
+    /// Records the caller and the key range of an authorized request. `is_checked` says whether authentication is enabled.
+    pub(super) fn new(caller: &Caller, request: &pb::WatchCreateRequest, is_checked: bool) -> WatchPermission {
         let caller = match caller {
             // Without authentication, the token may be invalid for its user. The client must log in again later.
             Caller::User(_, Proof::Login(_) | Proof::Signed(_)) if !is_checked => Caller::Nobody,

@@ -274,7 +274,9 @@ impl WatchStream {
         };
         self.next_auto_id += i64::from(wanted_id == CHOOSE_ID);
         self.by_id.insert(id, watcher);
-        let right = WatchPermission::new(caller, &request, self.shared.published());
+        let is_checked = self.shared.published().auth().is_some_and(|auth| auth.is_enabled());
+        mutant!(self.context.config.mutants, WatchKeepsOldToken, differs !is_checked => let is_checked = true);
+        let right = WatchPermission::new(caller, &request, is_checked);
         self.rest.iter_mut().for_each(|rest| rest.add(&right, self.shared.published()));
         self.watching
             .insert(watcher, Box::new(Watching { id, watcher, right, prev_kv, fragment, progress, _memory, _keys }));

@@ -62,7 +62,7 @@ macro_rules! thresholds {
 
 thresholds! {
     /// Keys in a leaf of the index. The sizes of its other nodes follow from this.
-    INDEX_LEAF "index_leaf" = 32, least 4;
+    INDEX_LEAF "index_leaf" = evenkeel_mvcc::LEAF_DEFAULT, least 4;
 
     /// Watchers that the fast path serves per acquisition of the hub's lock.
     FED_WATCHERS "fed_watchers" = 256, least 1;

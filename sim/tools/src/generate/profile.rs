@@ -308,7 +308,7 @@ pub const PROFILES: &[Profile] = &[
         ..SPECIALIZED
     },
     Profile { name: RARE, about: "situations that need much data, much time or an operator", ..SPECIALIZED },
-    Profile { name: OPERATIONS, about: "drills, and faults of replication", ..SPECIALIZED },
+    Profile { name: OPERATIONS, about: "most of the drills", ..SPECIALIZED },
     Profile { name: MISTAKES, about: "an operator's actions in a random order, among faults", ..SPECIALIZED },
     Profile { name: RACES, about: "orders of events that random faults rarely produce", ..SPECIALIZED },
     Profile { name: IMPORTS, about: "migrations from etcd while entries are not committed yet", ..SPECIALIZED },

@@ -10,15 +10,18 @@ use evenkeel_scenario::Selector::{self, All, Node, Others, Random, RandomFollowe
 use super::{Fault, Run, START};
 use crate::generate::choice::Choices;
 use crate::generate::draft::{Table, table};
-use crate::generate::value::{ms, ms_range, one_way, secs, two_way};
+use crate::generate::value::{Value, fraction, list, ms, ms_range, one_way, request, secs, two_way};
 use crate::generate::verb::Verb;
 
 /// The fraction of the races that have further faults.
 const DISTURBED: f64 = 0.3;
 
 /// The situations in the order of their turns.
-pub(super) const SITUATIONS: [(&str, Fault); 2] = [
+pub(super) const SITUATIONS: [(&str, Fault); 5] = [
     ("the leader restarts during a joint change", leader_restarts_during_joint_change),
+    ("a snapshot changes what a member's clients may see", snapshot_arrives_under_clients),
+    ("a lease expires during a leadership transfer", lease_expires_during_transfer),
+    ("entries are replaced before their fsync ends", unsynced_entries_are_replaced),
     ("a snapshot and a new term arrive together", snapshot_meets_new_term),
 ];
 
@@ -49,6 +52,13 @@ fn when(condition: &str, verb: Verb) -> Table {
 }
 
 impl Run {
+    /// Adds a client group that sends each operation to the member `on`, at the given time after [`START`].
+    fn script(&mut self, on: Selector, timeout: Value, operations: impl IntoIterator<Item = (f64, impl Into<String>)>) {
+        let ops = operations.into_iter().map(|(after, what)| request(self.millis(START + after), what));
+        let group = table! { id = "scripted", on = on, timeout = timeout, ops = list(ops) };
+        self.draft.clients.push(group);
+    }
+
     /// Sets the workload of the main client group.
     fn load(&mut self, on: Selector, rate: u32, mix: Table) {
         let group = &mut self.draft.clients[0];
@@ -73,6 +83,40 @@ impl Run {
         self.draft.cluster.set("snapshot_catchup", 5);
         self.add(self.step(START, Verb::Cut).with("link", two_way(Node(2), Others)).with("for", self.time(seconds)));
     }
+}
+
+/// The leader has decided to revoke a lease. The new leader renews that lease before the old one learns of the election.
+fn lease_expires_during_transfer(run: &mut Run, _: &mut Choices) {
+    const EXPIRED: &str = "fp(lease.before_revoke) on n1";
+    let renewals = (0..12).map(|number| (2.1 + 0.2 * f64::from(number), "keep_alive l"));
+    run.script(Node(2), ms(300.0), [(-0.5, "grant l ttl=2"), (-0.3, "put leased lease=l")].into_iter().chain(renewals));
+    let stall = run.step(START, Verb::Stall).with("failpoint", "lease.before_revoke").with("node", Node(1));
+    run.add(stall.with("by", ms_range(100.0, 150.0)));
+    let cut = when(EXPIRED, Verb::Cut).with("link", one_way(Others, Node(1))).with("for", ms(700.0));
+    run.add(cut.with("match", "raft.vote, raft.append, raft.heartbeat"));
+    run.add(when(EXPIRED, Verb::Transfer).with("to", Node(2)));
+}
+
+/// A partitioned leader appends many entries. A shorter log replaces them while its disk is still writing them.
+fn unsynced_entries_are_replaced(run: &mut Run, _: &mut Choices) {
+    run.script(Node(1), ms(500.0), (10..50).map(|number| (f64::from(number) / 100.0, "put burst")));
+    run.add(
+        run.step(START, Verb::Disk).with("node", Node(1)).with("fsync", ms(1_500.0)..secs(2.0)).with("for", secs(3.0)),
+    );
+    run.add(run.step(START, Verb::Cut).with("link", two_way(Node(1), Others)).with("for", secs(2.0)));
+    run.change_members_in_new_term();
+}
+
+/// A member learns of a revoked permission only from a Raft snapshot. Its watches start before, within and after the skipped revisions.
+fn snapshot_arrives_under_clients(run: &mut Run, _: &mut Choices) {
+    run.load(Node(1), 25, table! { put = 6, delete = 1, lease = 1 });
+    let readers = table! { id = "u", user = "app", permissions = list(["read"]), on = Node(2) };
+    let readers = readers.with("mix", table! { get = 3, range = 1, watch = 1 }).with("serializable", fraction(1.0));
+    run.draft.clients.push(readers.with("rate", 10).with("timeout", ms(500.0)));
+    run.script(Node(2), secs(5.0), [1, 30, 75, 500].map(|ahead| (-0.2, format!("watch .. ahead={ahead} for=5s"))));
+    run.add(run.step(START - 2.0, Verb::Users));
+    run.make_n2_need_snapshot(3.0);
+    run.add(run.step(START + 0.5, Verb::Permit).with("user", "app").with("permissions", list(["read 0..4"])));
 }
 
 /// The member's Raft task stalls, so it passes a snapshot and a new term to the disk together. The power fails when only the

@@ -4,24 +4,22 @@ use evenkeel_scenario::Selector::{Leader, Others};
 use evenkeel_scenario::Word;
 use evenkeel_scenario::verb::Incident;
 
-use super::{BRIEF_REQUEST, Fault, Run, START, strict};
+use super::{BRIEF_REQUEST, Fault, Run, START};
 use crate::generate::choice::Choices;
 use crate::generate::draft::table;
-use crate::generate::value::{bound, list, one_way, request, sized_put, two_way};
+use crate::generate::value::{bound, list, request, two_way};
 use crate::generate::verb::Verb;
 
 const INCIDENT: &str = "an operator handles an incident";
 
 /// The situations in the order of their turns.
-pub(super) const SITUATIONS: [(&str, Fault); 8] = [
+pub(super) const SITUATIONS: [(&str, Fault); 6] = [
     (INCIDENT, |run, _| incident_is_handled(run, 0)),
-    ("the leader loses its quorum", leader_loses_quorum),
     (INCIDENT, |run, _| incident_is_handled(run, 3)),
     (INCIDENT, |run, _| incident_is_handled(run, 1)),
     ("the store has many keys and watchers", store_is_large),
     (INCIDENT, |run, _| incident_is_handled(run, 2)),
     (INCIDENT, |run, _| incident_is_handled(run, 4)),
-    ("a backup is taken during an alarm", backup_has_alarm),
 ];
 
 /// The number of drills that have a turn above.
@@ -32,21 +30,6 @@ fn incident_is_handled(run: &mut Run, incident: usize) {
     run.draft.cluster.set("nodes", 1);
     run.draft.clients[0].set("rate", 4);
     run.end_with(run.step(START, Verb::Drill).with("incident", Incident::ALL[incident].0));
-}
-
-/// The leader steps down after one or two election timeouts. It then waits for at least three more before it campaigns, so that
-/// the others can elect a leader even without pre-vote.
-fn leader_loses_quorum(run: &mut Run, _: &mut Choices) {
-    run.halve_load();
-    run.period.1 = START + 3.7;
-    run.draft.cluster.set("pre_vote", false);
-    run.add(run.step(START - 0.5, Verb::Bind).with("L", Leader));
-    run.add(run.step(START, Verb::Cut).with("id", "deaf").with("link", one_way(Others, bound("L"))));
-    run.expect_at_end(
-        "the leader steps down",
-        format!("count(step_down(L)) in {} == 1", run.range(START, START + 2.2)),
-    );
-    run.draft.expects.push(strict("the former leader backs off").with("always", "role(L) != 'candidate' while deaf"));
 }
 
 /// The trees that index keys and watchers grow by several levels, are sent in a Raft snapshot, and shrink again. The sweep
@@ -83,18 +66,4 @@ fn store_is_large(run: &mut Run, choices: &mut Choices) {
     run.draft.clients.push(table! { id = "many", on = Leader, ops = list(ops) });
     run.expect("the snapshot arrives", "count(snapshot(F))", ">= 1");
     run.expect_served_within(BRIEF_REQUEST);
-}
-
-/// An operator saves the store before clearing a NOSPACE alarm.
-fn backup_has_alarm(run: &mut Run, _: &mut Choices) {
-    run.period.1 = START + 2.0;
-    run.draft.cluster.set("nodes", 3);
-    run.draft.cluster.set("quota", 64 << 10);
-    run.draft.clients[0].set("keys", 4);
-    run.draft.clients[0].set("rate", 10);
-    let puts = [0.0, 0.2, 0.4, 0.6].map(|after| sized_put(run.millis(START + after), "large", 20_000));
-    run.draft.clients.push(table! { id = "large", ops = list(puts) });
-    run.add(run.step(START + 1.0, Verb::Backup));
-    run.add(run.step(START + 1.9, Verb::Disarm).with("compact", true));
-    run.expect("the alarm is raised", "count(alarm)", ">= 1");
 }
