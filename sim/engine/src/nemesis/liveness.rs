@@ -1,6 +1,9 @@
 //! The liveness check of `quiesce`: a random quorum must provide full service while the other members stay faulty.
 //!
-//! Healing every fault hides a cluster that is stuck until one particular member returns. No fault starts or ends during this check.
+//! Healing every fault hides a cluster that is stuck until one particular member returns. No fault ends during this check.
+//!
+//! A leader outside the quorum rightly stays as long as it commits, and a link that still delivers its heartbeats is not bypassed. If such a
+//! link keeps a member from serving, the quorum is disconnected from all others and must then serve alone.
 
 use std::time::Duration;
 
@@ -61,11 +64,34 @@ impl Nemesis {
             let cut = |(from, to)| self.cluster.net.add_rule(Rule { from, to, kinds: Kinds::ALL, effect: Effect::Cut });
             self.remember(&[(one, other), (other, one)].map(cut));
         }
-        let outcomes = join_all(quorum.iter().map(|number| self.require_service(*number))).await;
-        if let Some(why) = outcomes.into_iter().find_map(Result::err).filter(|_| !self.is_healed()) {
+        let mut failures = self.unserved(&quorum, SERVED_WITHIN).await;
+        if liveness == Liveness::LastingFaults && self.follow_over_degraded_links(&failures).await {
+            others.iter().for_each(|number| _ = self.isolate(*number));
+            failures = self.unserved(&quorum, SERVED_WITHIN - REQUEST_TIMEOUT).await;
+        }
+        if let Some((_, why)) = failures.first().filter(|_| !self.is_healed()) {
             let message = format!("the quorum {names} has had no fault for {SERVED_WITHIN:?}, but {why}");
             self.run_log.report(availability::NAME, message);
         }
+    }
+
+    /// Returns the members that do not serve in time, each with the reason.
+    async fn unserved(&self, quorum: &[u64], within: Duration) -> Vec<(u64, String)> {
+        let outcomes = join_all(quorum.iter().map(|number| self.require_service(*number, within))).await;
+        quorum.iter().zip(outcomes).filter_map(|(number, outcome)| Some((*number, outcome.err()?))).collect()
+    }
+
+    /// Whether there is a leader that commits, and whose link to each of these members is faulty but not cut.
+    async fn follow_over_degraded_links(&self, members: &[(u64, String)]) -> bool {
+        let Some(leader) = self.cluster.leader().filter(|_| !members.is_empty()) else { return false };
+        let is_degraded = |from, to| self.cluster.net.is_degraded(self.cluster.station(from), self.cluster.station(to));
+        if !members.iter().all(|(number, _)| is_degraded(leader, *number) || is_degraded(*number, leader)) {
+            return false;
+        }
+        let committed = || self.cluster.machine(leader).observer.with(|seen| seen.committed);
+        let (before, write) = (committed(), Request::LeaseGrant { lease: LeaseId::NONE, ttl: 1 });
+        join_all(self.cluster.numbers().map(|number| self.recorded_call(number, write.clone()))).await;
+        before < committed()
     }
 
     /// Ends all faults, and returns whether the cluster has recovered in time.
@@ -95,8 +121,8 @@ impl Nemesis {
             && voters.iter().all(has_applied)
     }
 
-    async fn require_service(&self, number: u64) -> Result<(), String> {
-        let give_up = self.run_log.now() + SERVED_WITHIN;
+    async fn require_service(&self, number: u64, within: Duration) -> Result<(), String> {
+        let give_up = self.run_log.now() + within;
         let mut failure = String::new();
         while let Some(left) = give_up.checked_sub(self.run_log.now()) {
             let mut service = "";

@@ -161,6 +161,10 @@ impl Link {
         self.rules.iter().any(|(_, rule)| rule.kinds == Kinds::ALL && rule.effect == Effect::Cut)
     }
 
+    pub(super) fn has_rules(&self) -> bool {
+        !self.rules.is_empty()
+    }
+
     /// Draws the latency of a transport packet, such as one of a connection attempt.
     pub fn travel(&self, draws: &Draws) -> Duration {
         let slow = self.rules.iter().filter(|(_, rule)| rule.kinds == Kinds::ALL).filter_map(|(_, rule)| {

@@ -352,6 +352,11 @@ impl Router {
         self.link(from, to).is_dead()
     }
 
+    /// Returns whether a link has faults, none of which cuts it for all traffic.
+    pub fn is_degraded(&mut self, from: NodeId, to: NodeId) -> bool {
+        self.link(from, to).has_rules() && !self.is_cut(from, to)
+    }
+
     /// Draws the latency of bytes that a client connection sends over a link. Returns `None` if the link is cut.
     pub fn travel(&mut self, from: NodeId, to: NodeId) -> Option<Duration> {
         let draws = self.draws.clone();

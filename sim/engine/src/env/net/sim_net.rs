@@ -256,6 +256,11 @@ impl SimNet {
         self.0.with(|state, _| state.board.rule(id).is_some_and(|rule| [rule.from, rule.to].contains(&station)))
     }
 
+    /// See [`Router::is_degraded`].
+    pub fn is_degraded(&self, from: NodeId, to: NodeId) -> bool {
+        self.0.with(|state, _| state.board.is_degraded(from, to))
+    }
+
     /// See [`Router::remove_rule`].
     pub fn remove_rule(&self, id: RuleId) -> bool {
         let Some(rule) = self.0.with(|state, _| state.board.rule(id).cloned()) else { return false };

@@ -116,7 +116,10 @@ impl Histories {
         let is_joining =
             move |history, other| self.may_join(Lineage { history, has_stored: true, ..Lineage::default() }, other);
         let is_old = move |source| is_joining(old, source) || is_joining(source, old);
-        (0..self.0.len()).filter(move |new| self.is_in_use(*new) && self.ancestors(*new).any(is_old))
+        // A restored cluster may stop the old members as soon as it has a leader, just before its first commit.
+        let has_leader = move |new: usize| !self.0[new].is_rehearsal && !self.0[new].leaders.is_empty();
+        (0..self.0.len())
+            .filter(move |new| (self.is_in_use(*new) || has_leader(*new)) && self.ancestors(*new).any(is_old))
     }
 }
 
