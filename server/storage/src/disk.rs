@@ -92,6 +92,19 @@ pub trait File: Send + Sync {
     fn sync(&self) -> Pending;
     /// Writes and then syncs, with one round trip to the I/O thread instead of two.
     fn write_at_and_sync(&self, offset: u64, data: Bytes) -> Pending;
+    /// Like [`File::write_at_and_sync`] for two writes, each with its offset. They take effect in their order.
+    fn write_both_and_sync(&self, first: (u64, Bytes), second: (u64, Bytes)) -> Pending {
+        let (first, second) = (self.write_at(first.0, first.1), self.write_at_and_sync(second.0, second.1));
+        Box::pin(async {
+            let synced = second.await;
+            first.await.and(synced)
+        })
+    }
+    /// Like [`File::write_at_and_sync`] for `zeros` in a part of the file that has never held other data. The disk may reserve the
+    /// space without writing it. The first sync of each of its blocks then also has to update the file's metadata.
+    fn reserve_and_sync(&self, offset: u64, zeros: Bytes) -> Pending {
+        self.write_at_and_sync(offset, zeros)
+    }
 }
 
 /// Reads one range of a file at normal priority.

@@ -119,6 +119,11 @@ fn buffer(range: &Range<u64>) -> io::Result<BytesMut> {
     Ok(BytesMut::zeroed(len.ok_or(io::ErrorKind::InvalidInput)?))
 }
 
+fn write_in_chunks(file: &fs::File, offset: u64, data: &[u8]) -> io::Result<()> {
+    let mut chunks = data.chunks(WRITE_BYTES_MAX).zip((offset..).step_by(WRITE_BYTES_MAX));
+    chunks.try_for_each(|(chunk, offset)| file.write_all_at(chunk, offset))
+}
+
 impl RealFile {
     pub(super) fn new(shared: Arc<Shared>, file: fs::File, is_independent: bool) -> RealFile {
         RealFile { shared, inner: Inner::new(file), is_independent }
@@ -143,10 +148,7 @@ impl RealFile {
 
     fn write(&self, offset: u64, data: Bytes, sync: bool) -> Pending {
         let range = offset..offset + data.len() as u64;
-        self.change(range, sync, move |file| {
-            let mut chunks = data.chunks(WRITE_BYTES_MAX).zip((offset..).step_by(WRITE_BYTES_MAX));
-            chunks.try_for_each(|(chunk, offset)| file.write_all_at(chunk, offset))
-        })
+        self.change(range, sync, move |file| write_in_chunks(file, offset, &data))
     }
 
     /// Reads all ranges on the caller's thread if they are few, small and in the page cache.
@@ -219,6 +221,23 @@ impl File for RealFile {
 
     fn write_at_and_sync(&self, offset: u64, data: Bytes) -> Pending {
         self.write(offset, data, true)
+    }
+
+    fn write_both_and_sync(&self, first: (u64, Bytes), second: (u64, Bytes)) -> Pending {
+        let end = |(offset, data): &(u64, Bytes)| offset + data.len() as u64;
+        self.change(first.0.min(second.0)..end(&first).max(end(&second)), true, move |file| {
+            [first, second].iter().try_for_each(|(offset, data)| write_in_chunks(file, *offset, data))
+        })
+    }
+
+    #[cfg(target_os = "linux")]
+    fn reserve_and_sync(&self, offset: u64, zeros: Bytes) -> Pending {
+        use rustix::fs::{FallocateFlags, fallocate};
+        let len = zeros.len() as u64;
+        // Not every file system supports the call. Any other cause of a failure, such as a full disk, also fails the write.
+        self.change(offset..offset + len, true, move |file| {
+            fallocate(file, FallocateFlags::empty(), offset, len).or_else(|_| write_in_chunks(file, offset, &zeros))
+        })
     }
 }
 
@@ -315,6 +334,20 @@ mod tests {
         assert!(is_settled.recv_timeout(Duration::from_millis(50)).is_err());
         inner.done(&(0..9));
         is_settled.recv_timeout(Duration::from_secs(30)).unwrap();
+    }
+
+    #[test]
+    fn reserved_space_is_allocated_and_reads_as_zeros_around_later_writes() {
+        use evenkeel_storage_fixtures::run;
+        use std::os::unix::fs::MetadataExt;
+        let (dir, mut expected) = (tempfile::tempdir().unwrap(), vec![0; 1 << 20]);
+        let (disk, path) = (RealDisk::open(dir.path(), false).unwrap(), dir.path().join("file"));
+        let file = RealFile::new(disk.shared.clone(), fs::File::create(&path).unwrap(), false);
+        run(file.reserve_and_sync(0, expected.clone().into())).unwrap();
+        assert!(1 << 20 <= 512 * path.metadata().unwrap().blocks());
+        run(file.write_both_and_sync((5_000, "abc".into()), (5_002, "de".into()))).unwrap();
+        expected[5_000..5_004].copy_from_slice(b"abde");
+        assert!(fs::read(path).unwrap() == expected);
     }
 
     #[test]

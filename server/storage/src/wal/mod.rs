@@ -2,7 +2,7 @@
 //!
 //! # Terms
 //!
-//! - A *segment* is a file of fixed length. It is preallocated by writing zeros, or recycled from an old segment, so a
+//! - A *segment* is a file of fixed length. It is preallocated with zeros, or recycled from an old segment, so a
 //!   sync never has to update the file's length.
 //! - A *batch* is the unit that [`Wal::commit`] writes and syncs. It survives a crash either completely or not at all.
 //! - A *record* is a hard state, a snapshot marker, a Raft entry or a value record. An entry whose index is already in

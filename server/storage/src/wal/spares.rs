@@ -4,6 +4,9 @@
 //! segment is written, at twice the rate and in chunks that are synced separately. No filling is needed while recycled
 //! segments are available.
 //!
+//! Written zeros save each later commit an update of the file's metadata. For large commits that saves less than writing
+//! everything twice costs, so the space that follows them is only reserved.
+//!
 //! A full disk is detected here first, long before the current segment ends. The partly filled spare is kept, because
 //! another writer could otherwise take its space. [`Spares::seek`] retries the chunk that did not fit. The chunks
 //! contain only zeros, so a failed write or sync loses no data.
@@ -21,6 +24,15 @@ use crate::disk::{Disk, File, OpenMode, Pending};
 pub(crate) const SPARES_MAX: usize = 2;
 const CHUNK_BYTES_MIN: u64 = 64 << 10;
 const CHUNK_BYTES_MAX: u64 = 1 << 20;
+/// After a commit of this size, space is reserved instead of written.
+const LARGE_COMMIT_BYTES: u64 = 128 << 10;
+
+/// How a chunk is allocated.
+#[derive(Clone, Copy)]
+enum Zeros {
+    Written,
+    Reserved,
+}
 
 /// The contents of a chunk. The unused atomic places it in `.bss`, where it takes no memory as long as it is only read. A plain
 /// array would be stored in the executable, and would stay resident.
@@ -96,12 +108,13 @@ impl Spares {
             return Ok(());
         }
         self.owed = self.owed.saturating_add(2 * bytes);
+        let zeros = if bytes < LARGE_COMMIT_BYTES { Zeros::Written } else { Zeros::Reserved };
         // A large commit needs several chunks. Otherwise the segment would end before the next is ready, and a full
         // disk would be detected late.
         while CHUNK_BYTES_MIN.min(self.segment_bytes / 4) <= self.owed && !self.short {
             let chunk = self.owed.min(CHUNK_BYTES_MAX);
             self.owed -= chunk;
-            let filled = self.fill(disk, chunk).await;
+            let filled = self.fill(disk, chunk, zeros).await;
             self.noted(filled)?;
         }
         Ok(())
@@ -115,7 +128,7 @@ impl Spares {
             return Ok(false);
         }
         let filled = async {
-            self.fill(disk, CHUNK_BYTES_MAX).await?;
+            self.fill(disk, CHUNK_BYTES_MAX, Zeros::Written).await?;
             let filling = self.filling.as_mut().expect("fill has started a spare");
             filling.wait().await?;
             Ok(filling.filled == self.segment_bytes)
@@ -167,13 +180,13 @@ impl Spares {
     }
 
     /// Waits for the previous chunk and starts writing the next.
-    async fn fill(&mut self, disk: &dyn Disk, chunk: u64) -> Result<(), WalError> {
+    async fn fill(&mut self, disk: &dyn Disk, chunk: u64, zeros: Zeros) -> Result<(), WalError> {
         if self.filling.is_none() {
             self.filling = Some(self.start(disk).await?);
         }
         let filling = self.filling.as_mut().expect("started above");
         filling.wait().await?;
-        filling.write(chunk.min(self.segment_bytes - filling.filled));
+        filling.write(chunk.min(self.segment_bytes - filling.filled), zeros);
         Ok(())
     }
 
@@ -205,10 +218,14 @@ impl Filling {
         written.map_err(WalError::growing(&self.name, "filling"))
     }
 
-    fn write(&mut self, bytes: u64) {
+    fn write(&mut self, bytes: u64, zeros: Zeros) {
         if bytes > 0 {
             let chunk = Bytes::from_static(&ZEROS.0[..bytes as usize]);
-            self.pending = Some((self.file.write_at_and_sync(self.filled, chunk), bytes));
+            let pending = match zeros {
+                Zeros::Written => self.file.write_at_and_sync(self.filled, chunk),
+                Zeros::Reserved => self.file.reserve_and_sync(self.filled, chunk),
+            };
+            self.pending = Some((pending, bytes));
             self.filled += bytes;
         }
     }
@@ -216,7 +233,7 @@ impl Filling {
     async fn finish(&mut self, file_bytes: u64) -> Result<(), WalError> {
         self.wait().await?;
         while self.filled < file_bytes {
-            self.write((file_bytes - self.filled).min(CHUNK_BYTES_MAX));
+            self.write((file_bytes - self.filled).min(CHUNK_BYTES_MAX), Zeros::Written);
             self.wait().await?;
         }
         Ok(())

@@ -217,10 +217,9 @@ impl Wal {
             return self.current.file.write_at_and_sync(offset, bytes).await;
         }
         // Write the batch first, so that a process crash never leaves a trailer without its batch.
-        let batch = self.current.file.write_at(offset, bytes);
-        let trailer = self.current.write_trailer(&record, self.options.identity);
-        let synced = trailer.expect("a segment with room for a batch has a trailer").await;
-        batch.await.and(synced)
+        let trailer = self.current.trailer(&record, self.options.identity);
+        let trailer = trailer.expect("a segment with room for a batch has a trailer");
+        self.current.file.write_both_and_sync((offset, bytes), trailer).await
     }
 
     /// Switches to a new segment that has space for a batch of `batch_bytes`.
@@ -312,10 +311,15 @@ impl Current {
         usable.saturating_sub(self.end).into()
     }
 
-    /// Writes the trailer and syncs the segment. `None` if an older build has filled the segment to its last sector.
-    pub(super) fn write_trailer(&self, record: &EndRecord, identity: Identity) -> Option<Pending> {
+    /// The offset and the bytes of the trailer. `None` if an older build has filled the segment to its last sector.
+    fn trailer(&self, record: &EndRecord, identity: Identity) -> Option<(u64, Bytes)> {
         let offset = Some(self.file_bytes - SECTOR).filter(|offset| self.end <= *offset)?;
-        Some(self.file.write_at_and_sync(offset.into(), record.encode(identity, self.seed)))
+        Some((offset.into(), record.encode(identity, self.seed)))
+    }
+
+    /// Writes the trailer, if the segment has one, and syncs the segment.
+    pub(super) fn write_trailer(&self, record: &EndRecord, identity: Identity) -> Option<Pending> {
+        self.trailer(record, identity).map(|(offset, bytes)| self.file.write_at_and_sync(offset, bytes))
     }
 }
 
