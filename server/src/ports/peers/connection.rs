@@ -180,11 +180,16 @@ impl Connection {
     fn write(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
             self.take_frames(cx);
-            let output = self.http2.output();
-            if output.is_empty() {
-                break;
-            }
-            match ready!(Pin::new(&mut self.io).poll_write(cx, output))? {
+            let io = Pin::new(&mut self.io);
+            let slices = self.http2.vectored_output().filter(|_| io.is_write_vectored());
+            let written = match slices.map(|slices| Vec::from_iter(slices.map(io::IoSlice::new))) {
+                Some(slices) => io.poll_write_vectored(cx, &slices),
+                None => match self.http2.output() {
+                    [] => break,
+                    output => io.poll_write(cx, output),
+                },
+            };
+            match ready!(written)? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 bytes => self.http2.sent(bytes),
             }

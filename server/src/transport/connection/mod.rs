@@ -62,6 +62,9 @@ const SHORT_READ_BYTES: usize = 8 << 10;
 const SHRINK_AFTER: Duration = Duration::from_secs(5);
 /// The estimated memory of a connection, excluding its buffers: its task, header tables and TLS session.
 const CONNECTION_BYTES: usize = 16 << 10;
+/// The most output that TLS encrypts ahead of the socket. It has room for a full HTTP/2 output buffer, so that this takes one
+/// system call.
+pub(super) const ENCRYPTED_BYTES_MAX: usize = 272 << 10;
 
 /// Serves an HTTP/2 connection until it ends. A graceful shutdown begins when `stop` becomes true or its sender is dropped.
 pub async fn serve(
@@ -91,6 +94,7 @@ pub async fn resume(
         io,
         input,
         read_bytes: READ_BYTES.0,
+        encrypted_bytes: 0,
         shrink_at: None,
         calls,
         listener,
@@ -127,6 +131,8 @@ struct Serving<Io> {
     io: Io,
     input: BytesMut,
     read_bytes: usize,
+    /// An upper bound on the output that TLS holds because the socket is full.
+    encrypted_bytes: usize,
     shrink_at: Option<Duration>,
     calls: Calls,
     listener: Arc<ListenerConfig>,
@@ -177,9 +183,9 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> Serving<Io> {
         Poll::Pending
     }
 
-    /// Returns whether TLS still holds the end of the last HTTP/1 response, which a slow client would lose after [`LINGER`].
+    /// Returns whether TLS still holds the end of the last response, which a slow client would lose after [`LINGER`].
     fn is_flushing(&mut self, cx: &mut Context<'_>) -> bool {
-        self.calls.wire.http1().is_some_and(|wire| wire.has_responded())
+        self.calls.wire.http1().map_or(self.cut_at.is_some(), |wire| wire.has_responded())
             && Pin::new(&mut self.io).poll_flush(cx).is_pending()
     }
 
@@ -232,9 +238,12 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> Serving<Io> {
             let written = self.write(cx)?;
             total += written;
             let is_last = written == 0 || thresholds::WRITE_TURN_BYTES.get() <= total || self.listener.is_overloaded();
-            if self.calls.sent(written, CONNECTION_BYTES + self.input.capacity(), is_last) {
-                let has_failed = matches!(Pin::new(&mut self.io).poll_flush(cx), Poll::Ready(Err(_)));
-                return if has_failed { Err(End::Lost) } else { Ok(false) };
+            self.encrypted_bytes = match Pin::new(&mut self.io).poll_flush(cx) {
+                Poll::Ready(flushed) => flushed.map(|()| 0).map_err(|_| End::Lost)?,
+                Poll::Pending => ENCRYPTED_BYTES_MAX.min(self.encrypted_bytes + written),
+            };
+            if self.calls.sent(written, CONNECTION_BYTES + self.input.capacity() + self.encrypted_bytes, is_last) {
+                return Ok(false);
             }
             if is_last {
                 return Ok(0 < written);

@@ -143,7 +143,8 @@ impl Tls {
         let acceptor = self.acceptor.as_ref().ok_or(io::ErrorKind::Unsupported)?;
         let (stream, hides_server_name) = server_name::read_hello(stream).await?;
         let acceptor = acceptor.for_handshake(hides_server_name).map_err(io::Error::other)?;
-        let stream = acceptor.accept(stream).await.map_err(trust::readable)?;
+        let mut stream = acceptor.accept(stream).await.map_err(trust::readable)?;
+        stream.get_mut().1.set_buffer_limit(Some(super::connection::ENCRYPTED_BYTES_MAX));
         let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
         if let (true, Some(from), Some(shown)) = (self.checks_address, from, shown) {
             remote::check(shown, from).await.map_err(io::Error::other)?;

@@ -74,7 +74,19 @@ impl Bench {
     /// A connection whose streams have this window.
     pub fn connect(&self, window: u32) -> Client {
         let (socket, theirs) = tokio::io::duplex(SOCKET_BYTES);
-        let theirs = Counted(theirs, self.counts.clone());
+        self.connect_over(socket, Counted(theirs, self.counts.clone()), window)
+    }
+
+    pub fn shut_down(&self) {
+        self.stop.send_replace(true);
+    }
+
+    pub fn connect_over(
+        &self,
+        socket: DuplexStream,
+        theirs: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+        window: u32,
+    ) -> Client {
         tokio::spawn(serve(theirs, Default::default(), self.listener.clone(), self.stop.subscribe()));
         let limits = Limits { stream_window: window, connection_window: WIDE, ..Limits::default() };
         let (http2, input) = (Connection::client(limits, Duration::ZERO), BytesMut::new());

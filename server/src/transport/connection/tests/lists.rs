@@ -216,3 +216,20 @@ async fn lists_and_watches_of_one_connection_do_not_wait_for_each_other() {
         assert_whole(&client.end(stream).await.message(), KEYS);
     }
 }
+
+#[tokio::test]
+async fn a_graceful_shutdown_waits_for_the_output_that_tls_still_holds() {
+    let bench = Bench::start(|_| {}).await;
+    bench.connect(WIDE).call::<()>("KV/Put", put(0, 100_000)).await;
+    // Like TLS, the buffer accepts more than the socket does.
+    let (socket, theirs) = tokio::io::duplex(1 << 10);
+    let mut reader = bench.connect_over(socket, tokio::io::BufWriter::with_capacity(1 << 20, theirs), WIDE);
+    let stream = reader.ask("KV/Range", || list(1));
+    reader.until(|answers| !answers[&stream].body.is_empty()).await;
+    bench.shut_down();
+    for _ in 0..4 {
+        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        bench.pass(1);
+    }
+    assert!(reader.end(stream).await.has_message());
+}
