@@ -35,6 +35,16 @@ pub fn free_bytes(path: &Path) -> Result<u64, Error> {
     Ok(bytes.map_err(|_| format!("df cannot report the free space of {}", path.display()))?)
 }
 
+/// Flushes the file system that contains `path`, and returns the bytes that have been written to its device. The result is NaN
+/// if it has no block device. The counters of a process would not do, because they count whole units of the page cache.
+pub fn device_bytes(path: &Path) -> f64 {
+    const SECTORS_WRITTEN: usize = 6;
+    last_line("sync", [OsStr::new("-f"), path.as_os_str()]);
+    let device = last_line("findmnt", [OsStr::new("-noMAJ:MIN"), OsStr::new("-T"), path.as_os_str()]);
+    let counters = std::fs::read_to_string(format!("/sys/dev/block/{device}/stat")).unwrap_or_default();
+    512.0 * counters.split_whitespace().nth(SECTORS_WRITTEN).and_then(|text| text.parse().ok()).unwrap_or(f64::NAN)
+}
+
 /// Removes a program from the page cache, as a reboot does. How much of an executable is resident otherwise depends on how it
 /// was written or copied, by several MiB.
 pub fn evict(program: &Path) -> Result<(), Error> {

@@ -2,13 +2,14 @@
 
 mod cgroup;
 pub mod environment;
+mod security;
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use evenkeel_client::{ConnectOptions, TlsOptions};
-use evenkeel_proto::{authpb, etcdserverpb as pb};
+use evenkeel_proto::etcdserverpb as pb;
 use tokio::time::{sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
 
@@ -16,7 +17,8 @@ use crate::client::connection::{Connection, RANGE};
 use crate::cluster::cgroup::Cgroup;
 use crate::cluster::environment::field;
 use crate::error::Error;
-use crate::options::{Options, TokenType};
+use crate::options::Options;
+use security::{PASSWORD, USER, auth, create_keys, enable_auth};
 
 /// The timeout for a member to start serving.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
@@ -25,8 +27,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 pub const TICK_MICROS: f64 = 10_000.0;
 /// The memory limit of each member with `--large-store`.
 pub const MEMORY_LIMIT: u64 = 2 << 30;
-const USER: &str = "app";
-const PASSWORD: &str = "benchmark";
 
 /// A server process, which is killed when dropped.
 struct Member {
@@ -42,7 +42,7 @@ impl Member {
     /// Starts member `index` of a cluster with `size` members.
     fn start(program: &Path, index: usize, size: usize, flags: &[String], options: &Options) -> Result<Member, Error> {
         let (directory, name) = (options.cluster_directory(), format!("n{index}"));
-        let url = |port| format!("{}://{}", if options.tls { "https" } else { "http" }, address(options, port));
+        let url = |port| url(options, port);
         let cgroup = options.large_store.as_ref().and_then(|_| {
             let warn =
                 |error: &Error| eprintln!("{error}; the page cache is not limited, only resident memory is checked");
@@ -94,10 +94,11 @@ impl Drop for Member {
 }
 
 /// A running cluster. Member 0 is the one that was the leader after the start.
+#[derive(Default)]
 pub struct Cluster {
     members: Vec<Member>,
-    /// The members' self-signed certificate in PEM format, if they use TLS.
-    certificate: Option<String>,
+    security_flags: Vec<String>,
+    tls: Option<TlsOptions>,
     has_auth: bool,
     token: Option<String>,
 }
@@ -119,11 +120,11 @@ impl Cluster {
     pub async fn start(program: &Path, size: usize, options: &Options) -> Result<Cluster, Error> {
         let directory = options.cluster_directory();
         std::fs::create_dir_all(&directory)?;
-        let (security_flags, certificate) = create_keys(&directory, options)?;
-        let mut cluster = Cluster { members: Vec::new(), certificate, has_auth: false, token: None };
+        let (security_flags, tls) = create_keys(&directory, options)?;
+        let mut cluster = Cluster { security_flags, tls, ..Cluster::default() };
         (0..2 * size).try_for_each(|port| ensure_free(&address(options, port)))?;
         for index in 0..size {
-            cluster.members.push(Member::start(program, index, size, &security_flags, options)?);
+            cluster.members.push(Member::start(program, index, size, &cluster.security_flags, options)?);
         }
         for member in 0..size {
             cluster.wait_until_serving(member).await?;
@@ -149,7 +150,7 @@ impl Cluster {
             command.arg(format!("--max-bytes-in-flight={}", (options.memory << 20) / 4));
         }
         let members = vec![Member::spawn(command, address, directory.join("proxy.log"))?];
-        let mut proxy = Cluster { members, certificate: None, has_auth: false, token: None };
+        let mut proxy = Cluster { members, ..Cluster::default() };
         proxy.wait_until_serving(0).await?;
         Ok(proxy)
     }
@@ -158,11 +159,11 @@ impl Cluster {
     pub async fn add_learner(&mut self, program: &Path, options: &Options) -> Result<u64, Error> {
         let index = self.size();
         (2 * index..2 * index + 2).try_for_each(|port| ensure_free(&address(options, port)))?;
-        let peer_urls = vec![format!("http://{}", address(options, 2 * index + 1))];
+        let peer_urls = vec![url(options, 2 * index + 1)];
         let request = pb::MemberAddRequest { peer_urls, is_learner: true };
         let added: pb::MemberAddResponse =
             self.connect(0).await?.call("/etcdserverpb.Cluster/MemberAdd", request).await?;
-        let flags = ["--initial-cluster-state=existing".to_owned()];
+        let flags = [&self.security_flags[..], &["--initial-cluster-state=existing".to_owned()]].concat();
         self.members.push(Member::start(program, index, index + 1, &flags, options)?);
         Ok(added.member.unwrap_or_default().id)
     }
@@ -228,6 +229,12 @@ impl Cluster {
         self.connect(member).await?.call("/etcdserverpb.Maintenance/Status", pb::StatusRequest {}).await
     }
 
+    pub async fn revision(&self) -> Result<i64, Error> {
+        let request = pb::RangeRequest { key: "0".into(), ..Default::default() };
+        let response: pb::RangeResponse = self.connect(0).await?.call(RANGE, request).await?;
+        Ok(response.header.unwrap_or_default().revision)
+    }
+
     pub fn size(&self) -> usize {
         self.members.len()
     }
@@ -242,15 +249,16 @@ impl Cluster {
         Ok(Endpoint::from_shared(format!("http://{}", self.address(0)))?.connect().await?)
     }
 
-    pub async fn connect(&self, member: usize) -> Result<Connection, Error> {
+    pub fn connect(&self, member: usize) -> impl Future<Output = Result<Connection, Error>> + use<> {
         let (mut options, mut scheme) = (ConnectOptions::new(), "http");
-        if let Some(certificate) = &self.certificate {
-            (options, scheme) = (options.with_tls(TlsOptions::new().ca_certificate(certificate.as_str())), "https");
+        if let Some(tls) = &self.tls {
+            (options, scheme) = (options.with_tls(tls.clone()), "https");
         }
         if let Some(token) = &self.token {
             options = options.with_token(token);
         }
-        Connection::open(&format!("{scheme}://{}", self.address(member)), options).await
+        let url = format!("{scheme}://{}", self.address(member));
+        async move { Connection::open(&url, options).await }
     }
 
     /// Opens `count` connections, assigned to the members round-robin, with at least one per member.
@@ -291,14 +299,21 @@ impl Cluster {
 
     /// Returns the CPU time that all members have used, in microseconds.
     pub fn cpu_micros(&self) -> Result<f64, Error> {
-        let ticks = self.members.iter().map(|member| process_ticks(&member.process.id().to_string()));
-        Ok(ticks.sum::<Result<u64, _>>()? as f64 * TICK_MICROS)
+        (0..self.size()).map(|member| self.cpu_micros_of(member)).sum()
+    }
+
+    pub fn cpu_micros_of(&self, member: usize) -> Result<f64, Error> {
+        Ok(process_ticks(&self.members[member].process.id().to_string())? as f64 * TICK_MICROS)
     }
 }
 
 /// Returns the host and port at an offset from `--port`.
 fn address(options: &Options, offset: usize) -> String {
     format!("127.0.0.1:{}", usize::from(options.port) + offset)
+}
+
+fn url(options: &Options, offset: usize) -> String {
+    format!("{}://{}", if options.tls { "https" } else { "http" }, address(options, offset))
 }
 
 /// Fails if the address is in use, because the server that listens there would receive the load.
@@ -320,48 +335,6 @@ pub fn process_ticks(process: &str) -> Result<u64, Error> {
     let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
     let times = fields.get(11..13).ok_or_else(|| format!("/proc/{process}/stat has too few fields"))?;
     Ok(times[0].parse::<u64>()? + times[1].parse::<u64>()?)
-}
-
-/// Writes the keys for `--tls` and `--auth`. Returns the servers' flags and the certificate that clients must trust.
-fn create_keys(directory: &Path, options: &Options) -> Result<(Vec<String>, Option<String>), Error> {
-    let write = |name: &str, pem: String| {
-        let path = directory.join(name);
-        std::fs::write(&path, pem).map(|()| path.display().to_string())
-    };
-    let (mut flags, mut certificate) = (Vec::new(), None);
-    if options.tls {
-        let key = rcgen::KeyPair::generate()?;
-        let pem = rcgen::CertificateParams::new(["127.0.0.1".to_owned()])?.self_signed(&key)?.pem();
-        flags.push(format!("--cert-file={}", write("cert.pem", pem.clone())?));
-        flags.push(format!("--key-file={}", write("key.pem", key.serialize_pem())?));
-        flags.push("--peer-auto-tls".to_owned());
-        certificate = Some(pem);
-    }
-    if options.auth == Some(TokenType::Jwt) {
-        let key = write("jwt.pem", rcgen::KeyPair::generate_for(&rcgen::PKCS_RSA_SHA256)?.serialize_pem())?;
-        flags.push(format!("--auth-token=jwt,sign-method=RS256,priv-key={key}"));
-    }
-    Ok((flags, certificate))
-}
-
-fn auth(method: &str) -> String {
-    format!("/etcdserverpb.Auth/{method}")
-}
-
-/// Enables authentication, with a non-root user that has access to the keys that start with a digit.
-async fn enable_auth(connection: &Connection) -> Result<(), Error> {
-    for name in ["root", USER] {
-        let user = pb::AuthUserAddRequest { name: name.into(), password: PASSWORD.into(), ..Default::default() };
-        connection.call::<()>(&auth("UserAdd"), user).await?;
-        connection.call::<()>(&auth("RoleAdd"), pb::AuthRoleAddRequest { name: name.into() }).await?;
-        let grant = pb::AuthUserGrantRoleRequest { user: name.into(), role: name.into() };
-        connection.call::<()>(&auth("UserGrantRole"), grant).await?;
-    }
-    let perm_type = authpb::permission::Type::Readwrite as i32;
-    let perm = Some(authpb::Permission { perm_type, key: "0".into(), range_end: ":".into() });
-    let grant = pb::AuthRoleGrantPermissionRequest { name: USER.into(), perm };
-    connection.call::<()>(&auth("RoleGrantPermission"), grant).await?;
-    connection.call(&auth("AuthEnable"), pb::AuthEnableRequest {}).await
 }
 
 pub fn bytes(gibibytes: f64) -> u64 {

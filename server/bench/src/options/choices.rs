@@ -20,12 +20,15 @@ pub enum Part {
     Gateway,
     /// Watch events through the gRPC proxy
     Proxy,
-    /// Ranges, a Kubernetes-like mix and memory with 4 KiB values that were rewritten in random order
+    /// Ranges, a Kubernetes-like mix, memory and a new member, with values that were written in random order
     Objects,
     /// The rows of `objects` that need three members.
     #[value(skip)]
     ObjectsOnThree,
-    /// The largest Kubernetes cluster whose generated traffic one member holds; always has one round
+    /// The rows of `objects` with 600-byte values.
+    #[value(skip)]
+    SmallObjects,
+    /// The largest Kubernetes cluster that three members with mutual TLS and an aged store hold; has one round and takes hours
     Nodes,
 }
 
@@ -39,7 +42,7 @@ impl Part {
     pub fn steps(self) -> Vec<(usize, Part)> {
         match self {
             Part::Three => vec![(3, self)],
-            Part::Objects => vec![(1, self), (3, Part::ObjectsOnThree)],
+            Part::Objects => vec![(1, self), (1, Part::SmallObjects), (3, Part::ObjectsOnThree)],
             Part::Nodes => Vec::new(),
             _ => vec![(1, self)],
         }

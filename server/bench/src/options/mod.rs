@@ -33,7 +33,7 @@ pub enum Command {
     Load(load::Options),
 }
 
-#[derive(Args)]
+#[derive(Args, Clone)]
 #[command(group = clap::ArgGroup::new("mode"))]
 pub struct Options {
     /// The Evenkeel binary to measure
@@ -54,10 +54,10 @@ pub struct Options {
     /// How often to repeat each measurement
     #[arg(long, default_value_t = 3, value_parser = positive())]
     pub rounds: usize,
-    /// The duration of each measurement [default: 4; with --table, 4 for objects, 10 for nodes and otherwise 1.5]
+    /// The duration of each measurement [default: 4; with --table, 4 for objects, 600 for nodes and otherwise 1.5]
     #[arg(long, value_parser = seconds)]
     seconds: Option<Duration>,
-    /// Use TLS between clients and members, and between members
+    /// Use mutual TLS between clients and members, and between members
     #[arg(long, action = Set, num_args = 0..=1, default_value_t = false, default_missing_value = "true")]
     pub tls: bool,
     /// Enable authentication with this type of token, and send the load as a user with a role
@@ -96,9 +96,9 @@ pub struct Options {
     #[arg(long, action = Set, value_delimiter = ',', value_parser = clap::value_parser!(u64).range(1_000..=10_000_000))]
     pub nodes: Option<Vec<u64>>,
     /// The number of pods that are stored for each node in the part `nodes` of --table
-    #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = positive().range(1..=110))]
+    #[arg(long, value_name = "COUNT", default_value_t = 30, value_parser = positive().range(1..=110))]
     pub pods_per_node: usize,
-    /// Omit the compaction from each trial of the part `nodes` of --table
+    /// Omit the compactions from each trial of the part `nodes` of --table
     #[arg(long)]
     pub without_compaction: bool,
     /// Replace the generated sections of this Markdown file with the results of --table
@@ -186,6 +186,10 @@ impl Options {
             return Err("--sustained-puts does not support --tls");
         }
         Ok(())
+    }
+
+    pub fn with_tls(&self) -> Options {
+        Options { tls: true, ..self.clone() }
     }
 
     pub fn etcd(&self) -> Option<&Path> {

@@ -15,6 +15,7 @@ pub fn median_and_range(values: &[f64]) -> String {
 /// Formats a number with two decimals below 10, with one below 100, and otherwise as an integer.
 pub fn rounded(value: f64) -> String {
     match value {
+        _ if value.is_nan() => "unknown".to_owned(),
         ..9.995 => format!("{value:.2}"),
         ..99.95 => format!("{value:.1}"),
         _ => grouped(value.round() as u64),

@@ -4,10 +4,12 @@
 //! to round. The default parts are sized to finish within eight minutes on two cores.
 
 mod bare_io;
+mod beside_lists;
 mod nodes;
 mod objects;
 mod rewrite_order;
 mod run;
+mod small_objects;
 
 use std::time::{Duration, Instant};
 
@@ -41,6 +43,7 @@ pub async fn run_parts(options: &Options, parts: &[Part], environment: &str) -> 
         Part::Gateway => run.gateway().await,
         Part::Proxy => run.proxy().await,
         Part::Objects => objects::one_member(&mut run).await,
+        Part::SmallObjects => small_objects::measure(&mut run).await,
         Part::ObjectsOnThree => objects::three_members(&mut run).await,
         Part::Nodes => unreachable!("this part has no steps"),
     })
@@ -121,7 +124,7 @@ fn describe_settings(options: &Options, duration: Duration, results: &Results) -
         "The run had {} with {} s per workload{}{}. Other processes used at most {:.0}% of the CPU time in any measurement.",
         counted(options.rounds, "round"),
         duration.as_secs_f64(),
-        if options.tls { ", with TLS" } else { "" },
+        if options.tls { ", with mutual TLS" } else { "" },
         if options.auth.is_some() { ", with authentication" } else { "" },
         results.other_load_percent(),
     )

@@ -1,7 +1,7 @@
 //! Measures a store of Kubernetes-sized objects that have been rewritten in random order.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use evenkeel_proto::etcdserverpb as pb;
@@ -11,14 +11,15 @@ use tokio::task::JoinSet;
 use super::rewrite_order::{rewrites, rewritten_object};
 use super::run::Run;
 use crate::client::connection::{COMPACT, Connection, PUT};
-use crate::client::kubernetes::{PODS, write_if_unchanged};
+use crate::client::kubernetes::{PODS, Resource, write_if_unchanged};
 use crate::client::workload::{Operation, PAGE_KEYS, RANGE_KEYS, Random};
 use crate::cluster::Cluster;
+use crate::cluster::environment::device_bytes;
 use crate::error::Error;
-use crate::measure::{self, Sample, put_in_batches_with, quantile_millis};
+use crate::measure::{self, Sample, put_in_batches_with};
 use crate::options::Options;
 use crate::report::results::Better::{Higher, Lower};
-use crate::suite::bare_io;
+use crate::suite::{bare_io, beside_lists};
 
 const RANGE_LABEL: &str = "Range of 10,000 objects: CPU time (ms)";
 const PAGE_LABEL: &str = "Page of 500 objects: CPU time (ms)";
@@ -33,6 +34,7 @@ const PUT_CLIENTS: usize = 1_000;
 /// How often all objects are read before the measurements.
 const WARM_UP_PASSES: usize = 3;
 const SMALL_KEYS: u64 = 10_000;
+const SINGLE_PUTS: u64 = 2_000;
 /// The duration of each measurement without `--seconds`.
 pub const DURATION: Duration = Duration::from_secs(4);
 
@@ -49,23 +51,25 @@ pub async fn one_member(run: &mut Run<'_>) -> Result<(), Error> {
     connection.call::<()>(COMPACT, pb::CompactionRequest { revision, physical: true }).await?;
     run.cluster.wait_until_idle(Duration::from_secs(20)).await?;
 
-    // The kernel may have evicted any part of a server's files by now, which would decide the result by chance.
-    for first in (0..WARM_UP_PASSES).flat_map(|_| (0..objects).step_by(RANGE_KEYS as usize)) {
-        PODS.read_range(&connection, first, RANGE_KEYS.min(objects - first)).await?;
-    }
-    let range = read_cpu_millis(&run.cluster, objects, RANGE_KEYS, duration).await?;
+    let range = warm_range_cpu_millis(&run.cluster, PODS, objects, duration).await?;
     run.compare(RANGE_LABEL, Lower, range);
-    let page = read_cpu_millis(&run.cluster, objects, PAGE_KEYS, duration / 2).await?;
+    let page = read_cpu_millis(&run.cluster, PODS, objects, PAGE_KEYS, duration / 2).await?;
     run.compare(PAGE_LABEL, Lower, page);
-    let (sample, [small, pages]) = mix(&run.cluster, revisions, duration).await?;
+    let [calls, events] = beside_lists::p99_millis(&run.cluster, objects, duration).await?;
+    run.compare("Beside large lists: p99 latency of small calls (ms)", Lower, calls);
+    run.compare("Beside large lists: p99 latency of watch events (ms)", Lower, events);
+    let sample = mix(&run.cluster, revisions, duration).await?;
     run.results.note_other_load(sample);
     run.compare(MIX_CPU_LABEL, Higher, 1e6 / sample.cpu_micros);
     run.compare("Mix: calls per second", Higher, sample.operations_per_second);
     run.compare(MIX_P99_LABEL, Lower, sample.p99_millis);
-    run.compare("Mix: p99 latency of pages (ms)", Lower, pages);
-    run.compare("Mix: p99 latency of the other calls (ms)", Lower, small);
     run.compare("Resident memory after the mix (MiB)", Lower, run.cluster.max_mebibytes("VmRSS")?);
     run.compare("Peak resident memory (MiB)", Lower, run.cluster.max_mebibytes("VmHWM")?);
+
+    run.cluster.kill();
+    run.cluster = Cluster::start(run.program(), 1, &run.options.with_tls()).await?;
+    let range = warm_range_cpu_millis(&run.cluster, PODS, objects, duration).await?;
+    run.compare("Range of 10,000 objects with mutual TLS: CPU time (ms)", Lower, range);
     Ok(())
 }
 
@@ -73,10 +77,14 @@ pub async fn three_members(run: &mut Run<'_>) -> Result<(), Error> {
     let duration = run.options.duration_or(DURATION);
     measure::fill(&run.cluster, SMALL_KEYS).await?;
     let single = measure::measure(&run.cluster, Operation::Put, 1, SMALL_KEYS, duration / 2).await?;
+    let before = device_bytes(&run.options.data);
+    measure::put_round_robin(&run.cluster, SINGLE_PUTS, SMALL_KEYS, 1).await?;
+    let kilobytes = (device_bytes(&run.options.data) - before) / 1e3 / SINGLE_PUTS as f64;
     let many = measure::measure(&run.cluster, Operation::Put, PUT_CLIENTS, SMALL_KEYS, duration).await?;
     [single, many].into_iter().for_each(|sample| run.results.note_other_load(sample));
     run.compare(PUT_CPU_LABEL, Higher, 1e6 / many.cpu_micros);
     run.compare(PUT_P50_LABEL, Lower, single.p50_millis);
+    run.compare("3 members, 256-byte values, 1 client: written to the device per put (kB)", Lower, kilobytes);
     Ok(())
 }
 
@@ -97,41 +105,50 @@ pub fn bare_io_rows(options: &Options) -> Result<[(&'static str, Vec<f64>); 6], 
     ])
 }
 
+/// Warms the caches, and returns the CPU time of a range of 10,000 objects.
+pub async fn warm_range_cpu_millis(
+    cluster: &Cluster,
+    resource: Resource,
+    objects: u64,
+    duration: Duration,
+) -> Result<f64, Error> {
+    let connection = cluster.connect(0).await?;
+    // The kernel may have evicted any part of a server's files by now, which would decide the result by chance.
+    for first in (0..WARM_UP_PASSES).flat_map(|_| (0..objects).step_by(RANGE_KEYS as usize)) {
+        resource.read_range(&connection, first, RANGE_KEYS.min(objects - first)).await?;
+    }
+    read_cpu_millis(cluster, resource, objects, RANGE_KEYS, duration).await
+}
+
 /// Reads `rows` consecutive objects at random positions for `duration`, and returns the CPU time per request.
-async fn read_cpu_millis(cluster: &Cluster, objects: u64, rows: u64, duration: Duration) -> Result<f64, Error> {
+async fn read_cpu_millis(
+    cluster: &Cluster,
+    resource: Resource,
+    objects: u64,
+    rows: u64,
+    duration: Duration,
+) -> Result<f64, Error> {
     let (connection, mut random) = (cluster.connect(0).await?, Random::new(rows));
     let (start, before, mut requests) = (Instant::now(), cluster.cpu_micros()?, 0.0);
     while start.elapsed() < duration {
-        PODS.read_range(&connection, random.below(objects - rows + 1), rows).await?;
+        resource.read_range(&connection, random.below(objects - rows + 1), rows).await?;
         requests += 1.0;
     }
     Ok((cluster.cpu_micros()? - before) / 1e3 / requests)
 }
 
-/// Measures the mix. Also returns the p99 latencies of the small calls and of the pages.
-async fn mix(cluster: &Cluster, revisions: Arc<[AtomicI64]>, duration: Duration) -> Result<(Sample, [f64; 2]), Error> {
+async fn mix(cluster: &Cluster, revisions: Arc<[AtomicI64]>, duration: Duration) -> Result<Sample, Error> {
     let connections = measure::connect(cluster, MIX_CLIENTS).await?;
     let (period, mut tasks) = (measure::period(duration), JoinSet::new());
-    let latencies = Arc::new(Mutex::new([Vec::new(), Vec::new()]));
     for (client, connection) in connections.iter().cycle().take(MIX_CLIENTS).cloned().enumerate() {
-        let (revisions, latencies, period) = (revisions.clone(), latencies.clone(), period.clone());
-        let mut random = Random::new(client as u64);
-        tasks.spawn(measure::closed_loop(period.end, async move || {
-            let sent = Instant::now();
-            let is_page = send(&connection, &revisions, &mut random).await?;
-            if period.contains(&Instant::now()) {
-                latencies.lock().expect("not poisoned")[usize::from(is_page)].push(sent.elapsed().as_micros() as u32);
-            }
-            Ok(())
-        }));
+        let (revisions, mut random) = (revisions.clone(), Random::new(client as u64));
+        tasks.spawn(measure::closed_loop(period.end, async move || send(&connection, &revisions, &mut random).await));
     }
-    let sample = measure::sample(cluster, period, tasks).await?;
-    let [small, pages] = &mut *latencies.lock().expect("not poisoned");
-    Ok((sample, [quantile_millis(small, 0.99)?, quantile_millis(pages, 0.99)?]))
+    measure::sample(cluster, period, tasks).await
 }
 
-/// Sends one call of the mix, and returns whether it was a page.
-async fn send(connection: &Connection, revisions: &[AtomicI64], random: &mut Random) -> Result<bool, Error> {
+/// Sends one call of the mix.
+async fn send(connection: &Connection, revisions: &[AtomicI64], random: &mut Random) -> Result<(), Error> {
     let objects = revisions.len() as u64;
     let (percent, number, seed) = (random.below(100), random.below(objects), random.below(1 << 30));
     let known = &revisions[number as usize];
@@ -148,5 +165,5 @@ async fn send(connection: &Connection, revisions: &[AtomicI64], random: &mut Ran
         }
         _ => PODS.read_range(connection, random.below(objects - PAGE_KEYS + 1), PAGE_KEYS).await?,
     }
-    Ok(95 <= percent)
+    Ok(())
 }

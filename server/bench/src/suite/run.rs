@@ -1,5 +1,6 @@
 //! The measurements that make up one server's run of one part.
 
+use std::path::Path;
 use std::time::Duration;
 
 use evenkeel_proto::etcdserverpb as pb;
@@ -38,7 +39,11 @@ pub struct Run<'a> {
     pub results: &'a mut Results,
 }
 
-impl Run<'_> {
+impl<'a> Run<'a> {
+    pub fn program(&self) -> &'a Path {
+        self.options.servers()[self.server].program
+    }
+
     pub async fn small_store(&mut self) -> Result<(), Error> {
         self.memory_gets_and_puts(&[Workload::List, Workload::Range]).await?;
         self.workload(Workload::Kubernetes, &[KUBERNETES_CLIENTS], KEYS).await?;
@@ -125,7 +130,7 @@ impl Run<'_> {
     /// Measures the CPU time of the proxy alone, and counts its watchers on the member near the end of the measurement.
     pub async fn proxy(&mut self) -> Result<(), Error> {
         let options = self.options;
-        let proxy = self.cluster.start_proxy(options.servers()[self.server].program, options).await?;
+        let proxy = self.cluster.start_proxy(self.program(), options).await?;
         let mut on_member = 0.0;
         let count = async {
             loop {

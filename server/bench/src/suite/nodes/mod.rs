@@ -1,12 +1,11 @@
 //! Generates the store traffic of a Kubernetes cluster, and finds the largest number of nodes that each server holds.
 
-mod model;
+pub mod model;
 mod search;
 mod traffic;
-mod watches;
+pub mod watches;
 
-use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::cluster::Cluster;
 use crate::cluster::environment::free_bytes;
@@ -14,139 +13,114 @@ use crate::error::Error;
 use crate::modes::large_store::FREE_BYTES_MIN;
 use crate::options::{Options, Server};
 use crate::report::numbers::{grouped, rounded};
-use model::Size;
-use traffic::{Store, Trial};
+use model::{COMPACTION_INTERVAL, MEMBERS, Size};
+use search::SUPPORTED;
+use traffic::Trial;
 
-/// The duration of a trial without `--seconds`, in which every node renews its Lease once.
-const DURATION: Duration = Duration::from_secs(10);
-/// One server's search starts no further trial after the duration of this many trials.
-const SEARCH_DURATIONS: u32 = 40;
-const SETTLE_TIME_MAX: Duration = Duration::from_secs(4);
+/// The duration of a trial that only guides the search.
+const SHORT_DURATION: Duration = Duration::from_secs(60);
+/// A member's files take up to this many times the size of its values.
+const DISK_FACTOR: u64 = 2;
 
-/// One server's trials by the number of nodes.
-type Trials = BTreeMap<u64, Trial>;
+/// A server, a number of nodes and their result.
+type Row = (&'static str, u64, Trial);
 
-/// Searches for the limit of each server, and returns the text of the generated section. The servers take turns, because the
-/// speed of a shared machine can change by half within minutes.
+/// Measures each server, and returns the text of the generated section.
 pub async fn run(options: &Options, environment: &str) -> Result<String, Error> {
+    let (options, full) = (&options.with_tls(), 2 * COMPACTION_INTERVAL);
+    // A page never gets the results of shorter trials.
+    let duration = if options.write.is_some() { full } else { options.duration_or(full) };
     options.remove_cluster_directory()?;
-    let disk_bytes = free_bytes(&options.data)?.saturating_sub(FREE_BYTES_MIN);
-    let search =
-        |server| Search { server, trials: Trials::new(), spent: Duration::ZERO, may_repeat: options.nodes.is_none() };
-    let (mut searches, mut continues) = (Vec::from_iter(options.servers().into_iter().map(search)), true);
-    while std::mem::take(&mut continues) {
-        for search in &mut searches {
-            continues |= search.step(options, disk_bytes).await?;
+    let bytes_per_node = DISK_FACTOR * MEMBERS as u64 * size(1, options).value_bytes();
+    let most = free_bytes(&options.data)?.saturating_sub(FREE_BYTES_MIN) / bytes_per_node;
+    let sizes = options.nodes.clone().unwrap_or(vec![SUPPORTED]);
+    if sizes.iter().any(|nodes| most < *nodes) {
+        let directory = options.data.display();
+        return Err(
+            format!("{directory} has free space for only {most} nodes; lower --nodes or --pods-per-node").into()
+        );
+    }
+    let (mut rows, mut capacities) = (Vec::new(), String::new());
+    // The servers take turns, because the speed of a shared machine drifts.
+    for nodes in sizes {
+        for server in options.servers() {
+            rows.push(trial(server, nodes, duration, options).await?);
         }
     }
-    let results = Vec::from_iter(searches.into_iter().map(|search| (search.server.name, search.trials)));
-    let trials = results.iter().flat_map(|(_, trials)| trials.values());
+    for server in options.servers().into_iter().filter(|_| options.nodes.is_none()) {
+        let mut short = outcomes(&rows, server);
+        while let Some(nodes) = search::next_short(&short, most) {
+            short.push((nodes, trial(server, nodes, duration.min(SHORT_DURATION), options).await?.2.is_held()));
+        }
+        let (failed, found) = search::bounds(&short);
+        while let Some(nodes) = search::next_long(&outcomes(&rows, server), found.unwrap_or(0)) {
+            rows.push(trial(server, nodes, duration, options).await?);
+        }
+        let held = search::bounds(&outcomes(&rows, server)).1;
+        let limit = if failed.is_none() && held == found { ", and the disk had no space for more" } else { "" };
+        capacities += &format!("{} held {} nodes{limit}.\n", server.name, held.map_or("no".to_owned(), grouped));
+    }
+    rows.sort_by_key(|row| row.1);
     Ok(format!(
-        "{}\n{}\n{environment}\nEach trial lasted {} s and had {} compaction. Stored pods per node: {}. \
+        "| Nodes | Server | Calls/s | p99 of calls (ms) | p99 of watch delivery (ms) | Server CPU (cores) | Generator CPU (cores) \
+         | Peak memory (MiB) | Disk writes (MB/s) | Result |\n|--:|---|--:|--:|--:|--:|--:|--:|--:|---|\n\
+         {}\n{capacities}{environment}\nEach trial lasted {} s and had {} compactions. Stored pods per node: {}. \
          Other processes used at most {:.0}% of the CPU time in any trial.\n",
-        capacity_table(&results),
-        trial_table(&results),
-        options.duration_or(DURATION).as_secs_f64(),
-        if options.without_compaction { "no" } else { "one" },
+        String::from_iter(rows.iter().map(line)),
+        duration.as_secs_f64(),
+        if options.without_compaction { "no" } else { "two" },
         options.pods_per_node,
-        trials.map(|trial| trial.other_load_percent).fold(0.0, f64::max),
+        rows.iter().map(|row| row.2.other_load_percent).fold(0.0, f64::max),
     ))
 }
 
-fn outcomes(trials: &Trials) -> Vec<(u64, bool)> {
-    trials.iter().map(|(nodes, trial)| (*nodes, trial.is_held())).collect()
+fn size(nodes: u64, options: &Options) -> Size {
+    Size { nodes, pods_per_node: options.pods_per_node as u64 }
 }
 
-/// The search for one server's limit.
-struct Search<'a> {
-    server: Server<'a>,
-    trials: Trials,
-    spent: Duration,
-    may_repeat: bool,
+fn outcomes(rows: &[Row], server: Server<'_>) -> Vec<(u64, bool)> {
+    rows.iter().filter(|row| row.0 == server.name).map(|(_, nodes, trial)| (*nodes, trial.is_held())).collect()
 }
 
-impl Search<'_> {
-    /// Runs the next trial. Returns false if the search has ended.
-    async fn step(&mut self, options: &Options, disk_bytes: u64) -> Result<bool, Error> {
-        let (start, server, trials) = (Instant::now(), self.server, &mut self.trials);
-        let size = |nodes| Size { nodes, pods_per_node: options.pods_per_node as u64 };
-        // The history and the free space in a server's files need up to twice as much as the objects.
-        let fits = |nodes: &u64| 3 * size(*nodes).value_bytes() <= disk_bytes;
-        let has_time = self.spent < options.duration_or(DURATION).max(DURATION) * SEARCH_DURATIONS;
-        let next = |may_search| search::next(&outcomes(trials), may_search);
-        let nodes = match &options.nodes {
-            Some(sizes) => sizes.iter().copied().filter(|nodes| !trials.contains_key(nodes)).min(),
-            None => next(has_time).filter(fits).or_else(|| next(false)),
-        };
-        let Some(nodes) = nodes else { return Ok(false) };
-        if !fits(&nodes) {
-            return Err(format!("{} has too little free space for {nodes} nodes", options.data.display()).into());
+async fn trial(server: Server<'_>, nodes: u64, duration: Duration, options: &Options) -> Result<Row, Error> {
+    let title = format!("{} with {} nodes", server.name, grouped(nodes));
+    eprintln!("{title}, for {} s", duration.as_secs_f64());
+    let cluster = Cluster::bootstrap(server.program, MEMBERS, options).await?;
+    let trial = match traffic::run(&cluster, size(nodes, options), duration, options).await {
+        Ok(trial) => trial,
+        Err(error) if is_overload(&error) && cluster.max_mebibytes("VmRSS").is_ok() => {
+            eprintln!("  a call has failed: {error}");
+            Trial::FAILED
         }
-        let trial = on_new_store(server, size(nodes), options).await;
-        let trial = trial.map_err(|error| format!("{} with {nodes} nodes: {error}", server.name))?;
-        self.spent += start.elapsed();
-        eprintln!("[{} s] {}", self.spent.as_secs(), row(nodes, server.name, &trial).trim_end());
-        // A single stall of the machine must not end the ascent, so its first failure is repeated.
-        let is_ascending = search::bounds(&outcomes(trials)).0.is_none();
-        if self.may_repeat && is_ascending && !trial.is_held() && !trial.is_overloaded {
-            self.may_repeat = false;
-        } else {
-            trials.insert(nodes, trial);
-        }
-        Ok(true)
-    }
-}
-
-/// Fills a new store and runs the traffic twice. The first run leaves the history that the measured one compacts.
-async fn on_new_store(server: Server<'_>, size: Size, options: &Options) -> Result<Trial, Error> {
-    let (cluster, duration) = (Cluster::bootstrap(server.program, 1, options).await?, options.duration_or(DURATION));
-    let mut store = Store::fill(&cluster, size).await?;
-    let mut run = async || {
-        cluster.wait_until_idle(SETTLE_TIME_MAX).await?;
-        traffic::run(&cluster, &mut store, size, duration, !options.without_compaction).await
+        Err(error) => return Err(format!("{title}: {error}").into()),
     };
-    run().await?;
-    run().await
+    let row = (server.name, nodes, trial);
+    eprint!("{}", line(&row));
+    Ok(row)
 }
 
-fn capacity_table(results: &[(&str, Trials)]) -> String {
-    let mut table =
-        "| Server | Largest cluster held (nodes) | Smallest cluster not held (nodes) |\n|---|--:|--:|\n".to_owned();
-    let bounds = Vec::from_iter(results.iter().map(|(_, trials)| search::bounds(&outcomes(trials))));
-    for ((server, _), (failed, held)) in results.iter().zip(&bounds) {
-        let [held, failed] = [held, failed].map(|nodes| nodes.map_or("none measured".to_owned(), grouped));
-        table += &format!("| {server} | {held} | {failed} |\n");
-    }
-    if let ([_, ("etcd", _), ..], [(_, Some(own)), (Some(_), Some(etcd)), ..]) = (results, &bounds[..]) {
-        let ratio = rounded(*own as f64 / *etcd as f64);
-        table += &format!("\nEvenkeel held {ratio} times as many nodes as etcd.\n");
-    }
-    table
+/// Whether a call has timed out, has lost its leader, or was rejected as one of too many.
+fn is_overload(error: &Error) -> bool {
+    use tonic::Code::{ResourceExhausted, Unavailable};
+    error
+        .downcast_ref::<evenkeel_client::Error>()
+        .is_some_and(|error| matches!(error.code(), Unavailable | ResourceExhausted))
 }
 
-/// Lists the reported sizes, and the two sizes that enclose each server's limit.
-fn trial_table(results: &[(&str, Trials)]) -> String {
-    let mut rows = Vec::new();
-    for (server, trials) in results {
-        let (failed, held) = search::bounds(&outcomes(trials));
-        let is_listed = |nodes| search::REPORTED.contains(&nodes) || [failed, held].contains(&Some(nodes));
-        let listed = trials.iter().filter(|(nodes, _)| is_listed(**nodes));
-        rows.extend(listed.map(|(nodes, trial)| (*nodes, row(*nodes, server, trial))));
-    }
-    rows.sort_by_key(|row| row.0);
-    let heading = "| Nodes | Server | Calls/s | p99 of calls (ms) | p99 of watch delivery (ms) | Server CPU (cores) \
-                   | Generator CPU (cores) | Memory (MiB) | Result |\n|--:|---|--:|--:|--:|--:|--:|--:|---|\n";
-    rows.into_iter().fold(heading.to_owned(), |table, row| table + &row.1)
-}
-
-fn row(nodes: u64, server: &str, trial: &Trial) -> String {
-    let Trial { calls_per_second, call_p99_millis, watch_p99_millis, server_cores, generator_cores, mebibytes, .. } =
-        *trial;
-    let cells = [calls_per_second, call_p99_millis, watch_p99_millis, server_cores, generator_cores, mebibytes];
+fn line((server, nodes, trial): &Row) -> String {
+    let cells = [
+        trial.calls_per_second,
+        trial.call_p99_millis,
+        trial.watch_p99_millis,
+        trial.server_cores,
+        trial.generator_cores,
+        trial.mebibytes,
+        trial.megabytes_per_second,
+    ];
     let result = match (trial.is_overloaded, trial.is_held()) {
         (true, _) => "overloaded",
         (false, true) => "held",
         (false, false) => "too slow",
     };
-    format!("| {} | {server} | {} | {result} |\n", grouped(nodes), cells.map(rounded).join(" | "))
+    format!("| {} | {server} | {} | {result} |\n", grouped(*nodes), cells.map(rounded).join(" | "))
 }

@@ -2,12 +2,17 @@
 //!
 //! `docs/benchmarks.md` states the source of each number.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use crate::client::kubernetes::Resource;
 use crate::client::workload::PAGE_KEYS;
 
+pub const MEMBERS: usize = 3;
+/// Each API server connects to its own member.
 pub const API_SERVERS: usize = 3;
+/// At this interval, an API server compacts the history up to the revision of its previous compaction request.
+pub const COMPACTION_INTERVAL: Duration = Duration::from_secs(300);
 /// The default limit of an API server is 400 read requests and 200 mutating requests.
 pub const IN_FLIGHT_MAX: usize = API_SERVERS * 600;
 /// The number of resources that each API server watches although they do not change.
@@ -51,11 +56,21 @@ impl Size {
         if resource == PODS { self.nodes * self.pods_per_node } else { self.nodes }
     }
 
-    pub fn value_bytes(self) -> u64 {
-        WATCHED.iter().enumerate().map(|(index, resource)| self.objects(index) * resource.value_bytes as u64).sum()
+    pub fn events_per_second(self) -> f64 {
+        self.rates()[PODS].1 * EVENTS_PER_POD as f64
     }
 
-    /// Returns each action with its frequency per second.
+    /// Returns the size of all values just before a compaction.
+    pub fn value_bytes(self) -> u64 {
+        let history = 2.0 * COMPACTION_INTERVAL.as_secs_f64();
+        let puts =
+            |index: usize| self.rates()[index].1 * if index == PODS { POD_START_UPDATES as f64 + 2.0 } else { 1.0 };
+        let bytes = |index| (self.objects(index) as f64 + history * puts(index)) * WATCHED[index].value_bytes as f64;
+        let events = self.events_per_second() * EVENT_TTL_SECONDS as f64 * EVENTS.value_bytes as f64;
+        ((0..WATCHED.len()).map(bytes).sum::<f64>() + events) as u64
+    }
+
+    /// Returns each action with its frequency per second. The first ones are in the order of the watched resources.
     fn rates(self) -> [(Action, f64); 4] {
         let nodes = self.nodes as f64;
         [
@@ -66,9 +81,9 @@ impl Size {
         ]
     }
 
-    /// Returns an endless sequence of actions in the order in which they are due. Each has its time since the start
+    /// Returns the actions of a period in the order in which they are due. Each has its time since the start
     /// and its number among the actions of its kind, which are evenly spaced.
-    pub fn schedule(self) -> impl Iterator<Item = (Duration, Action, u64)> {
+    pub fn schedule_in(self, period: Range<Duration>) -> impl Iterator<Item = (Duration, Action, u64)> {
         let (rates, mut counts) = (self.rates(), [0_u64; 4]);
         std::iter::from_fn(move || {
             let due = (0..rates.len()).map(|kind| (kind, (counts[kind] as f64 + 0.5) / rates[kind].1));
@@ -76,6 +91,8 @@ impl Size {
             counts[kind] += 1;
             Some((Duration::from_secs_f64(seconds), rates[kind].0, counts[kind] - 1))
         })
+        .skip_while(move |(due, ..)| *due < period.start)
+        .take_while(move |(due, ..)| *due < period.end)
     }
 }
 
@@ -85,8 +102,10 @@ mod tests {
 
     #[test]
     fn five_minutes_of_the_schedule_have_the_documented_actions_in_order() {
-        let schedule = Size { nodes: 5_000, pods_per_node: 2 }.schedule();
-        let actions = Vec::from_iter(schedule.take_while(|(due, ..)| due.as_secs() < 300));
+        let (size, middle) = (Size { nodes: 5_000, pods_per_node: 2 }, Duration::from_secs(77));
+        let actions = Vec::from_iter(
+            size.schedule_in(Duration::ZERO..middle).chain(size.schedule_in(middle..COMPACTION_INTERVAL)),
+        );
         assert!(actions.is_sorted_by_key(|(due, ..)| *due));
         for (action, expected) in [
             (Action::RenewLease, 30 * 5_000),

@@ -1,9 +1,7 @@
 //! Chooses the cluster sizes to measure, in order to find the largest that a store holds.
 
-/// The sizes that are tried in ascending order until one fails.
-pub const STEPS: [u64; 8] = [5_000, 20_000, 50_000, 100_000, 200_000, 400_000, 700_000, 1_000_000];
-/// The sizes that are measured even if a smaller one has failed.
-pub const REPORTED: [u64; 3] = [5_000, 50_000, 100_000];
+/// The size that Kubernetes supports. Each search begins with it.
+pub const SUPPORTED: u64 = 5_000;
 /// The bisection ends when the smallest failed size is at most this many times the largest size that was held.
 const PRECISION: f64 = 1.15;
 /// Sizes are multiples of this.
@@ -16,56 +14,61 @@ pub fn bounds(trials: &[(u64, bool)]) -> (Option<u64>, Option<u64>) {
     (failed, sizes(true).filter(|nodes| failed.is_none_or(|failed| *nodes < failed)).max())
 }
 
-/// Returns the next size, given the sizes so far and whether they were held. Without `may_search`, only reported sizes remain.
-pub fn next(trials: &[(u64, bool)], may_search: bool) -> Option<u64> {
-    let is_new = |nodes: &u64| trials.iter().all(|trial| trial.0 != *nodes);
-    let searched = match bounds(trials) {
-        (None, _) => STEPS.into_iter().find(is_new),
+/// Returns the size of the next short trial, given the sizes so far and whether they were held. It is at most `most`.
+pub fn next_short(trials: &[(u64, bool)], most: u64) -> Option<u64> {
+    let next = match bounds(trials) {
+        (None, held) => Some(held.map_or(SUPPORTED, |held| 2 * held).min(most / UNIT * UNIT)),
         (Some(failed), held) => {
             let held = held.unwrap_or(UNIT / 2) as f64;
             let middle = ((held * failed as f64).sqrt() / UNIT as f64).round() as u64 * UNIT;
-            Some(middle).filter(|middle| held * PRECISION < failed as f64 && is_new(middle))
+            Some(middle).filter(|_| held * PRECISION < failed as f64)
         }
     };
-    searched.filter(|_| may_search).or_else(|| REPORTED.into_iter().find(is_new))
+    next.filter(|next| 0 < *next && trials.iter().all(|trial| trial.0 != *next))
+}
+
+/// Returns the size of the next long trial. These begin at the size that the short ones have found, and descend until one is held.
+pub fn next_long(trials: &[(u64, bool)], found: u64) -> Option<u64> {
+    let (failed, held) = bounds(trials);
+    let next = failed.map_or(found, |failed| found.min((failed as f64 / PRECISION) as u64 / UNIT * UNIT));
+    Some(next).filter(|next| held.unwrap_or(0) < *next)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn search(capacity: u64, may_search: bool) -> Vec<(u64, bool)> {
-        let mut trials = Vec::new();
-        while let Some(nodes) = next(&trials, may_search) {
+    fn search(capacity: u64, next: impl Fn(&[(u64, bool)]) -> Option<u64>) -> (Option<u64>, Option<u64>) {
+        let mut trials = vec![(SUPPORTED, SUPPORTED <= capacity)];
+        while let Some(nodes) = next(&trials) {
             trials.push((nodes, nodes <= capacity));
+            assert!(trials.len() <= 10, "{trials:?}");
         }
-        trials
+        bounds(&trials)
     }
 
     #[test]
-    fn the_search_brackets_any_capacity_in_few_trials_and_includes_the_reported_sizes() {
-        for capacity in (0..1_100_000).step_by(700) {
-            let trials = search(capacity, true);
-            assert!(trials.len() <= 10, "{trials:?}");
-            assert!(REPORTED.iter().all(|nodes| trials.iter().any(|trial| trial.0 == *nodes)));
-            match bounds(&trials) {
+    fn short_trials_bracket_any_capacity_that_fits_on_the_disk() {
+        for capacity in (0..220_000).step_by(700) {
+            match search(capacity, |trials| next_short(trials, 200_500)) {
                 (Some(failed), Some(held)) => {
                     assert!(held <= capacity && capacity < failed);
-                    assert!(failed as f64 <= held as f64 * PRECISION || failed == held + UNIT, "{trials:?}");
+                    assert!(failed as f64 <= held as f64 * PRECISION || failed == held + UNIT, "{capacity}");
                 }
-                (None, held) => assert_eq!(held, Some(1_000_000)),
+                (None, held) => assert_eq!(held, Some(200_000)),
                 (failed, None) => assert_eq!(failed, Some(UNIT)),
             }
         }
     }
 
     #[test]
-    fn a_success_above_a_failure_does_not_count() {
-        assert_eq!(bounds(&[(5_000, true), (20_000, false), (50_000, true)]), (Some(20_000), Some(5_000)));
+    fn long_trials_confirm_the_size_or_lower_it() {
+        let held = |capacity| search(capacity, |trials| next_long(trials, 20_000)).1;
+        assert_eq!([30_000, 16_000, 3_500, 0].map(held), [Some(20_000), Some(14_000), Some(3_000), None]);
     }
 
     #[test]
-    fn only_the_reported_sizes_remain_when_the_time_is_up() {
-        assert_eq!(search(60_000, false), [(5_000, true), (50_000, true), (100_000, false)]);
+    fn a_success_above_a_failure_does_not_count() {
+        assert_eq!(bounds(&[(5_000, true), (20_000, false), (50_000, true)]), (Some(20_000), Some(5_000)));
     }
 }

@@ -1,5 +1,6 @@
 //! Sends the model's traffic in an open loop: an action starts when it is due, whether or not earlier ones have ended.
 
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
@@ -9,18 +10,26 @@ use pb::request_op::Request;
 use tokio::task::JoinSet;
 use tokio::time::{sleep_until, timeout};
 
-use super::model::{self, Action, EVENTS, LEASES, NODES, PODS, Size, WATCHED};
+use super::model::{self, Action, COMPACTION_INTERVAL, EVENTS, LEASES, NODES, PODS, Size, WATCHED};
 use super::watches::{Timeline, Watches};
 use crate::client::connection::{COMPACT, Connection};
 use crate::client::kubernetes::{value, write_if_unchanged};
 use crate::client::workload::{PAGE_KEYS, scatter};
+use crate::cluster::environment::device_bytes;
 use crate::cluster::{Cluster, TICK_MICROS, process_ticks};
 use crate::error::Error;
-use crate::measure::{CpuCounters, put_in_batches_with, quantile_millis, warm_up};
+use crate::measure::{CpuCounters, put_in_batches, put_in_batches_with, quantile_millis, warm_up};
+use crate::options::Options;
 
 /// A trial ends early if an action cannot start within this time after it was due.
 const BACKLOG_MAX: Duration = Duration::from_secs(1);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+const SETTLE_TIME_MAX: Duration = Duration::from_secs(5);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
+/// The TTL of the oldest events, which is about the time that it takes to write the history.
+const FIRST_EXPIRY_SECONDS: i64 = 120;
+/// The number of concurrent actions while the history is written. Even the smallest cluster has another object for each.
+const FAST_ACTIONS: usize = 900;
 const P99_MAX_MILLIS: f64 = 100.0;
 
 /// What an API server knows about a stored object. A pod gets a new key whenever it is replaced.
@@ -39,16 +48,17 @@ impl Object {
     }
 }
 
-/// The contents of the store, which are kept from one run of the traffic to the next.
+/// What the API servers know about the store.
 #[derive(Default)]
-pub struct Store {
+struct Store {
     objects: [Vec<Object>; 3],
     events: u64,
 }
 
 impl Store {
-    /// Writes the objects of a cluster of this size, in scattered order.
-    pub async fn fill(cluster: &Cluster, size: Size) -> Result<Store, Error> {
+    /// Writes the objects of a cluster of this size in scattered order, and the events that are older than its history. Their
+    /// leases expire at the rate at which new ones are granted.
+    async fn fill(cluster: &Cluster, size: Size) -> Result<Store, Error> {
         let mut store = Store::default();
         for (index, objects) in store.objects.iter_mut().enumerate() {
             let count = size.objects(index);
@@ -60,8 +70,27 @@ impl Store {
             };
             put_in_batches_with(cluster, count, put, written).await?;
         }
+        let seconds = model::EVENT_TTL_SECONDS as f64 - 2.0 * COMPACTION_INTERVAL.as_secs_f64();
+        let connection = cluster.connect(0).await?;
+        while (store.events as f64) < seconds * size.events_per_second() {
+            let first = store.events + 1;
+            let lease =
+                grant(&connection, FIRST_EXPIRY_SECONDS + (first as f64 / size.events_per_second()) as i64).await?;
+            put_in_batches(cluster, model::EVENTS_PER_LEASE, |number| event(first + number, lease)).await?;
+            store.events += model::EVENTS_PER_LEASE;
+        }
         Ok(store)
     }
+}
+
+async fn grant(connection: &Connection, ttl: i64) -> Result<i64, Error> {
+    let granted = connection.call("/etcdserverpb.Lease/LeaseGrant", pb::LeaseGrantRequest { ttl, id: 0 });
+    granted.await.map(|granted: pb::LeaseGrantResponse| granted.id)
+}
+
+/// An event is named after its object, so consecutive ones are far apart in key order.
+fn event(number: u64, lease: i64) -> pb::PutRequest {
+    pb::PutRequest { lease, ..EVENTS.put(scatter(number, 1_000_000_000), number) }
 }
 
 /// The result of running the traffic of one cluster size.
@@ -74,10 +103,24 @@ pub struct Trial {
     pub server_cores: f64,
     pub generator_cores: f64,
     pub mebibytes: f64,
+    pub megabytes_per_second: f64,
     pub other_load_percent: f64,
 }
 
 impl Trial {
+    /// A trial in which the store was so slow that a call failed.
+    pub const FAILED: Trial = Trial {
+        is_overloaded: true,
+        calls_per_second: f64::NAN,
+        call_p99_millis: f64::NAN,
+        watch_p99_millis: f64::NAN,
+        server_cores: f64::NAN,
+        generator_cores: f64::NAN,
+        mebibytes: f64::NAN,
+        megabytes_per_second: f64::NAN,
+        other_load_percent: 0.0,
+    };
+
     pub fn is_held(&self) -> bool {
         !self.is_overloaded && self.call_p99_millis.max(self.watch_p99_millis) < P99_MAX_MILLIS
     }
@@ -93,8 +136,6 @@ struct State {
 
 struct Traffic {
     size: Size,
-    /// The revision before the trial. It also varies the objects that a trial starts with.
-    revision: i64,
     /// One connection for each API server and resource.
     connections: Vec<Connection>,
     state: Mutex<State>,
@@ -102,38 +143,44 @@ struct Traffic {
     event_lease: tokio::sync::Mutex<(i64, u64)>,
 }
 
-/// Runs the traffic for a warm-up and `duration`, and compacts the history before the trial if `compacts` is set.
-pub async fn run(
-    cluster: &Cluster,
-    store: &mut Store,
-    size: Size,
-    duration: Duration,
-    compacts: bool,
-) -> Result<Trial, Error> {
-    let revision = cluster.status(0).await?.header.unwrap_or_default().revision;
-    let watches = Watches::open(cluster, revision).await?;
+/// Fills the store of a new cluster and gives it two compaction intervals of history. Then runs the traffic for a warm-up and
+/// `duration`, with a compaction at the start of each half.
+pub async fn run(cluster: &Cluster, size: Size, duration: Duration, options: &Options) -> Result<Trial, Error> {
+    eprintln!("  writing the objects and the events");
+    let state = Mutex::new(State { store: Store::fill(cluster, size).await?, ..State::default() });
     let connections = cluster.connect_all(model::API_SERVERS * (WATCHED.len() + 1)).await?;
-    let state = Mutex::new(State { store: std::mem::take(store), ..State::default() });
-    let traffic = Arc::new(Traffic { size, revision, connections, state, event_lease: Default::default() });
+    let traffic = Arc::new(Traffic { size, connections, state, event_lease: Default::default() });
+    let mut revisions = [0; 2];
+    for (interval, revision) in (0..).zip(&mut revisions) {
+        eprintln!("  writing the history, part {} of 2", interval + 1);
+        traffic.fast_forward(interval * COMPACTION_INTERVAL..(interval + 1) * COMPACTION_INTERVAL).await?;
+        *revision = cluster.revision().await?;
+    }
+    let watches = Watches::open(cluster, revisions[1]).await?;
+    cluster.wait_until_idle(SETTLE_TIME_MAX).await?;
+    cluster.reset_peak_memory()?;
 
+    let bytes_before = device_bytes(&options.data);
     let (before, own_before, start) = (CpuCounters::read(cluster)?, process_ticks("self")?, Instant::now());
     let begin = start + warm_up(duration);
     let dispatcher = tokio::spawn(traffic.clone().dispatch(start, begin + duration));
-    let compaction = async {
-        if !compacts {
-            return Ok(());
+    let compactions = async {
+        for (half, revision) in (0..).zip(revisions).filter(|_| !options.without_compaction) {
+            sleep_until((begin + half * duration / 2).into()).await;
+            traffic.connections[0].call::<()>(COMPACT, pb::CompactionRequest { revision, physical: false }).await?;
         }
-        sleep_until((begin + duration / 10).into()).await;
-        traffic.connections[0].call::<()>(COMPACT, pb::CompactionRequest { revision, physical: false }).await
+        Ok(())
     };
-    let both =
-        timeout(duration + RESPONSE_TIMEOUT, futures_util::future::try_join(async { dispatcher.await? }, compaction));
-    let (is_overloaded, ()) = both.await.map_err(|_| "timed out waiting for responses")??;
+    let is_overloaded = tokio::select! {
+        biased;
+        Err(error) = compactions => return Err(error),
+        ended = timeout(duration + RESPONSE_TIMEOUT, dispatcher) => ended.map_err(|_| "timed out waiting for responses")???,
+    };
     let (after, own_ticks) = (CpuCounters::read(cluster)?, process_ticks("self")? - own_before);
     let elapsed_micros = start.elapsed().as_micros() as f64;
+    let megabytes_per_second = (device_bytes(&options.data) - bytes_before) / elapsed_micros;
 
-    let State { store: changed, calls, writes } = std::mem::take(&mut *traffic.state());
-    *store = changed;
+    let State { calls, writes, .. } = std::mem::take(&mut *traffic.state());
     // An overloaded trial can end during its warm-up.
     let begin = if is_overloaded { start } else { begin };
     let latencies = calls.iter().filter(|call| begin <= call.0).map(|call| call.1).collect();
@@ -145,7 +192,8 @@ pub async fn run(
         watch_p99_millis: quantile_millis(&mut watches.finish(writes, begin).await?, 0.99)?,
         server_cores: sample.cpu_micros * sample.operations_per_second / 1e6,
         generator_cores: own_ticks as f64 * TICK_MICROS / elapsed_micros,
-        mebibytes: cluster.max_mebibytes("VmRSS")?,
+        mebibytes: cluster.max_mebibytes("VmHWM")?,
+        megabytes_per_second,
         other_load_percent: sample.other_load_percent,
     })
 }
@@ -155,11 +203,30 @@ impl Traffic {
         self.state.lock().expect("not poisoned")
     }
 
+    /// Performs the writes of a period as fast as possible, without measuring them.
+    async fn fast_forward(&self, period: Range<Duration>) -> Result<(), Error> {
+        let mut actions = self.size.schedule_in(period).filter(|(_, action, _)| *action != Action::ListPage).peekable();
+        while actions.peek().is_some() {
+            let perform = async |(_, action, sequence)| {
+                Caller { traffic: self, sequence, due: Instant::now() }.perform(action).await
+            };
+            futures_util::future::try_join_all(actions.by_ref().take(FAST_ACTIONS).map(perform)).await?;
+            let state = &mut *self.state();
+            (state.calls, state.writes) = Default::default();
+        }
+        Ok(())
+    }
+
     /// Starts the actions that are due before `end`, and waits for them. Returns whether the store was overloaded.
     async fn dispatch(self: Arc<Self>, start: Instant, end: Instant) -> Result<bool, Error> {
         let (mut actions, mut is_overloaded) = (JoinSet::new(), false);
-        for (offset, action, sequence) in self.size.schedule().take_while(|(offset, ..)| start + *offset < end) {
-            let due = start + offset;
+        let (past, mut report_at) = (2 * COMPACTION_INTERVAL, PROGRESS_INTERVAL);
+        for (offset, action, sequence) in self.size.schedule_in(past..past + (end - start)) {
+            let due = start + (offset - past);
+            if start + report_at <= due {
+                eprintln!("  {} of {} s", report_at.as_secs(), (end - start).as_secs());
+                report_at += PROGRESS_INTERVAL;
+            }
             if Instant::now() < due {
                 sleep_until(due.into()).await;
             }
@@ -173,7 +240,7 @@ impl Traffic {
             if is_overloaded {
                 break;
             }
-            let (traffic, sequence) = (self.clone(), sequence + self.revision as u64);
+            let traffic = self.clone();
             actions.spawn(async move { Caller { traffic: &traffic, sequence, due }.perform(action).await });
         }
         actions.join_all().await.into_iter().collect::<Result<(), _>>()?;
@@ -242,10 +309,7 @@ impl<'a> Caller<'a> {
         let lease = {
             let mut lease = self.traffic.event_lease.lock().await;
             if lease.1 == 0 {
-                let request = pb::LeaseGrantRequest { ttl: model::EVENT_TTL_SECONDS, id: 0 };
-                let granted: pb::LeaseGrantResponse =
-                    self.connection(resource).call("/etcdserverpb.Lease/LeaseGrant", request).await?;
-                *lease = (granted.id, model::EVENTS_PER_LEASE);
+                *lease = (grant(self.connection(resource), model::EVENT_TTL_SECONDS).await?, model::EVENTS_PER_LEASE);
             }
             lease.1 -= 1;
             lease.0
@@ -255,7 +319,7 @@ impl<'a> Caller<'a> {
             store.events += 1;
             store.events
         };
-        let put = pb::PutRequest { lease, ..EVENTS.put(number, number) };
+        let put = event(number, lease);
         self.write(resource, put.key.clone(), 0, Request::RequestPut(put)).await.map(drop)
     }
 

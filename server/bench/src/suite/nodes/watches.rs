@@ -36,14 +36,14 @@ impl Watches {
             create_request(pb::WatchCreateRequest { prev_kv: true, progress_notify: true, ..request })
         };
         let (mut receivers, mut arrivals, mut idle) = (JoinSet::new(), Vec::new(), Vec::new());
-        for _ in 0..API_SERVERS {
+        for member in (0..API_SERVERS).map(|server| server % cluster.size()) {
             for (index, resource) in WATCHED.iter().enumerate() {
-                let watch = cluster.connect(0).await?.watch(&request(resource.prefix), 1).await?;
+                let watch = cluster.connect(member).await?.watch(&request(resource.prefix), 1).await?;
                 let timeline = Arc::<Mutex<Timeline>>::default();
                 receivers.spawn(receive(watch, resource.value_bytes, timeline.clone()));
                 arrivals.push((index, timeline));
             }
-            let connection = cluster.connect(0).await?;
+            let connection = cluster.connect(member).await?;
             for index in 0..IDLE_WATCHES {
                 idle.push(connection.watch(&request(&format!("/registry/other-{index}/")), 1).await?);
             }
