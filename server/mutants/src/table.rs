@@ -649,6 +649,10 @@ mutant_table! {
         "a watch that began without authentication is later judged by the unchecked token that it came with";
     BackupOutsidePool = 215, "backup-outside-pool", Own,
         "a backup takes its memory without waiting for room in the budget";
+    SnapshotSkipsSharedValue = 216, "snapshot-skips-shared-value", Own,
+        "a Raft snapshot sends a value only once, although several versions of a key wait for it";
+    CacheKeepsOldBytes = 217, "cache-keeps-old-bytes", Own,
+        "a cached value that is overwritten keeps its old bytes under the new location";
     BenignSmallBatches = 54, "benign-small-batches", Benign,
         "a group commit omits the one pending write that is queued behind it";
     BenignExtraHeartbeat = 55, "benign-extra-heartbeat", Benign,

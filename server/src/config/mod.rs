@@ -126,9 +126,11 @@ pub struct Config {
     pub grpc_keepalive_timeout: Duration,
     /// Bytes in one WAL segment.
     pub wal_segment_bytes: u32,
-    /// Bytes of recently read and written values kept in memory. Large values that are read repeatedly may take 32 times as
-    /// much in addition, but at most a quarter of the size of the memory budget.
+    /// Bytes of recently read and written values kept in memory.
     pub value_cache_bytes: usize,
+    /// Further bytes for large or scattered values that are read repeatedly (`--read-cache-bytes`). `None` means 32 times
+    /// `value_cache_bytes`, but at most a quarter of the size of the memory budget.
+    pub read_cache_bytes: Option<usize>,
     /// Applies that take longer are logged.
     pub warning_apply_duration: Duration,
     /// The interval between checkpoints of the remaining lease TTLs. With `None`, each new leader resets leases to
@@ -267,6 +269,7 @@ impl Default for Config {
             grpc_keepalive_timeout: Duration::from_secs(20),
             wal_segment_bytes: 64 * 1024 * 1024,
             value_cache_bytes: 32 * 1024 * 1024,
+            read_cache_bytes: None,
             warning_apply_duration: Duration::from_millis(100),
             lease_checkpoint_interval: Some(LEASE_CHECKPOINT_INTERVAL),
             strict_reconfig_check: true,

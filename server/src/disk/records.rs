@@ -1,20 +1,25 @@
 //! Encodes and decodes the state as a stream of records. Checkpoint files and Raft snapshots share this format.
 //!
 //! A checkpoint refers to values by their location in this member's WAL. A Raft snapshot includes the values, and the
-//! receiver substitutes the locations at which it stores them.
+//! receiver substitutes the locations at which it stores them. Each value either follows its version directly, or comes later
+//! ([`in_wal_order`]).
+
+mod rebuild;
 
 use std::fmt;
 
 use bytes::{BufMut, Bytes};
 use evenkeel_auth::Auth;
-use evenkeel_mvcc::{Header, Key, LeaseRecord, Restore, Revision, ValueRef, VersionKind, VersionRow, codec};
-use evenkeel_proto::store as storepb;
-use evenkeel_storage::{ValueLocation, value_crc};
+use evenkeel_mvcc::{Header, Key, LeaseRecord, ValueRef, VersionKind, VersionRow, codec};
+use evenkeel_raft::{Mutants, mutant};
+use evenkeel_types::thresholds;
 use prost::Message;
 
-use crate::release::{Release, Version};
+use crate::env::{Clock, block_in_place};
+use crate::release::Release;
 use crate::state::auth::stored;
-use crate::state::{Bump, Cluster, State, feature_gates};
+use crate::state::{State, feature_gates};
+pub use rebuild::{Arrived, Rebuild};
 
 pub(crate) const CLUSTER: u8 = 1;
 pub(crate) const HEADER: u8 = 2;
@@ -26,6 +31,15 @@ const VERSION_AND_VALUE: u8 = 5;
 pub(crate) const LEASE_WITHOUT_TIME: u8 = 6;
 /// All users and roles. Requires data format 2 or later.
 pub(crate) const AUTH: u8 = 7;
+/// A version whose value follows in a later record. Releases up to 0.3.0 know neither this kind nor the next.
+const VERSION_BEFORE_VALUE: u8 = 8;
+/// The number of a version among all versions of the stream (4 bytes, wrapping), and then its value.
+const VALUE: u8 = 9;
+
+/// Every release rejects a kind that it does not know with this text.
+pub(crate) const UNKNOWN_KIND: &str = "a record of unknown kind";
+/// Sorting more values than this takes long enough to delay heartbeats.
+const MANY_VALUES: usize = 16_384;
 
 /// The error for a record stream that does not describe a valid state.
 #[derive(Debug)]
@@ -55,6 +69,8 @@ enum Part<'a> {
     Auth(&'a Auth),
     Lease(LeaseRecord),
     Version(VersionRow<&'a Key>),
+    VersionBeforeValue(VersionRow<&'a Key>),
+    Value(u32, ValueRef),
 }
 
 /// The number of records that precede the auth, lease and version records.
@@ -69,6 +85,43 @@ pub fn of(state: &State, level: Release) -> impl Iterator<Item = Record<'_>> {
     let versions = state.store.borrowed_versions().map(Part::Version);
     let auth = state.auth().map(|auth| Part::Auth(auth));
     head.into_iter().chain(auth).chain(leases).chain(versions).map(move |part| Record { part, level })
+}
+
+/// Like [`of`], for a Raft snapshot in which each group of versions is followed by their values in the order of the WAL. The sender
+/// can then read many values at once, whereas in key order they are scattered.
+pub fn in_wal_order<'a>(
+    state: &'a State,
+    level: Release,
+    clock: &'a dyn Clock,
+    mutants: Mutants,
+) -> impl Iterator<Item = Record<'a>> {
+    let (mut records, mut number, mut versions) = (of(state, level).fuse(), 0_u32, 0);
+    let (mut group, mut sorted) = (Vec::<(u32, ValueRef)>::new(), Vec::new().into_iter());
+    std::iter::from_fn(move || {
+        loop {
+            if let Some((number, at)) = sorted.next() {
+                return Some(Record { part: Part::Value(number, at), level });
+            }
+            if versions < thresholds::SNAPSHOT_GROUP.get()
+                && let Some(record) = records.next()
+            {
+                let at = record.value();
+                let Part::Version(row) = record.part else { return Some(record) };
+                group.extend((!at.is_empty()).then_some((number, at)));
+                (number, versions) = (number.wrapping_add(1), versions + 1);
+                return Some(Record { part: Part::VersionBeforeValue(row), level });
+            }
+            if std::mem::take(&mut versions) == 0 {
+                return None;
+            }
+            block_in_place(clock, MANY_VALUES < group.len(), || {
+                group.sort_unstable_by_key(|(_, at)| u64::from(at.segment) << 32 | u64::from(at.offset));
+            });
+            mutant!(mutants, SnapshotSkipsSharedValue, differs group.windows(2).any(|pair| pair[0].1 == pair[1].1) =>
+                group.dedup_by_key(|(_, at)| *at));
+            sorted = std::mem::take(&mut group).into_iter();
+        }
+    })
 }
 
 impl Record<'_> {
@@ -105,19 +158,29 @@ impl Record<'_> {
                 codec::encode_version(row, out);
                 VERSION
             }
+            Part::VersionBeforeValue(row) => {
+                codec::encode_version(row, out);
+                VERSION_BEFORE_VALUE
+            }
+            Part::Value(..) => unreachable!("a checkpoint has no values"),
         }
     }
 
     /// The location of the record's value, or the empty reference if it has none.
     pub fn value(&self) -> ValueRef {
         match &self.part {
-            Part::Version(VersionRow { kind: VersionKind::Put(value), .. }) => *value,
+            Part::Version(VersionRow { kind: VersionKind::Put(value), .. }) | Part::Value(_, value) => *value,
             _ => ValueRef::EMPTY,
         }
     }
 
     /// Encodes the record with its value inline. Returns the record's kind.
     pub fn encode_with_value(&self, value: &[u8], out: &mut Vec<u8>) -> u8 {
+        if let Part::Value(number, _) = self.part {
+            out.put_u32_le(number);
+            out.extend_from_slice(value);
+            return VALUE;
+        }
         let Part::Version(row) = &self.part else { return self.encode(out) };
         let at = out.len();
         out.put_u32_le(0);
@@ -127,149 +190,6 @@ impl Record<'_> {
         out.extend_from_slice(value);
         VERSION_AND_VALUE
     }
-}
-
-/// Rebuilds a state from its records.
-#[derive(Default)]
-pub struct Rebuild {
-    cluster: Option<storepb::CheckpointMeta>,
-    auth: Option<Auth>,
-    restore: Option<Restore>,
-    /// Versions that are buffered because their value, or an earlier version's value, has no WAL location yet.
-    held: Vec<VersionRow>,
-    /// The values that need a WAL location, in the order of their versions.
-    arrived: Vec<Arrived>,
-}
-
-impl Rebuild {
-    /// Consumes one record from another member. Rejects records that refer to locations in the sender's WAL.
-    pub fn take_from_peer(&mut self, kind: u8, record: &[u8]) -> Result<(), BadRecords> {
-        if kind == VERSION {
-            return Err(bad("a version without its value"));
-        }
-        self.take(kind, record)
-    }
-
-    /// Consumes one record.
-    pub fn take(&mut self, kind: u8, mut record: &[u8]) -> Result<(), BadRecords> {
-        let input = &mut record;
-        match kind {
-            CLUSTER => self.cluster = Some(storepb::CheckpointMeta::decode(record).map_err(bad)?),
-            HEADER => self.restore = Some(Restore::new(codec::decode_header(input).map_err(bad)?).map_err(bad)?),
-            AUTH => self.auth = Some(stored::from_proto(storepb::Auth::decode(record).map_err(bad)?).map_err(bad)?),
-            LEASE => {
-                let lease = codec::decode_lease(input).map_err(bad)?;
-                self.restore()?.lease(lease).map_err(bad)?;
-            }
-            LEASE_WITHOUT_TIME => {
-                let lease = codec::decode_lease_without_time(input).map_err(bad)?;
-                self.restore()?.lease(lease).map_err(bad)?;
-            }
-            VERSION => {
-                let row = codec::decode_version(input).map_err(bad)?;
-                self.version(row)?;
-            }
-            VERSION_AND_VALUE => self.version_and_value(record)?,
-            kind => return Err(bad(format!("a record of unknown kind {kind}"))),
-        }
-        Ok(())
-    }
-
-    fn restore(&mut self) -> Result<&mut Restore, BadRecords> {
-        self.restore.as_mut().ok_or_else(|| bad("a record before the header"))
-    }
-
-    fn version(&mut self, row: VersionRow) -> Result<(), BadRecords> {
-        if self.arrived.is_empty() {
-            self.restore()?.version(row).map_err(bad)
-        } else {
-            self.held.push(row);
-            Ok(())
-        }
-    }
-
-    fn version_and_value(&mut self, record: &[u8]) -> Result<(), BadRecords> {
-        let short = || bad("a version record is cut short");
-        let (length, rest) = record.split_at_checked(4).ok_or_else(short)?;
-        let length = u32::from_le_bytes(length.try_into().expect("four bytes")) as usize;
-        let (mut version, value) = rest.split_at_checked(length).ok_or_else(short)?;
-        let row = codec::decode_version(&mut version).map_err(bad)?;
-        if let VersionKind::Put(at) = &row.kind {
-            if at.len as usize != value.len() || (at.len > 0 && value_crc(value) != at.crc) {
-                return Err(bad("a value is not the one its version names"));
-            }
-            if at.len > 0 {
-                let bytes = Bytes::copy_from_slice(value);
-                self.arrived.push(Arrived { change: (row.main, row.sub), value: *at, bytes });
-            }
-        }
-        self.version(row)
-    }
-
-    /// The values received since the last call to [`Rebuild::placed`]. Each needs a location in the local WAL.
-    pub fn arrived(&self) -> &[Arrived] {
-        &self.arrived
-    }
-
-    /// Supplies the WAL locations of the values in [`Rebuild::arrived`], in the same order.
-    pub fn placed(&mut self, places: &[ValueLocation]) -> Result<(), BadRecords> {
-        assert_eq!(places.len(), self.arrived.len(), "a place for each value");
-        self.arrived.clear();
-        let mut places = places.iter();
-        for mut row in std::mem::take(&mut self.held) {
-            if let VersionKind::Put(at) = &mut row.kind
-                && at.len > 0
-            {
-                let place = places.next().expect("a place for each value");
-                assert_eq!(at.len, place.len, "the location must have the value's length");
-                *at = ValueRef { segment: place.segment, offset: place.offset, ..*at };
-            }
-            self.version(row)?;
-        }
-        Ok(())
-    }
-
-    /// The storage version that the records were written at.
-    pub fn storage(&self) -> Result<Version, BadRecords> {
-        let cluster = self.cluster.as_ref().ok_or_else(|| bad("no record about the cluster"))?;
-        match cluster.storage_version.as_str() {
-            "" => Ok(Release::V3_5.version()),
-            text => text.parse().map_err(|_| bad(format!("storage version {text:?} is none"))),
-        }
-    }
-
-    /// Returns the state, after verifying that it is complete and that its hash matches the recorded one.
-    pub fn finish(self) -> Result<State, BadRecords> {
-        let said = self.cluster.as_ref().map(|cluster| cluster.state_hash.clone()).unwrap_or_default();
-        let state = self.unverified()?;
-        if said[..] != state.hash().to_le_bytes() {
-            return Err(bad("the state's hash is not the one it was written with"));
-        }
-        Ok(state)
-    }
-
-    /// Returns the state without verifying its hash. Fuzzers use this to compute the hash that they need to write.
-    pub fn unverified(self) -> Result<State, BadRecords> {
-        let cluster = self.cluster.ok_or_else(|| bad("no record about the cluster"))?;
-        let restore = self.restore.ok_or_else(|| bad("no header record"))?;
-        let bump = Bump(cluster.revision_bump);
-        let mut state = State::new(restore.finish().map_err(bad)?, Cluster::from_proto(cluster));
-        state.bump = bump;
-        if let Some(auth) = self.auth {
-            state.set_auth(auth);
-        }
-        Ok(state)
-    }
-}
-
-/// A value received in a Raft snapshot, with the information that identifies it.
-pub struct Arrived {
-    /// The main revision and sub-revision of the change that wrote the value.
-    pub change: (Revision, u32),
-    /// Only the length and checksum are meaningful. The location refers to the sender's WAL.
-    pub value: ValueRef,
-    /// The value.
-    pub bytes: Bytes,
 }
 
 #[cfg(test)]

@@ -25,6 +25,17 @@ const FOLLOWING: [Following; 4] = [
 /// Proposals stay queued after their clients have given up, so the queues need their own bound. Each queue gets half of
 /// the memory budget, but at least this many bytes.
 const QUEUE_BYTES_MIN: usize = 32 << 20;
+/// By default, the read cache gets the machine's memory or the cgroup's limit divided by these, whichever is less.
+const CACHE_MACHINE_DIVISOR: u64 = 16;
+const CACHE_CGROUP_DIVISOR: u64 = 8;
+/// Even a flag gives it at most the available memory divided by this.
+const CACHE_DIVISOR_MIN: u64 = 2;
+
+pub(super) fn read_cache_bytes(values: &Values) -> Option<usize> {
+    values
+        .source("read-cache-bytes")
+        .map(|_| usize::try_from(values.unsigned("read-cache-bytes")).unwrap_or(usize::MAX))
+}
 
 /// The flags that were set explicitly, among those whose default scales with the memory limit.
 pub(super) fn fixed_limits(values: &Values) -> Vec<&'static str> {
@@ -38,6 +49,24 @@ impl Settings {
         self.memory_limit = Some(memory_limit);
         fit_capacity(&mut self.config.capacity, memory_limit, &self.fixed_limits);
         fit_queues(&mut self.config.limits, &self.config.capacity);
+    }
+
+    /// Sizes the read cache for a machine with this much memory. Call it after [`Settings::fit_into_memory`].
+    pub fn fit_read_cache(&mut self, machine_bytes: u64) {
+        let available = self.memory_limit.unwrap_or(u64::MAX).min(machine_bytes);
+        let most = (available / CACHE_DIVISOR_MIN) as usize;
+        self.config.read_cache_bytes = match self.config.read_cache_bytes {
+            Some(bytes) if most < bytes => {
+                self.warnings
+                    .push(format!("--read-cache-bytes is lowered to {most}, which is half of the available memory"));
+                Some(most)
+            }
+            // An operator who has set the budget has also planned for a cache that follows from it.
+            None if !self.fixed_limits.contains(&"max-bytes-in-flight") => {
+                Some((machine_bytes / CACHE_MACHINE_DIVISOR).min(available / CACHE_CGROUP_DIVISOR) as usize)
+            }
+            chosen => chosen,
+        };
     }
 
     /// Returns the default limits under a cgroup's memory limit.

@@ -176,6 +176,7 @@ fn config(values: &Values, warnings: &mut Vec<String>) -> Result<Config, ConfigE
         snapshot_count: count("snapshot-count").unwrap_or(usual.snapshot_count),
         snapshot_catchup_entries: count("snapshot-catchup-entries").unwrap_or(usual.snapshot_catchup_entries),
         snapshot_transfer_rate: values.unsigned("snapshot-transfer-rate"),
+        read_cache_bytes: limits::read_cache_bytes(values),
         max_request_bytes: request_bytes(values, warnings)?,
         max_txn_ops: usize::try_from(values.unsigned("max-txn-ops")).unwrap_or(usize::MAX),
         quota_backend_bytes: quota(values.signed("quota-backend-bytes"), warnings),

@@ -281,6 +281,7 @@ const LIMITS: &[Flag] = &[
     flag("max-calls-in-flight", Uint, "65536", Own, "Number of concurrent unary requests at which this member counts as overloaded. Each connection is then limited to 1/16 of --max-calls-per-connection."),
     flag("max-calls-per-connection", Uint, "4096", Own, "Maximum number of unary requests processed concurrently for one connection. Further requests wait."),
     flag("max-bytes-in-flight", Uint, "1073741824", Own, "Maximum memory, in bytes, for client requests, responses and buffers. Under a cgroup memory limit, the default is a quarter of that limit, up to 4 GiB."),
+    flag("read-cache-bytes", Uint, "268435456", Own, "Maximum size, in bytes, of the cache for values that are read repeatedly; 0 disables it. The default scales with the available memory, or with --max-bytes-in-flight if that is set."),
     flag("max-bytes-per-connection", Uint, "268435456", Own, "Maximum total size, in bytes, of the in-flight requests of one connection."),
     flag("max-long-reads", Uint, "4", Own, "Maximum number of large range requests (those that scan many keys) processed concurrently. Further ones wait."),
     flag("max-client-connections", Uint, "1048576", Own, "Maximum number of client connections. The member accepts fewer connections if its open-file limit is too low for this number. Under a cgroup memory limit, the default scales with that limit."),

@@ -384,6 +384,9 @@ impl Applier {
                 let before = event.prev.as_ref().map(|prev| &prev.value);
                 if before != Some(&event.row.value) {
                     self.shared.values().written(&event.row.value);
+                    if let Some(before) = before {
+                        self.shared.values().overwritten(before, &event.row.value, self.context.config.mutants);
+                    }
                 }
                 if event.row.version != 0 {
                     self.context.metrics.put_bytes.add(event.row.key.len() as i64 + i64::from(event.row.value.len));

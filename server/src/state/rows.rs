@@ -1,8 +1,8 @@
 //! Encodes a range response directly from the key index and the WAL. It builds no protobuf structs and copies each
 //! value once.
 //!
-//! Large values are read from the page cache directly into the response. For small values, and for those that must come
-//! from the disk, the values of several hundred rows are read together from contiguous parts of the WAL.
+//! Large or scattered values are read from the page cache directly into the response. For small neighbors, and for values that
+//! must come from the disk, the values of several hundred rows are read together from contiguous parts of the WAL.
 
 use bytes::Bytes;
 use evenkeel_mvcc::{Key, Row};
@@ -35,6 +35,9 @@ const ROWS_PER_LOOKUP: usize = 32;
 /// The number of CPU cache lines to prefetch for each value. The hardware prefetcher loads the rest.
 const LINES_AHEAD: usize = 8;
 const LINE_BYTES: usize = 64;
+/// Values count as neighbors if a part of the WAL with this size has, on average, this many of them.
+const REGION_BYTES: u32 = 32 << 10;
+const VALUES_PER_REGION_MIN: usize = 8;
 
 /// The fields of a range response that precede and follow its rows.
 pub struct Frame {
@@ -141,18 +144,33 @@ pub async fn encode_as(field: u8, rows: &[Row<&Key>], out: &mut Vec<u8>, shared:
             tokio::task::yield_now().await;
         }
         if thresholds::LARGE_VALUE_BYTES.get() * rest.len() <= rest.iter().map(|row| row.value.len as usize).sum() {
-            Box::pin(append_large(field, rest, out, shared)).await?;
+            Box::pin(append_directly(field, rest, out, shared)).await?;
             continue;
         }
         while let taken @ 1.. = append_from_memory(field, rest, out, shared) {
             rest = &rest[taken..];
         }
-        if !rest.is_empty() {
+        if are_scattered(rest) {
+            Box::pin(append_directly(field, rest, out, shared)).await?;
+        } else if !rest.is_empty() {
             // Boxed so that this rarely needed future does not increase the size of every call's future.
             Box::pin(append_from_log(field, rest, out, shared)).await?;
         }
     }
     Ok(())
+}
+
+/// Whether the values are so far apart that reading neighbors together would save few system calls.
+fn are_scattered(rows: &[Row<&Key>]) -> bool {
+    if rows.len() < thresholds::SCATTERED_ROWS.get() {
+        return false;
+    }
+    let region = |row: &Row<&Key>| u64::from(row.value.segment) << 32 | u64::from(row.value.offset / REGION_BYTES);
+    let neighbors = rows.chunk_by(|one, next| region(one) == region(next));
+    let mut regions = Vec::from_iter(neighbors.map(|rows| region(&rows[0])));
+    regions.sort_unstable();
+    regions.dedup();
+    rows.len() < VALUES_PER_REGION_MIN * regions.len()
 }
 
 /// Prefetches keys and values, which are scattered in memory. A tight loop lets the CPU overlap the cache misses.
@@ -182,8 +200,13 @@ fn append_from_memory(field: u8, rows: &[Row<&Key>], out: &mut Vec<u8>, shared: 
     taken
 }
 
-/// Appends rows with large values. A value that needs the disk leaves a gap, and all gaps are filled at the end.
-async fn append_large(field: u8, rows: &[Row<&Key>], out: &mut Vec<u8>, shared: &Shared) -> Result<(), RequestError> {
+/// Appends rows whose values are read one by one. A value that needs the disk leaves a gap, and all gaps are filled at the end.
+async fn append_directly(
+    field: u8,
+    rows: &[Row<&Key>],
+    out: &mut Vec<u8>,
+    shared: &Shared,
+) -> Result<(), RequestError> {
     let (mut gaps, mut turn_start, mut rest) = (Vec::new(), out.len(), rows);
     while !rest.is_empty() && gaps.len() < thresholds::LARGE_MISSES.get() {
         if thresholds::LARGE_BYTES_PER_TURN.get() <= out.len() - turn_start {

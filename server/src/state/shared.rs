@@ -38,14 +38,14 @@ const IDLE: Duration = Duration::from_secs(60);
 /// With more versions than this, freeing an old copy of the store may take over a millisecond.
 const QUICKLY_FREED_VERSIONS: u64 = 16_384;
 
-/// The cache of large values that are read repeatedly has the size of the memory budget divided by this number,
+/// Unless it is configured, the cache of values that are read repeatedly has the size of the memory budget divided by this number,
 const HOT_BUDGET_DIVISOR: usize = 4;
 /// but at most this multiple of the size of the ordinary value cache.
 const HOT_CACHE_FACTOR: usize = 32;
 
 fn hot_value_bytes(config: &Config) -> usize {
-    (config.capacity.bytes_in_flight / HOT_BUDGET_DIVISOR)
-        .min(config.value_cache_bytes.saturating_mul(HOT_CACHE_FACTOR))
+    let of_budget = config.capacity.bytes_in_flight / HOT_BUDGET_DIVISOR;
+    config.read_cache_bytes.unwrap_or(of_budget.min(config.value_cache_bytes.saturating_mul(HOT_CACHE_FACTOR)))
 }
 
 /// The handle through which tasks read the state.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use evenkeel_mvcc::{Response, Store, ValueRef, VersionKind, VersionRow};
+use evenkeel_raft::{Mutants, mutant};
 use evenkeel_storage::{Hold, Purpose, ValueBatch, ValueError, ValueLocation, ValueLog, ValueRequest};
 use tokio::sync::watch;
 
@@ -81,6 +82,17 @@ impl ValueReader {
     pub fn remember(&self, at: &ValueRef, value: &[u8]) {
         if at.len > 0 {
             self.log.remember(at.segment, at.offset, value);
+        }
+    }
+
+    /// Lets the value that was just written at `new` take the place of its predecessor among the values that are read repeatedly.
+    pub(crate) fn overwritten(&self, old: &ValueRef, new: &ValueRef, mutants: Mutants) {
+        if let Some(_evicted) = self.log.remove_hot(place(old))
+            && let Some(value) = self.recall(new).filter(|value| !value.is_empty())
+        {
+            mutant!(mutants, CacheKeepsOldBytes =>
+                let value = Bytes::from_iter(_evicted.iter().chain(&value).take(value.len()).copied()));
+            self.log.insert_hot(place(new), &value);
         }
     }
 

@@ -3,8 +3,8 @@
 //!
 //! The cache has two FIFO partitions. The small one holds values that were just written: watchers need them briefly,
 //! and most are never read again. The large one holds values that had to be read from the WAL. Writes alone therefore
-//! never fill the cache and never evict values that are being read. Large values that are read repeatedly have a
-//! separate cache, `hot`.
+//! never fill the cache and never evict values that are being read. Large or scattered values that are read repeatedly
+//! have a separate cache, `hot`.
 
 use std::cell::Cell;
 use std::collections::VecDeque;

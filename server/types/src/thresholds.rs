@@ -94,6 +94,8 @@ thresholds! {
     /// Average value size from which a system call for each value costs less than reading neighboring values together
     /// and copying them.
     LARGE_VALUE_BYTES "large_value_bytes" = 1_536, least 1;
+    /// Rows with small values from which a batch is read like large values if they are scattered.
+    SCATTERED_ROWS "scattered_rows" = 64, least 1;
     /// Bytes of large values to read before yielding to other tasks. This takes about a millisecond.
     LARGE_BYTES_PER_TURN "large_bytes_per_turn" = 2_560 << 10, least 1;
     /// Large values of a batch that miss the page cache before the others are not tried. A failed attempt starts a disk
@@ -130,6 +132,11 @@ thresholds! {
     SPOOLED_ENTRIES "spooled_entries" = 16_384, least 16;
     /// Records of a Raft snapshot whose values are read in one batch.
     SNAPSHOT_RECORDS "snapshot_records" = 256, least 1;
+    /// Key versions of a Raft snapshot whose values are sent in the order of the WAL. Each takes the sender 20 bytes, and the
+    /// receiver about 90.
+    SNAPSHOT_GROUP "snapshot_group" = 1 << 19, least 1;
+    /// Key versions of a Raft snapshot to add to the index before yielding to other tasks.
+    INDEXED_VERSIONS_PER_TURN "indexed_versions_per_turn" = 4_096, least 1;
     /// Batches of a Raft snapshot that the disk reads ahead.
     SNAPSHOT_BATCHES_AHEAD "snapshot_batches_ahead" = 8, least 1;
     /// Values that one request of a repair fetches.

@@ -1,9 +1,11 @@
 //! Tests of encoding and rebuilding the same state at every storage version.
 
-use evenkeel_mvcc::{Command, LeaseCheckpoint, LeaseId, Store, Values};
+use evenkeel_mvcc::{Command, LeaseCheckpoint, LeaseId, Put, Store, Values};
+use evenkeel_proto::store as storepb;
+use evenkeel_storage::{ValueLocation, value_crc};
 
 use super::*;
-use crate::state::feature_gates;
+use crate::state::{Cluster, feature_gates};
 
 /// No value is read here.
 struct Nothing;
@@ -82,4 +84,40 @@ fn levels_differ_in_stored_bytes() {
 #[should_panic(expected = "the storage version must not be below the cluster version")]
 fn nothing_is_written_below_the_cluster_version() {
     written(&state(Release::V3_7), Release::V3_6);
+}
+
+#[test]
+#[cfg(not(madsim))]
+fn values_in_wal_order_reach_their_versions_exactly_once() {
+    let mut state = state(Release::V3_7);
+    // Each value is its key, and the WAL has them in descending order.
+    for (index, key) in (10..).zip([3, 2, 1]) {
+        let value = ValueRef { segment: 1, offset: 9 - u32::from(key), len: 1, crc: value_crc(&[key]) };
+        let (key, lease) = (vec![key].into(), LeaseId::NONE);
+        let put = Put { key, value, lease, prev_kv: false, ignore_value: false, ignore_lease: false };
+        let Ok(_) = state.store.apply(index, 1, &Command::Put(put), &Nothing);
+    }
+    let encode = |record: Record<'_>| {
+        let mut bytes = Vec::new();
+        (record.encode_with_value(&[9 - record.value().offset as u8], &mut bytes), bytes)
+    };
+    let clock = crate::env::real::clock::RealClock::new();
+    let records = Vec::from_iter(in_wal_order(&state, Release::V3_7, &clock, Mutants::NONE).map(encode));
+    let received = |records: &[(u8, Vec<u8>)]| {
+        let mut rebuild = rebuild(records);
+        let place = |it: &Arrived| ValueLocation { segment: 7, offset: it.bytes[0].into(), len: 1 };
+        rebuild.placed(&Vec::from_iter(rebuild.arrived().iter().map(place)));
+        rebuild.finish()
+    };
+    assert!(rebuild(&records).arrived().iter().map(|it| it.bytes[0]).eq([3, 2, 1]));
+    let store = received(&records).unwrap().store;
+    let places = [1, 2, 3].map(|key| store.get(&[key], 0).unwrap().value).map(|at| (at.segment, at.offset));
+    assert_eq!(places, [(7, 1), (7, 2), (7, 3)]);
+
+    let ((kind, last), others) = records.split_last().unwrap();
+    assert!(received(others).is_err(), "a value is missing");
+    assert!(rebuild(&records).take(*kind, last).is_err(), "a value is repeated");
+    for wrong in [&[0, 0, 0, 0, 2][..], &[3, 0, 0, 0, 1], &[0, 0]] {
+        assert!(rebuild(others).take(*kind, wrong).is_err(), "{wrong:?}");
+    }
 }

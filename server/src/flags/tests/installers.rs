@@ -167,6 +167,24 @@ fn limits_follow_the_memory_limit_unless_a_flag_sets_them() {
 }
 
 #[test]
+fn the_read_cache_follows_the_available_memory_and_always_fits_into_it() {
+    let mebibytes = |arguments, limit: Option<u64>| {
+        let mut settings = serve(arguments);
+        limit.into_iter().for_each(|limit| settings.fit_into_memory(limit << 20));
+        settings.fit_read_cache(16 << 30);
+        (
+            settings.config.read_cache_bytes.map(|bytes| bytes >> 20),
+            settings.warnings.iter().filter(|it| it.contains("--read-cache-bytes")).count(),
+        )
+    };
+    assert_eq!([None, Some(512), Some(1 << 20)].map(|limit| mebibytes("", limit).0), [1_024, 64, 1_024].map(Some));
+    assert_eq!(mebibytes("--read-cache-bytes=0", None), (Some(0), 0));
+    assert_eq!(mebibytes("--read-cache-bytes=4294967296", None), (Some(4_096), 0));
+    assert_eq!(mebibytes("--read-cache-bytes=4294967296", Some(512)), (Some(256), 1));
+    assert_eq!(mebibytes("--max-bytes-in-flight=33554432", None), (None, 0));
+}
+
+#[test]
 fn checks_and_limits_reach_the_member() {
     let config = serve(
         "--feature-gates=CompactHashCheck=true,AllAlpha=false --corrupt-check-time=2s --compact-hash-check-time=3s

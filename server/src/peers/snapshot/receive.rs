@@ -14,6 +14,7 @@ use std::time::Duration;
 use evenkeel_proto::peer as pb;
 use evenkeel_raft::{NodeId, Term, mutant};
 use evenkeel_storage::checkpoint::BlockDecoder;
+use evenkeel_types::thresholds;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 
@@ -278,13 +279,16 @@ impl Task {
         sent.map_err(|_| "this member stops".into())
     }
 
-    /// Writes the received values to the WAL.
+    /// Writes the received values to the WAL, and adds the versions that have waited for them to the index.
     async fn carry(&mut self) -> Result<(), String> {
-        if self.rebuild.arrived().is_empty() {
-            return Ok(());
+        if !self.rebuild.arrived().is_empty() {
+            let (places, pins) = self.values.store(self.rebuild.arrived()).await?;
+            self.pins.extend(pins);
+            self.rebuild.placed(&places);
         }
-        let (places, pins) = self.values.store(self.rebuild.arrived()).await?;
-        self.pins.extend(pins);
-        self.rebuild.placed(&places).map_err(|e| e.to_string())
+        while self.rebuild.index(thresholds::INDEXED_VERSIONS_PER_TURN.get()).map_err(|e| e.to_string())? {
+            tokio::task::yield_now().await;
+        }
+        Ok(())
     }
 }

@@ -15,7 +15,7 @@
 //! pinned state. That would require members to store partial snapshots under an identifier that they all agree on.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ use super::stream::Stream;
 use super::window::{Chunk, Next, Window};
 use crate::consensus::Consensus;
 use crate::consensus::input::Input;
-use crate::disk::records;
+use crate::disk::records::{self, Record};
 use crate::env::{Event, MessageKind};
 use crate::member::{Context, failpoint};
 use crate::peers::{message, relay};
@@ -66,6 +66,8 @@ pub struct Transfers {
     running: Mutex<BTreeMap<NodeId, Running>>,
     pace: RateLimiter,
     news: AtomicU64,
+    /// Whether a receiver has rejected a kind of record, although it did not seem to run an earlier release.
+    needs_key_order: AtomicBool,
 }
 
 struct Running {
@@ -85,6 +87,7 @@ impl Transfers {
             running: Mutex::default(),
             pace: RateLimiter::default(),
             news: AtomicU64::new(0),
+            needs_key_order: AtomicBool::new(false),
         })
     }
 
@@ -117,6 +120,11 @@ impl Transfers {
             sender.run(state, hold).await;
         });
         index
+    }
+
+    /// Whether all members can read a snapshot whose values are in the order of the WAL.
+    fn may_use_wal_order(&self) -> bool {
+        !self.context.incarnation.has_earlier_peers() && !self.needs_key_order.load(Ordering::Relaxed)
     }
 
     /// Routes a receiver's acknowledgment to its transfer.
@@ -221,7 +229,12 @@ impl Sender {
         // Encode at the cluster version, not at this member's, because the receiver may run an older release.
         let level = state.cluster().level();
         mutant!(config.mutants, SnapshotAtOwnLevel => let level = config.release);
-        let records = records::of(state, level);
+        let (clock, mutants) = (self.context.env.clock.clone(), config.mutants);
+        let is_in_wal_order = self.transfers.may_use_wal_order();
+        let records: Box<dyn Iterator<Item = Record<'_>> + Send> = match is_in_wal_order {
+            true => Box::new(records::in_wal_order(state, level, &*clock, mutants)),
+            false => Box::new(records::of(state, level)),
+        };
         let mut stream = Stream::new(records, self.meta.index, piece_bytes);
         let began = self.context.now();
         let mut report_at = began + PROGRESS_INTERVAL;
@@ -241,6 +254,9 @@ impl Sender {
             if self.heard + STALL_MAX <= now {
                 self.pause = SILENCE_PAUSE;
                 return Err(format!("the receiver acknowledged nothing new for {} s", STALL_MAX.as_secs()));
+            }
+            if is_in_wal_order && self.context.incarnation.is_earlier(self.to) {
+                return Err("the receiver has been rolled back to an earlier release".into());
             }
             let relays = self.context.links().and_then(|links| links.routes().get(&self.to).cloned());
             mutant!(self.context.config.mutants, SnapshotIgnoresRoute => let relays = None);
@@ -327,6 +343,7 @@ impl Sender {
 
     fn take(&mut self, ack: pb::SnapshotAck) -> Result<(), String> {
         if !ack.error.is_empty() {
+            self.transfers.needs_key_order.fetch_or(ack.error.starts_with(records::UNKNOWN_KIND), Ordering::Relaxed);
             return Err(ack.error);
         }
         if *self.receiver.get_or_insert(ack.receiver) != ack.receiver {

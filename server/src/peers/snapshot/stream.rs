@@ -1,7 +1,6 @@
 //! Encodes the state and its values as the chunks of a Raft snapshot.
 //!
-//! The records are in key order, so their values are scattered in the WAL. The disk reads the values of the following
-//! chunks while one chunk is encoded and sent.
+//! The disk reads the values of the following chunks while one chunk is encoded and sent.
 
 use std::collections::VecDeque;
 
@@ -14,7 +13,7 @@ use evenkeel_types::thresholds;
 
 use super::window::Chunk;
 use crate::disk::records::Record;
-use crate::state::values::ValueReader;
+use crate::state::values::{ValueReader, wanted};
 
 /// Up to one chunk's worth of records, and the locations of their values.
 type Batch<'a> = (Vec<Record<'a>>, Vec<ValueRef>);
@@ -82,10 +81,12 @@ impl<'a, I: Iterator<Item = Record<'a>>> Stream<'a, I> {
                 self.ready.extend_from_slice(&self.encoder.take().expect("checked by the loop condition").finish());
                 break;
             };
-            let values = reader.read(&places, Purpose::PassOn).await;
-            for (record, value) in records.iter().zip(values) {
+            // Growing the buffer block by block would copy the chunk again.
+            self.ready.reserve(2 * self.piece_bytes - self.ready.len());
+            let values = reader.gather(&Vec::from_iter(places.iter().map(wanted)), Purpose::PassOn).await;
+            for (number, record) in records.iter().enumerate() {
                 self.scratch.clear();
-                let kind = record.encode_with_value(&value.map_err(|e| e.to_string())?, &mut self.scratch);
+                let kind = record.encode_with_value(values.get(number).map_err(|e| e.to_string())?, &mut self.scratch);
                 encoder.push(kind, &self.scratch);
                 if 0 < encoder.ready_bytes() {
                     self.ready.extend_from_slice(&encoder.take());

@@ -60,6 +60,10 @@ impl BlockEncoder {
     /// Panics if the record is longer than [`RECORD_BYTES_MAX`].
     pub fn push(&mut self, kind: u8, record: &[u8]) {
         assert!(record.len() <= RECORD_BYTES_MAX, "a record of {} bytes is too long", record.len());
+        if self.open_records == 0 {
+            // Growing the buffer in the middle of a block would copy the block.
+            self.out.reserve(BLOCK_BYTES + BLOCK_BYTES / 4);
+        }
         self.out.put_u8(kind);
         self.out.put_u32_le(record.len() as u32);
         self.out.put_slice(record);

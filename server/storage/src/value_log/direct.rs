@@ -1,7 +1,7 @@
 //! Copies values from the value caches or the page cache directly into a response.
 //!
 //! This costs a system call for each value in the page cache, but no allocation and no further copy, so it suits large
-//! values. All readers share the locks of the caches and of the segments, so each is taken for many values at once.
+//! or scattered values. All readers share the locks of the caches and of the segments, so each is taken for many values at once.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -11,14 +11,38 @@ use bytes::Bytes;
 use super::reads::range_of;
 use super::{ValueLog, ValueRequest, lock, value_crc};
 use crate::disk::File;
+use crate::wal::ValueLocation;
 
 /// Where a value can be found without waiting for the disk.
 enum Source {
+    Hot(Arc<[u8]>),
     Memory(Bytes),
     File(Arc<dyn File>),
 }
 
+impl Source {
+    fn in_memory(&self) -> Option<&[u8]> {
+        match self {
+            Source::Hot(value) => Some(value),
+            Source::Memory(value) => Some(value),
+            Source::File(_) => None,
+        }
+    }
+}
+
 impl ValueLog {
+    /// Removes a value that was overwritten from the [hot values](Self::cache_hot_values). Returns it if it was there.
+    #[doc(hidden)]
+    pub fn remove_hot(&self, place: ValueLocation) -> Option<Arc<[u8]>> {
+        lock(&self.hot).remove((place.segment, place.offset))
+    }
+
+    /// Adds a value to the hot values before it has been read.
+    #[doc(hidden)]
+    pub fn insert_hot(&self, place: ValueLocation, value: &[u8]) {
+        lock(&self.hot).insert((place.segment, place.offset), value);
+    }
+
     /// Appends the values to `out`, and calls `before` with each value's position in `wanted` to append what precedes it.
     /// Values that are read repeatedly are cached.
     ///
@@ -34,7 +58,7 @@ impl ValueLog {
         let (sources, mut gaps, mut read) = (self.sources(wanted), Vec::new(), Vec::with_capacity(wanted.len()));
         for (number, (ValueRequest { place, crc }, source)) in wanted.iter().zip(&sources).enumerate() {
             before(number, out);
-            if let Some(Source::Memory(value)) = source {
+            if let Some(value) = source.as_ref().and_then(Source::in_memory) {
                 out.extend_from_slice(value);
                 continue;
             }
@@ -65,12 +89,12 @@ impl ValueLog {
 
     fn sources(&self, wanted: &[ValueRequest]) -> Vec<Option<Source>> {
         let places = || wanted.iter().map(|value| value.place);
-        let mut sources = {
-            let mut hot = lock(&self.hot);
-            let found = places()
-                .map(|place| hot.get((place.segment, place.offset)).filter(|value| value.len() == place.len as usize));
-            Vec::from_iter(found.map(|value| value.map(Source::Memory)))
-        };
+        let hot = lock(&self.hot).get_all(places().map(|place| (place.segment, place.offset)));
+        let hot = hot.into_iter().zip(places()).map(|(value, place)| value.filter(|it| it.len() == place.len as usize));
+        let mut sources = Vec::from_iter(hot.map(|value| value.map(Source::Hot)));
+        if sources.iter().all(Option::is_some) {
+            return sources;
+        }
         let memory = self.in_memory();
         for (source, place) in sources.iter_mut().zip(places()).filter(|(source, _)| source.is_none()) {
             *source = memory.get(place).cloned().map(Source::Memory);

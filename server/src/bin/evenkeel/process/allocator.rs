@@ -79,9 +79,7 @@ fn purge_delay_millis(resident_bytes: u64, limit_bytes: u64) -> std::ffi::c_long
 }
 
 fn resident_bytes() -> Option<u64> {
-    let status = String::from_utf8(super::read_file("/proc/self/status").ok()?).ok()?;
-    let kibibytes: u64 = status.split_once("VmRSS:")?.1.split_whitespace().next()?.parse().ok()?;
-    Some(kibibytes << 10)
+    super::bytes_in("/proc/self/status", "VmRSS:")
 }
 
 /// Collects this thread's free memory, at most once per round. Called when the thread is about to park.

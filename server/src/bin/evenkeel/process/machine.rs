@@ -57,6 +57,11 @@ fn default_host() -> Option<IpAddr> {
     addresses.map(if_addrs::Interface::ip).find(|address| address.is_ipv4() && !address.is_loopback())
 }
 
+/// The size of the machine's memory.
+pub fn memory_bytes() -> Option<u64> {
+    super::bytes_in("/proc/meminfo", "MemTotal:")
+}
+
 /// `--memory-mlock`: no page that the process has touched is swapped out.
 pub fn lock_memory() {
     // With any finite limit, an allocation would eventually fail. Lowering a finite limit to 0 makes the lock succeed

@@ -25,3 +25,10 @@ pub fn read_file(path: &str) -> std::io::Result<Vec<u8>> {
 pub fn memory_limit() -> Option<u64> {
     evenkeel::flags::cgroup::memory_limit_in(|path| read_file(path.to_str()?).ok())
 }
+
+/// Reads the size that follows `label` in a file of `/proc`.
+fn bytes_in(path: &str, label: &str) -> Option<u64> {
+    let text = String::from_utf8(read_file(path).ok()?).ok()?;
+    let kibibytes: u64 = text.split_once(label)?.1.split_whitespace().next()?.parse().ok()?;
+    Some(kibibytes << 10)
+}

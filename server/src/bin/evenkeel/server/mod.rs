@@ -68,6 +68,10 @@ pub fn main() -> ExitCode {
         Ok(Command::Version(release)) => print(&flags::version(release, COMMIT)),
         Ok(Command::Serve(mut settings)) => {
             memory_limit().into_iter().for_each(|limit| settings.fit_into_memory(limit));
+            machine::memory_bytes()
+                .or(settings.memory_limit)
+                .into_iter()
+                .for_each(|bytes| settings.fit_read_cache(bytes));
             let end = run(&settings);
             match &end {
                 // Bitnami's scripts delete the data directory when they see a line of the level `fatal`.
@@ -124,6 +128,7 @@ fn run(settings: &Settings) -> Result<End, String> {
         worker_threads = threads,
         memory_limit,
         max_bytes_in_flight,
+        read_cache_bytes = settings.config.read_cache_bytes,
         "sized for the available resources"
     );
     let runtime = runtime::build()?;
