@@ -149,8 +149,8 @@ pub(super) fn tasks_due(file: &str, host: &SimHost, is_leader: bool, peers: usiz
         "server/src/peers/snapshot/receive.rs" => 1,
         // A task passes each start record on to the other members.
         "server/src/cluster/started.rs" => start_records,
-        // Without relaying, followers query each other up to twice a second, and a lost query takes 8 s.
-        "server/src/cluster/peer_check.rs" if host.has_lossy_links && !host.config.peer_indirect_paths => 17,
+        // Such a member queries its peers up to twice a second, and a lost query takes 8 s.
+        "server/src/cluster/peer_check.rs" if host.has_lossy_links && host.keeps_querying => 17,
         // Each link has two lanes.
         "server/src/ports/peers/link.rs" => 2 * peers,
         // The peers' lanes, the listener and the observer of arrivals.
