@@ -81,11 +81,17 @@ impl Nemesis {
         quorum.iter().zip(outcomes).filter_map(|(number, outcome)| Some((*number, outcome.err()?))).collect()
     }
 
-    /// Whether there is a leader that commits, and whose link to each of these members is faulty but not cut.
+    /// Whether there is a leader that commits, and whose route to each of these members may have a link that is faulty but not cut.
     async fn follow_over_degraded_links(&self, members: &[(u64, String)]) -> bool {
         let Some(leader) = self.cluster.leader().filter(|_| !members.is_empty()) else { return false };
-        let is_degraded = |from, to| self.cluster.net.is_degraded(self.cluster.station(from), self.cluster.station(to));
-        if !members.iter().all(|(number, _)| is_degraded(leader, *number) || is_degraded(*number, leader)) {
+        let (net, station) = (&self.cluster.net, |number| self.cluster.station(number));
+        let is_degraded = |from, to| net.is_degraded(station(from), station(to));
+        // The members choose the route around a link that is cut, and it can include any other link.
+        let has_degraded_route =
+            || self.cluster.numbers().any(|from| self.cluster.numbers().any(|to| from != to && is_degraded(from, to)));
+        let is_affected =
+            |from, to| is_degraded(from, to) || net.is_cut(station(from), station(to)) && has_degraded_route();
+        if !members.iter().all(|(number, _)| is_affected(leader, *number) || is_affected(*number, leader)) {
             return false;
         }
         let committed = || self.cluster.machine(leader).observer.with(|seen| seen.committed);

@@ -256,6 +256,11 @@ impl SimNet {
         self.0.with(|state, _| state.board.rule(id).is_some_and(|rule| [rule.from, rule.to].contains(&station)))
     }
 
+    /// See [`Router::is_cut`].
+    pub fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
+        self.0.with(|state, _| state.board.is_cut(from, to))
+    }
+
     /// See [`Router::is_degraded`].
     pub fn is_degraded(&self, from: NodeId, to: NodeId) -> bool {
         self.0.with(|state, _| state.board.is_degraded(from, to))
