@@ -110,8 +110,9 @@ fn an_aimed_fault_finds_a_repeated_write_through_tls_and_its_files_repeat_it() {
     let Some(place) = Place::new() else { return };
     let script = "for job in 1 2 3; do until ctl put jobs/$job new; do :; done; done";
     let message = "sh wrote `jobs/3` twice: with `put jobs/3 = new`";
+    // Of parallel runs, any may be the first to fail.
     place.expect(
-        "run --aim --deny repeated-write:jobs/ --tls --repeat 1 --report r.html",
+        "run --aim --jobs 1 --deny repeated-write:jobs/ --tls --repeat 1 --report r.html",
         script,
         1,
         &[message, "failed again in 1 of 1"],

@@ -126,7 +126,7 @@ async fn members_move_to_peer_tls_one_at_a_time() {
         let next = cluster.nodes[(turn + 1) % 3].endpoint.clone();
         let (client, node) = (Client::connect([next], None).await.unwrap(), &mut cluster.nodes[turn]);
         let (members, old) = (client.member_list().await.unwrap(), node.peer.clone());
-        let id = members.members().iter().find(|member| member.name() == node.name).unwrap().id();
+        let id = members.members().iter().find(|member| member.peer_urls().contains(&old)).unwrap().id();
         node.rewrite_urls(&old, &old.replace("http:", "https:"));
         until("the URL is updated", async || client.member_update(id, [node.peer.clone()]).await.is_ok()).await;
         node.terminate();
