@@ -24,7 +24,7 @@ use clap::{CommandFactory, Parser};
 
 use cluster::environment;
 use error::Error;
-use modes::{backup, floods, large_store, load, memory_pressure, scale, sustained};
+use modes::{backup, large_store, load, memory_pressure, scale, sustained};
 use options::{Arguments, Options};
 
 /// The load shares its cores with the servers, and the system allocator would take a sixth of its CPU time.
@@ -38,8 +38,6 @@ async fn run(options: &Options) -> Result<(), Error> {
         scale::run(options, count).await?;
     } else if let Some(versions) = options.backup {
         backup::run(options, versions).await?;
-    } else if let Some(kinds) = &options.floods {
-        floods::run(options, kinds).await?;
     } else if let Some(cases) = &options.memory_pressure {
         memory_pressure::run(options, cases).await?;
     } else if let Some(sizes) = &options.large_store {
@@ -57,6 +55,7 @@ async fn run(options: &Options) -> Result<(), Error> {
 
 fn main() -> ExitCode {
     let Arguments { command, options } = Arguments::parse();
+    let options = options.map(Options::without_aliases);
     if let Some(Err(problem)) = options.as_ref().map(Options::validate) {
         Arguments::command().error(clap::error::ErrorKind::ArgumentConflict, problem).exit();
     }

@@ -1,7 +1,7 @@
 //! Measures the latency for the probe clients while many misbehaving connections load a member that has
 //! little memory.
 //!
-//! Each kind of connection is tested against a new member with a 40 MB store, and the last row combines all kinds. A
+//! Each kind of connection is tested against a new member with a 40 MB store, and `mixed` combines all kinds. A
 //! connection reconnects when it is closed or reaches the end of its lifetime. The member runs with the limits that it
 //! would derive from a cgroup. The benchmark polls the member's peak resident memory. If that exceeds the limit, the
 //! measurement fails and the member is killed, as it would be by the kernel.
@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use evenkeel_proto::etcdserverpb as pb;
-use evenkeel_raw_client::frames::{self, WIDE};
+use evenkeel_raw_client::frames::{self, Flood, WIDE};
 use evenkeel_raw_client::matrix::{MATRIX, Script};
 use evenkeel_raw_client::misbehavior;
 use tokio::io::{AsyncWriteExt, Interest};
@@ -26,7 +26,6 @@ use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::measure::fill;
 use crate::measure::probe::{self, format_percentiles, percentile};
-use crate::modes::floods::{RECONNECT_DELAY, flood};
 use crate::options::{Options, PressureKind, WHOLE_MATRIX, pressure_cases};
 
 const STORE_MEGABYTES: usize = 40;
@@ -36,6 +35,7 @@ const LARGE_PUT_MAX: Duration = Duration::from_secs(5);
 const LARGE_PUT_PAUSE: Duration = Duration::from_millis(500);
 /// A connection reconnects after this time, so that the member keeps receiving new requests.
 const LIFETIME: Duration = Duration::from_secs(5);
+const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 /// A connection of the matrix reconnects after the initial backoff of gRPC clients.
 const MATRIX_RECONNECT_DELAY: Duration = Duration::from_secs(1);
 const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -210,4 +210,21 @@ async fn until_closed(socket: TcpStream) -> std::io::Result<()> {
         sleep(RECONNECT_DELAY).await;
     }
     Ok(())
+}
+
+/// Sends a flood. The server's output is read and discarded, so that only the server's limits slow the flood down.
+async fn flood(mut socket: TcpStream, flood: Flood) -> std::io::Result<()> {
+    let ((mut from, mut to), mut sink) = (socket.split(), tokio::io::sink());
+    let write = async {
+        for burst in 0.. {
+            to.write_all(&flood.burst(burst)).await?;
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    };
+    tokio::select! {
+        biased;
+        read = tokio::io::copy(&mut from, &mut sink) => read.map(drop),
+        written = write => written,
+    }
 }

@@ -1,7 +1,6 @@
 //! The modes that print their own reports. Each has its own option or command.
 
 pub mod backup;
-pub mod floods;
 pub mod large_store;
 pub mod load;
 pub mod memory_pressure;

@@ -53,31 +53,6 @@ pub fn has_default_parts(parts: &[Part]) -> bool {
     [Part::Small, Part::Three, Part::Large].iter().all(|part| parts.contains(part))
 }
 
-#[derive(Clone, Copy, PartialEq, ValueEnum)]
-pub enum FloodKind {
-    /// Idle connections, for comparison
-    #[value(alias = "quiet")]
-    Idle,
-    /// Requests that are reset immediately
-    Resets,
-    /// CONTINUATION frames
-    Continuations,
-    /// PING frames
-    Pings,
-    /// SETTINGS frames
-    Settings,
-    /// Empty DATA frames
-    EmptyFrames,
-    /// Range requests with a flow-control window of zero, so that the responses stay in the server
-    #[value(alias = "shut-windows")]
-    ZeroWindow,
-    /// Range requests whose responses are never read, so that they fill the socket
-    #[value(alias = "unread-lists")]
-    UnreadRanges,
-    /// Watches whose events are never read
-    UnreadWatches,
-}
-
 #[derive(Clone, Copy, ValueEnum)]
 pub enum Phase {
     Keys,
@@ -109,7 +84,18 @@ pub fn pressure_cases() -> Vec<(&'static str, Vec<PressureKind>)> {
     let kinds =
         Vec::from_iter(requests.into_iter().chain(FLOODS.map(|(name, flood)| (name, PressureKind::Flood(flood)))));
     let mixed = ("mixed", kinds.iter().map(|&(_, kind)| kind).collect());
-    kinds.into_iter().map(|(name, kind)| (name, vec![kind])).chain([mixed]).collect()
+    kinds.into_iter().map(|(name, kind)| (name, vec![kind])).chain([mixed, ("idle", Vec::new())]).collect()
+}
+
+/// Returns the case of `--memory-pressure` that a kind of `--floods` stands for.
+pub fn flood_case(kind: &str) -> Result<String, &'static str> {
+    Ok(String::from(match kind {
+        "idle" | "quiet" => "idle",
+        "zero-window" | "shut-windows" | "unread-ranges" | "unread-lists" => "lists",
+        "unread-watches" => "watches",
+        _ if FLOODS.iter().any(|(name, _)| *name == kind) => kind,
+        _ => return Err("there is no such kind; see --memory-pressure"),
+    }))
 }
 
 pub fn pressure_case_names() -> PossibleValuesParser {

@@ -14,7 +14,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use crate::client::workload::{PAGE_KEYS, RANGE_KEYS, Workload};
 use numbers::{gibibytes, positive, seconds};
 
-pub use choices::{FloodKind, Part, Phase, PressureKind, WHOLE_MATRIX, has_default_parts, pressure_cases};
+pub use choices::{Part, Phase, PressureKind, WHOLE_MATRIX, has_default_parts, pressure_cases};
 
 /// Compares Evenkeel with etcd on this machine. Without a mode such as --table, it measures the chosen --operations.
 #[derive(Parser)]
@@ -101,7 +101,8 @@ pub struct Options {
     /// Omit the compactions from each trial of the part `nodes` of --table
     #[arg(long)]
     pub without_compaction: bool,
-    /// Replace the generated sections of this Markdown file with the results of --table
+    /// Replace the generated sections of this Markdown file with the results of --table. The part `objects` also writes a
+    /// chart beside it, with the extension `svg`
     #[arg(long, value_name = "FILE")]
     pub write: Option<PathBuf>,
 
@@ -121,9 +122,13 @@ pub struct Options {
     /// The phases of --scale
     #[arg(long, action = Set, value_delimiter = ',', default_value = "keys,watchers,streams,leases")]
     pub phases: Vec<Phase>,
-    /// Measure the latency of probe clients while ten connections flood the member or never read [default: all kinds]
-    #[arg(long, group = "mode", action = Set, value_name = "KINDS", value_delimiter = ',', num_args = 0..=1)]
-    pub floods: Option<Vec<FloodKind>>,
+    /// An alias of --memory-pressure with ten connections
+    #[arg(long, hide = true, group = "mode", action = Set, value_delimiter = ',', num_args = 0..=1)]
+    #[arg(value_parser = choices::flood_case)]
+    #[arg(
+        default_missing_value = "idle,resets,continuations,pings,settings,empty-frames,unread-ranges,unread-watches"
+    )]
+    floods: Option<Vec<String>>,
     /// Load a member with misbehaving connections, and fail if it exceeds --memory or a probe client's p99 latency
     /// reaches 100 ms. `matrix` loads a member and a proxy over each protocol [default: all kinds]
     #[arg(long, group = "mode", alias = "siege", action = Set, value_name = "KINDS", value_delimiter = ',')]
@@ -155,6 +160,14 @@ pub struct Server<'a> {
 pub const BASELINE: &str = "Baseline";
 
 impl Options {
+    /// Replaces the flags of removed modes.
+    pub fn without_aliases(mut self) -> Options {
+        match self.floods.take() {
+            Some(cases) => Options { memory_pressure: Some(cases), connections: 10, ..self },
+            None => self,
+        }
+    }
+
     /// Rejects combinations of options that cannot work.
     pub fn validate(&self) -> Result<(), &'static str> {
         let is_secured = self.tls || self.auth.is_some();
@@ -169,11 +182,9 @@ impl Options {
                 "--write requires --table with the parts small, three and large, or with only objects and nodes",
             );
         }
-        let is_probed = self.scale.is_some() || self.floods.is_some() || self.memory_pressure.is_some();
+        let is_probed = self.scale.is_some() || self.memory_pressure.is_some();
         if is_secured && (is_probed || self.backup.is_some() || self.large_store.is_some()) {
-            return Err(
-                "--backup, --large-store, --scale, --floods and --memory-pressure support neither --tls nor --auth",
-            );
+            return Err("--backup, --large-store, --scale and --memory-pressure support neither --tls nor --auth");
         }
         let is_plain_only = |part: &Part| matches!(part, Part::Gateway | Part::Proxy);
         if is_secured && self.table.iter().flatten().any(is_plain_only) {
@@ -243,7 +254,7 @@ mod tests {
     fn parse(line: &str) -> Result<Options, String> {
         let line = format!("bench --evenkeel default --etcd etcd --data scratch {line}");
         let arguments = Arguments::try_parse_from(line.split_whitespace()).map_err(|error| error.to_string())?;
-        let options = arguments.options.unwrap();
+        let options = arguments.options.unwrap().without_aliases();
         options.validate()?;
         Ok(options)
     }
@@ -258,7 +269,8 @@ mod tests {
         assert_eq!(parse("--steady 5").unwrap().sustained_puts, Some(5));
         assert_eq!(parse("--crowd 5 --phases keys").unwrap().scale, Some(5));
         assert_eq!(parse("--siege sorted,mixed").unwrap().memory_pressure.unwrap(), ["sorted", "mixed"]);
-        assert_eq!(parse("--floods quiet,shut-windows").unwrap().floods.unwrap().len(), 2);
+        assert_eq!(parse("--floods quiet,shut-windows").unwrap().memory_pressure.unwrap(), ["idle", "lists"]);
+        assert_eq!(parse("--floods").unwrap().memory_pressure.unwrap().len(), 8);
     }
 
     #[test]

@@ -1,5 +1,6 @@
-//! Turns samples into Markdown tables, and writes them to a page.
+//! Turns samples into Markdown tables and a chart, and writes them to a page.
 
+mod chart;
 pub mod numbers;
 pub mod page;
 mod regressions;

@@ -2,6 +2,7 @@
 
 use crate::measure::Sample;
 use crate::options::BASELINE;
+use crate::report::chart;
 use crate::report::numbers::{median, median_and_range, rounded};
 use crate::report::regressions::{self, Comparison};
 
@@ -30,6 +31,15 @@ impl<T: Clone> Rows<T> {
         });
         self.0[index].1[server].push(sample);
     }
+}
+
+/// Returns how many times better Evenkeel's median is than that of the second server, if there is one.
+fn ratio(samples: &[Vec<(Better, f64)>]) -> Option<f64> {
+    let of = |server: usize| Some(median(&Vec::from_iter(samples.get(server)?.iter().map(|sample| sample.1))));
+    Some(match samples[0][0].0 {
+        Better::Higher => of(0)? / of(1)?,
+        Better::Lower => of(1)? / of(0)?,
+    })
 }
 
 pub struct Results {
@@ -101,18 +111,19 @@ impl Results {
         let mut table = format!("| Measurement | {names} | Ratio | Bare I/O | Sending only |\n|---|{alignment}\n");
         for (label, samples) in &self.objects.0 {
             let values = Vec::from_iter(samples.iter().map(|samples| Vec::from_iter(samples.iter().map(|s| s.1))));
-            let quotient = values.get(1).map(|other| median(&values[0]) / median(other));
-            let ratio = match samples[0][0].0 {
-                Better::Higher => quotient,
-                Better::Lower => quotient.map(f64::recip),
-            };
             let cells = Vec::from_iter(values.iter().map(|values| median_and_range(values))).join(" | ");
-            let ratio = ratio.map_or(String::new(), |ratio| format!("{}x", rounded(ratio)));
+            let ratio = ratio(samples).map_or(String::new(), |ratio| format!("{}x", rounded(ratio)));
             let bound = |column: usize| Some(rounded(*bare_io.iter().find(|row| row.0 == label)?.1.get(column)?));
             let bare = [0, 1].map(|column| bound(column).unwrap_or_default()).join(" | ");
             table += &format!("| {label} | {cells} | {ratio} | {bare} |\n");
         }
         table
+    }
+
+    /// Returns the ratios of that table as an SVG image, if it has any.
+    pub fn objects_chart(&self) -> Option<String> {
+        let rows = self.objects.0.iter().filter_map(|(label, samples)| Some((label.as_str(), ratio(samples)?)));
+        Some(chart::ratios(&format!("How many times better Evenkeel is than {}", self.servers.get(1)?), rows.collect()))
     }
 
     /// Compares all results with those of the baseline. Returns `None` if there is nothing to compare.

@@ -61,6 +61,11 @@ pub async fn run_parts(options: &Options, parts: &[Part], environment: &str) -> 
     }
     // Publish these results now, so that a failure of the next part does not lose them.
     publish(options, &sections)?;
+    if let Some((page, chart)) =
+        options.write.as_ref().zip(results.objects_chart()).filter(|_| parts.contains(&Part::Objects))
+    {
+        std::fs::write(page.with_extension("svg"), chart)?;
+    }
     print!("{}", results.regressions().unwrap_or_default());
     if parts.contains(&Part::Nodes) {
         publish(options, &[("nodes", nodes::run(options, environment).await?)])?;
