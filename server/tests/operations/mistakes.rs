@@ -266,6 +266,30 @@ fn last_release() -> Option<PathBuf> {
 }
 
 #[tokio::test]
+async fn a_member_that_is_rolled_back_during_a_snapshot_gets_one_that_it_can_read() {
+    let Some(old) = last_release() else { return };
+    let mut cluster = Cluster::new(3);
+    for flag in ["--snapshot-count=5", "--snapshot-catchup-entries=1", "--snapshot-transfer-rate=100000"] {
+        cluster.nodes.iter_mut().for_each(|node| node.add(flag));
+    }
+    cluster.start();
+    let [first, second, lagging] = &mut cluster.nodes[..] else { unreachable!() };
+    lagging.kill();
+    for _ in 0..30 {
+        call(first, "KV/Put", &format!("key: 'a' value: '{}'", "v".repeat(10_000))).await;
+    }
+    put(first, "a").await;
+    let leader = if metric(&first.endpoint, "/metrics", "etcd_server_is_leader") == 1.0 { first } else { second };
+    lagging.start();
+    leader.logged("sending database snapshot");
+    lagging.kill();
+    lagging.program = old;
+    lagging.start();
+    lagging.logged(READY);
+    assert_eq!(keys(lagging).await, "a");
+}
+
+#[tokio::test]
 async fn an_upgrade_a_rollback_a_forced_recovery_and_a_second_upgrade_keep_one_cluster() {
     let Some(old) = last_release() else { return };
     let mut cluster = three(&old).await;

@@ -84,10 +84,9 @@ impl HotValues {
         let Some(entry) = bucket.iter_mut().find(|entry| **entry == fingerprint) else {
             // With a fixed order of replacement, three values in one bucket would displace each other in every scan.
             self.random = hash(self.random ^ mixed);
-            bucket[bucket
-                .iter()
-                .position(|entry| *entry == 0)
-                .unwrap_or(usize::from(!self.random.is_multiple_of(STICKY_INTERVAL)))] = fingerprint;
+            let empty = bucket.iter().position(|entry| *entry == 0);
+            let victim = usize::from(!self.random.is_multiple_of(STICKY_INTERVAL));
+            bucket[empty.unwrap_or(victim)] = fingerprint;
             return;
         };
         self.rejected = if is_full { (self.rejected + 1) % ADMISSION_INTERVAL } else { 0 };

@@ -101,3 +101,20 @@ async fn reads_that_wait_for_a_majority_are_counted() {
         _ = reads(64) => panic!("{:?}", shown(node, "waiting_reads")),
     }
 }
+
+#[tokio::test]
+async fn only_small_commits_are_preceded_by_zeros() {
+    let cluster = filled(1, "").await;
+    let node = &cluster.nodes[0];
+    let written = || {
+        let counters = std::fs::read_to_string(format!("/proc/{}/io", node.pid())).unwrap();
+        counters.lines().find_map(|line| line.strip_prefix("wchar: ")?.parse::<usize>().ok()).unwrap()
+    };
+    for (bytes, has_zeros) in [(64 << 10, true), (256 << 10, false)] {
+        let before = written();
+        for _ in 0..8 {
+            rpc(node).ok("KV/Put", &format!("key: 'a' value: '{}'", "v".repeat(bytes))).await;
+        }
+        assert_eq!(2 * 8 * bytes < written() - before, has_zeros, "values of {bytes} bytes");
+    }
+}
