@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use evenkeel_raft::{SoftState, mutant};
+use evenkeel_raft::{NodeId, SoftState, mutant};
 use futures_core::future::BoxFuture;
 
 use super::Dependencies;
@@ -79,6 +79,16 @@ impl Inspector {
     /// The member's state and its values.
     pub fn shared(&self) -> &Shared {
         &self.shared
+    }
+
+    /// The members through which this one sends its messages to `peer`, in order.
+    pub fn relays_to(&self, peer: NodeId) -> Vec<NodeId> {
+        self.context.links().and_then(|links| links.routes().get(&peer).cloned()).unwrap_or_default()
+    }
+
+    /// Whether the members have yet to agree on a cluster incarnation.
+    pub fn lacks_incarnation(&self) -> bool {
+        self.context.incarnation.record().is_unknown()
     }
 
     /// Whether a checkpoint is being written. Does not block.

@@ -11,11 +11,13 @@ use evenkeel_check::history::{Body, KeyRange, Outcome, Put, Range, Request};
 use evenkeel_check::{ClientId, LeaseId, MemberId, availability, locks};
 use evenkeel_proto::mvccpb::event::EventType;
 use evenkeel_proto::{etcdserverpb as pb, v3lockpb};
+use evenkeel_raft::NodeId;
 use evenkeel_scenario::verb::{Liveness, RestartKind};
 use evenkeel_sim_base::record::trace::Value;
 use futures_util::future::join_all;
 
 use super::steps::{Nemesis, REQUEST_TIMEOUT};
+use crate::cluster::simulated::resources::inspector;
 use crate::cluster::{Cluster, Host};
 use crate::env::net::{Effect, Kinds, Rule};
 
@@ -81,16 +83,13 @@ impl Nemesis {
         quorum.iter().zip(outcomes).filter_map(|(number, outcome)| Some((*number, outcome.err()?))).collect()
     }
 
-    /// Whether there is a leader that commits, and whose route to each of these members may have a link that is faulty but not cut.
+    /// Whether there is a leader that commits, and whose route to each of these members has a link that is faulty but not cut.
     async fn follow_over_degraded_links(&self, members: &[(u64, String)]) -> bool {
         let Some(leader) = self.cluster.leader().filter(|_| !members.is_empty()) else { return false };
-        let (net, station) = (&self.cluster.net, |number| self.cluster.station(number));
-        let is_degraded = |from, to| net.is_degraded(station(from), station(to));
-        // The members choose the route around a link that is cut, and it can include any other link.
-        let has_degraded_route =
-            || self.cluster.numbers().any(|from| self.cluster.numbers().any(|to| from != to && is_degraded(from, to)));
-        let is_affected =
-            |from, to| is_degraded(from, to) || net.is_cut(station(from), station(to)) && has_degraded_route();
+        let is_affected = |from, to| {
+            let route = Vec::from_iter(self.route(from, to).into_iter().map(|number| self.cluster.station(number)));
+            route.windows(2).any(|link| self.cluster.net.is_degraded(link[0], link[1]))
+        };
         if !members.iter().all(|(number, _)| is_affected(leader, *number) || is_affected(*number, leader)) {
             return false;
         }
@@ -98,6 +97,13 @@ impl Nemesis {
         let (before, write) = (committed(), Request::LeaseGrant { lease: LeaseId::NONE, ttl: 1 });
         join_all(self.cluster.numbers().map(|number| self.recorded_call(number, write.clone()))).await;
         before < committed()
+    }
+
+    /// The members that a message passes, including both ends.
+    fn route(&self, from: u64, to: u64) -> Vec<u64> {
+        let (names, sender) = (self.cluster.names(), inspector(self.cluster.machine(from)));
+        let relays = sender.into_iter().flat_map(|sender| sender.relays_to(NodeId(names.id(to))));
+        [from].into_iter().chain(relays.map(|id| names.number(id.0))).chain([to]).collect()
     }
 
     /// Ends all faults, and returns whether the cluster has recovered in time.

@@ -73,8 +73,6 @@ pub struct SimHost {
     pub(super) uses_connections: bool,
     /// Whether its links lose messages even without a fault.
     pub(super) has_lossy_links: bool,
-    /// Whether the member may query its peers periodically: without relaying, or until all have agreed on an incarnation.
-    pub(super) keeps_querying: bool,
     /// The part of the server's configuration that is the same for every start.
     pub config: Config,
     incarnation: Mutex<Option<Incarnation>>,
@@ -641,7 +639,6 @@ fn new_machine(number: u64, settings: &Settings, run_log: &RunLog, draws: &Draws
         node,
         uses_connections: settings.transport == Some(Transport::Connections),
         has_lossy_links: 0.0 < settings.net.loss.0,
-        keeps_querying: !config.peer_indirect_paths || settings.build.is_some_and(|build| build != Build::Current),
         config,
         incarnation: Mutex::default(),
         resumed: Mutex::new(Some(Duration::ZERO)),

@@ -144,7 +144,8 @@ impl Probe {
     }
 }
 
-fn inspector(machine: &Machine<SimHost>) -> Option<Arc<Inspector>> {
+/// Returns the view of a member that is running.
+pub fn inspector(machine: &Machine<SimHost>) -> Option<Arc<Inspector>> {
     machine.observer.resources.0.lock().expect("one thread").inspector.upgrade().filter(|_| machine.is_up())
 }
 
@@ -185,11 +186,20 @@ pub fn excesses(machine: &Machine<SimHost>, clients: Clients, run_log: &RunLog) 
     let start_records = data::check_files(&mut findings, &files, &inspector, &state, &machine.observer.resources);
     data::check_required_files(&mut findings, &files, machine, &state);
     data::check_garbage(&mut findings, &files, machine, &inspector, &state);
+    // A member queries its peers periodically if it does not relay, and until all have agreed on an incarnation.
+    let loses_queries =
+        machine.has_lossy_links && (!machine.config.peer_indirect_paths || inspector.lacks_incarnation());
     for (file, count) in tasks(machine.number) {
         findings.at_most(
             format_args!("tasks spawned in {file}"),
             count,
-            rules::tasks_due(&file, machine, is_leader, state.cluster().members.len().saturating_sub(1), start_records),
+            rules::tasks_due(
+                &file,
+                loses_queries,
+                is_leader,
+                state.cluster().members.len().saturating_sub(1),
+                start_records,
+            ),
         );
     }
     data::check_store(&mut findings, &state.store, run_log.lock().oracles.model());

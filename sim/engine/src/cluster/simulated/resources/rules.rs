@@ -1,7 +1,5 @@
 //! The exceptions to the rule that an idle member holds nothing, each with its reason.
 
-use super::SimHost;
-
 /// Groups of names, and the reason that applies to each group.
 type Exceptions = &'static [(&'static [&'static str], &'static str)];
 
@@ -136,7 +134,7 @@ pub(super) fn is_exempt_gauge(name: &str, labels: &[String]) -> bool {
 }
 
 /// Returns how many of the tasks that `file` spawns may remain on an idle member.
-pub(super) fn tasks_due(file: &str, host: &SimHost, is_leader: bool, peers: usize, start_records: usize) -> usize {
+pub(super) fn tasks_due(file: &str, loses_queries: bool, is_leader: bool, peers: usize, start_records: usize) -> usize {
     match file {
         // The tasks that run as long as the member.
         "server/src/lib.rs" => 12,
@@ -150,7 +148,7 @@ pub(super) fn tasks_due(file: &str, host: &SimHost, is_leader: bool, peers: usiz
         // A task passes each start record on to the other members.
         "server/src/cluster/started.rs" => start_records,
         // Such a member queries its peers up to twice a second, and a lost query takes 8 s.
-        "server/src/cluster/peer_check.rs" if host.has_lossy_links && host.keeps_querying => 17,
+        "server/src/cluster/peer_check.rs" if loses_queries => 17,
         // Each link has two lanes.
         "server/src/ports/peers/link.rs" => 2 * peers,
         // The peers' lanes, the listener and the observer of arrivals.
@@ -162,6 +160,7 @@ pub(super) fn tasks_due(file: &str, host: &SimHost, is_leader: bool, peers: usiz
 /// The files that an idle member may have besides its WAL segments and start records, and how many of each.
 const FILES: &[(&str, usize)] = &[
     ("*.ckpt", 1),
+    ("*.delta", 16),
     // Two are ready for reuse, and one is being filled.
     ("*.spare", 3),
     // The record of the WAL's end.
