@@ -15,7 +15,7 @@ use std::time::Duration;
 use evenkeel_mvcc::Store;
 use evenkeel_raft::types::SnapshotMeta;
 use evenkeel_raft::{Entry, HardState, Index, MissingEntries, Raft, Restored, Term, mutant};
-use evenkeel_storage::checkpoint::{CHECKPOINT_DIR, remove_leftovers, stored_identity};
+use evenkeel_storage::checkpoint::{CHECKPOINT_DIR, remove_leftovers, retain_deltas, stored_identity};
 use evenkeel_storage::wal::{END_FILE, Identity, LossKind, Options, Repair, Survey};
 use evenkeel_storage::{LogStart, Recovered, ValueLocation, Wal, WalError, guard, is_out_of_space, without_advice};
 
@@ -23,6 +23,7 @@ use crate::cluster::join::{self, Others};
 use crate::cluster::{self, bootstrap, force_check, force_new};
 use crate::config::{ClusterState, Config};
 use crate::disk::checkpoint;
+use crate::disk::delta::Skipped;
 use crate::env::{Env, Event};
 use crate::error::ServeError;
 use crate::integrity::contradiction;
@@ -219,6 +220,15 @@ async fn recover(
     disk.sync_dir(directory).await.map_err(|e| bad_data(config, e))?;
     let storage = release::admit(config.release, found.storage, found.state.cluster().version)
         .map_err(|e| bad_data(config, e))?;
+    if let Some(Skipped::Unreadable(problem) | Skipped::Inconsistent(problem)) = &found.skipped {
+        tracing::error!(
+            problem,
+            "an incremental checkpoint cannot be used, so its entries are replayed. Check the disk"
+        );
+    }
+    if let Some(Skipped::Inconsistent(reason)) = &found.skipped {
+        env.observer.observe(Event::Distrusted { reason });
+    }
     failpoint!(env, "boot.before_wal");
     let survey =
         Wal::survey(Arc::clone(disk), options(config, ids), found.start).await.map_err(|e| bad_wal(config, e))?;
@@ -235,7 +245,11 @@ async fn recover(
     failpoint!(env, "boot.wal_read");
     if found.was_corrected {
         let identity = options(config, ids).identity;
-        checkpoint::rewrite(disk, identity, found.start.index).await.map_err(|e| bad_data(config, e))?;
+        checkpoint::rewrite(disk, identity, found.base).await.map_err(|e| bad_data(config, e))?;
+    }
+    // If the WAL has lost entries that a delta covers, the full checkpoint is no longer enough.
+    if found.base < found.start.index && recovered.base.0 == found.start.index {
+        Box::pin(checkpoint::merge_deltas(disk, ids, &found, storage)).await.map_err(|e| bad_data(config, e))?;
     }
     let proven = proven_hard_state(recovered.hard_state, found.start.term, ids);
     mutant!(config.mutants, CheckpointTermIgnored, differs proven != recovered.hard_state =>
@@ -293,6 +307,7 @@ async fn open_wal(
 ) -> Result<(Wal, Recovered, Option<MissingEntries>), ServeError> {
     if !has_peers
         && survey.entries().is_empty()
+        && (found.base == found.start.index || survey.is_superseded())
         && Index(1) < found.start.index
         && let Some(OlderCopy { revision, .. }) = Box::pin(OlderCopy::search(&env.disk)).await
     {
@@ -311,7 +326,8 @@ async fn open_wal(
     }
     // The previous process may have left a partial or a superseded checkpoint. Remove those before any write, because the disk
     // may be full. A directory that is refused keeps them, because an older checkpoint may be the one that fits the WAL.
-    remove_leftovers(&*env.disk, found.start.index).await.map_err(|e| bad_data(config, e))?;
+    remove_leftovers(&*env.disk, found.base).await.map_err(|e| bad_data(config, e))?;
+    retain_deltas(&*env.disk, found.base, found.start.index).await.map_err(|e| bad_data(config, e))?;
     if survey.has_lost_end_file() {
         tracing::warn!(
             "{END_FILE} is missing or corrupt, and is being rewritten. Without it, an outdated copy of the newest \

@@ -653,6 +653,8 @@ mutant_table! {
         "a Raft snapshot sends a value only once, although several versions of a key wait for it";
     CacheKeepsOldBytes = 217, "cache-keeps-old-bytes", Own,
         "a cached value that is overwritten keeps its old bytes under the new location";
+    DeltaIgnoresCompaction = 218, "delta-ignores-compaction", Own,
+        "a checkpoint is incremental although a compaction has removed some of the changes since the previous one";
     BenignSmallBatches = 54, "benign-small-batches", Benign,
         "a group commit omits the one pending write that is queued behind it";
     BenignExtraHeartbeat = 55, "benign-extra-heartbeat", Benign,

@@ -42,6 +42,7 @@ pub mod codec;
 mod command;
 mod compaction;
 mod compaction_tally;
+mod delta;
 mod dump;
 mod error;
 mod event;
@@ -73,6 +74,7 @@ pub use command::{
     Command, Compare, CompareResult, CompareTarget, DeleteRange, LeaseCheckpoint, Op, Outcome, Put, RangeQuery,
     RangeResult, Response, SortOrder, SortTarget, Txn,
 };
+pub use delta::Patch;
 pub use dump::{Header, LeaseRecord, Restore, RestoreError, VersionRow, restore, state_hash_of};
 pub use error::Error;
 pub use event::{Event, EventKind, RevisionEvents};

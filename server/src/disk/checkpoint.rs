@@ -13,10 +13,12 @@ use evenkeel_storage::checkpoint::{
 use evenkeel_storage::wal::Identity;
 use evenkeel_storage::{CheckpointHeader, CheckpointWriter, Disk, LogStart};
 use evenkeel_types::thresholds;
+use futures_core::future::BoxFuture;
 
+use super::delta::{self, Chain, Skipped};
 use super::log::WeakLog;
 use super::pauses::PausePermit;
-use super::records::{self, Rebuild};
+use super::records::{self, PREDECESSOR, Rebuild, Record};
 use super::stored::Checkpoints;
 use crate::member::space::{self, is_checkpoint_out_of_space};
 use crate::member::{Context, Ids, failpoint};
@@ -33,13 +35,17 @@ pub struct Loaded {
     pub state: State,
     /// The WAL position at which replay starts.
     pub start: LogStart,
+    /// The index of the full checkpoint. It is below that of `start` if deltas follow.
+    pub base: Index,
+    /// Why a delta and those after it were not used.
+    pub skipped: Option<Skipped>,
     /// The storage version.
     pub storage: Version,
-    /// Whether the file has a flipped bit, which was corrected in memory. The state hash has confirmed the correction.
+    /// Whether the full checkpoint has a flipped bit, which was corrected in memory. The state hash has confirmed the correction.
     pub was_corrected: bool,
 }
 
-/// Loads the newest readable checkpoint. Returns `None` if there are no checkpoints.
+/// Loads the newest readable checkpoint with its deltas. Returns `None` if there are no checkpoints.
 pub async fn newest(disk: &dyn Disk, identity: Identity, mutants: Mutants) -> Result<Option<Loaded>, String> {
     let found = newest_file(disk, identity).await.map_err(|e| e.to_string())?;
     for rejected in &found.rejected {
@@ -51,7 +57,7 @@ pub async fn newest(disk: &dyn Disk, identity: Identity, mutants: Mutants) -> Re
             Some(rejected) => Err(rejected.error.to_string()),
         };
     };
-    let start = reader.header().start;
+    let mut start = reader.header().start;
     let mut rebuild = Rebuild::default();
     while let Some(block) = reader.next_block().await.map_err(|e| e.to_string())? {
         for (kind, record) in block.records() {
@@ -59,15 +65,17 @@ pub async fn newest(disk: &dyn Disk, identity: Identity, mutants: Mutants) -> Re
         }
     }
     let storage = rebuild.storage().map_err(|e| e.to_string())?;
-    let state = rebuild.finish().map_err(|e| e.to_string())?;
+    let mut state = rebuild.finish().map_err(|e| e.to_string())?;
     if state.store.applied() != (start.index.0, start.term.0) {
         return Err(format!("the checkpoint at index {} contains the state of a different index or term", start.index));
     }
+    let base = start.index;
+    let skipped = Box::pin(delta::apply_all(disk, identity, &mut state, &mut start)).await.err();
     mutant!(mutants, enabled CheckpointHalfJoint | RevDecrease =>
         let state = super::mutants::alter_loaded_state(state, mutants));
     let was_corrected = !reader.corrected_blocks().is_empty();
     mutant!(mutants, CheckpointNotCorrected, when was_corrected => return Err("the checkpoint is corrupt".into()));
-    Ok(Some(Loaded { state, start, storage, was_corrected }))
+    Ok(Some(Loaded { state, start, base, skipped, storage, was_corrected }))
 }
 
 /// Atomically replaces a checkpoint that [was corrected](Loaded::was_corrected) with an intact copy, so that it survives
@@ -92,6 +100,22 @@ pub(crate) async fn rewrite(disk: &Arc<dyn Disk>, identity: Identity, index: Ind
     }
 }
 
+/// Replaces the deltas that were `found` with a full checkpoint. On a full disk, they stay until the next checkpoint.
+pub(crate) async fn merge_deltas(
+    disk: &Arc<dyn Disk>,
+    ids: Ids,
+    found: &Loaded,
+    level: Release,
+) -> Result<(), CheckpointError> {
+    match seal_at(disk, ids, &found.state, found.start, level, None).await {
+        Err(error) if is_checkpoint_out_of_space(&error) => remove_temporary_files(&**disk).await,
+        sealed => {
+            sealed?.publish().await.map_err(space::in_doubt)?;
+            prune(&**disk, &[found.start.index]).await
+        }
+    }
+}
+
 /// Whether checkpoints exist and all of them are corrupt.
 pub async fn all_damaged(disk: &dyn Disk, identity: Identity) -> bool {
     newest_file(disk, identity).await.is_ok_and(|found| found.reader.is_none() && !found.rejected.is_empty())
@@ -108,7 +132,7 @@ pub async fn write_initial(
     sealed.publish().await.map(|_| ()).map_err(space::in_doubt)
 }
 
-/// Writes a checkpoint of `state` and removes older ones. Returns `None` if one that is at least as new exists.
+/// Writes a full checkpoint of `state` and removes older ones. Returns `None` if one that is at least as new exists.
 pub async fn write(
     stored: &Checkpoints,
     state: &State,
@@ -128,11 +152,42 @@ pub async fn write(
     failpoint!(stored.context, "checkpoint.before_write");
     let (sealed, start) = seal(stored, &newest, state, level, permit).await?;
     failpoint!(stored.context, "checkpoint.before_rename");
-    sealed.publish().await.map_err(space::in_doubt)?;
+    let bytes = sealed.publish().await.map_err(space::in_doubt)?;
     failpoint!(stored.context, "checkpoint.written");
-    published(stored, &mut newest, start, level).await?;
+    published(stored, &mut newest, Chain::new(start, state.store.revision(), bytes), level).await?;
     failpoint!(stored.context, "checkpoint.pruned");
     Ok(Some(start))
+}
+
+/// Writes a delta of `state`, if the last full checkpoint then needs fewer than `segments_max` further WAL segments. Returns its
+/// size, or `None` if the checkpoint must be a full one.
+pub(super) async fn write_delta(
+    stored: &Checkpoints,
+    state: &State,
+    segments_max: u64,
+    permit: &mut Option<PausePermit>,
+) -> Result<Option<u64>, CheckpointError> {
+    let mut newest = stored.lock_newest().await;
+    let (context, level, start) = (&stored.context, stored.storage().level(), start_of(stored, state));
+    let chain = stored.chain().filter(|chain| {
+        *newest < start.index
+            && level == state.cluster().level()
+            && u64::from(start.segment.saturating_sub(chain.base.segment)) < segments_max
+            && chain.admits(&state.store, context.config.mutants)
+    });
+    let Some(chain) = chain else { return Ok(None) };
+    failpoint!(context, "checkpoint.before_write");
+    let sealing = async {
+        let mut writer = create(&context.env.disk, context.ids, state, start).await?;
+        let _ = writer.push(PREDECESSOR, &delta::predecessor(&[chain.base, chain.last]));
+        fill(writer, &mut records::after(state, level, chain.revision), Some((context, permit.take()))).await
+    };
+    let sealed = measured(context, Box::pin(sealing)).await?;
+    failpoint!(context, "checkpoint.before_rename");
+    let bytes = sealed.publish_delta().await.map_err(space::in_doubt)?;
+    failpoint!(context, "checkpoint.written");
+    advance(stored, &mut newest, chain.extended(start, state.store.revision(), bytes), level);
+    Ok(Some(bytes))
 }
 
 /// Replaces checkpoint `newest`, which may be at the same index, with a checkpoint of `state` whose storage version is
@@ -142,9 +197,9 @@ pub(crate) async fn migrate(stored: &Checkpoints, newest: &mut Index, state: &St
     failpoint!(stored.context, "storage.migrate.before_checkpoint");
     let (sealed, start) = seal(stored, newest, state, level, None).await?;
     failpoint!(stored.context, "storage.migrate.before_commit");
-    sealed.publish().await.map_err(space::in_doubt)?;
+    let bytes = sealed.publish().await.map_err(space::in_doubt)?;
     failpoint!(stored.context, "storage.migrate.after_commit");
-    published(stored, newest, start, level).await
+    published(stored, newest, Chain::new(start, state.store.revision(), bytes), level).await
 }
 
 /// Writes a checkpoint of the current state, even if one exists at the same index, and releases the WAL segments that
@@ -157,8 +212,8 @@ pub(crate) async fn renew(stored: &Checkpoints, log: &WeakLog) -> Result<(), Che
     }
     let level = stored.storage().level().max(state.cluster().level());
     let (sealed, start) = seal(stored, &newest, &state, level, None).await?;
-    sealed.publish().await.map_err(space::in_doubt)?;
-    published(stored, &mut newest, start, level).await?;
+    let bytes = sealed.publish().await.map_err(space::in_doubt)?;
+    published(stored, &mut newest, Chain::new(start, state.store.revision(), bytes), level).await?;
     drop(newest); // The WAL task may be waiting for this lock.
     log.release(start, unused).await;
     Ok(())
@@ -172,34 +227,51 @@ async fn seal(
     level: Release,
     permit: Option<PausePermit>,
 ) -> Result<(Sealed, LogStart), CheckpointError> {
+    let (context, start) = (&stored.context, start_of(stored, state));
+    assert!(*newest <= start.index, "a checkpoint must not replace a newer one");
+    let sealing = seal_at(&context.env.disk, context.ids, state, start, level, Some((context, permit)));
+    Ok((measured(context, Box::pin(sealing)).await?, start))
+}
+
+fn start_of(stored: &Checkpoints, state: &State) -> LogStart {
     let (index, term) = state.store.applied();
-    assert!(*newest <= Index(index), "a checkpoint must not replace a newer one");
-    let start = stored.shared.values().log().log_start(Index(index), Term(term));
-    let disk = &stored.context.env.disk;
-    let began = stored.context.now();
-    let sealed = seal_at(disk, stored.context.ids, state, start, level, Some((&stored.context, permit))).await;
-    let (metrics, took) = (&stored.context.metrics, stored.context.since(began).as_secs_f64());
+    stored.shared.values().log().log_start(Index(index), Term(term))
+}
+
+/// Records how long a file takes to write, and whether it fits on the disk. Removes it if it does not.
+async fn measured(
+    context: &Context,
+    sealing: BoxFuture<'_, Result<Sealed, CheckpointError>>,
+) -> Result<Sealed, CheckpointError> {
+    let began = context.now();
+    let sealed = sealing.await;
+    let (metrics, took) = (&context.metrics, context.since(began).as_secs_f64());
     [&metrics.checkpoint_duration, &metrics.snapshot_save_duration]
         .iter()
         .for_each(|histogram| histogram.observe(took));
     let lacking = sealed.as_ref().err().filter(|error| is_checkpoint_out_of_space(error));
-    stored.context.space.checkpoint_lacks(lacking);
+    context.space.checkpoint_lacks(lacking);
     if lacking.is_some() {
-        remove_temporary_files(&**disk).await?;
+        remove_temporary_files(&*context.env.disk).await?;
     }
-    Ok((sealed?, start))
+    sealed
 }
 
-/// Records a published checkpoint and removes the older ones.
+/// Records a published file.
+fn advance(stored: &Checkpoints, newest: &mut Index, chain: Chain, level: Release) {
+    (*newest, *stored.chain()) = (chain.last.index, Some(chain));
+    stored.storage().written(level, *newest);
+}
+
+/// Records a published full checkpoint and removes the older files.
 async fn published(
     stored: &Checkpoints,
     newest: &mut Index,
-    start: LogStart,
+    chain: Chain,
     level: Release,
 ) -> Result<(), CheckpointError> {
-    *newest = start.index;
-    stored.storage().written(level, start.index);
-    prune(&*stored.context.env.disk, &[start.index]).await
+    advance(stored, newest, chain, level);
+    prune(&*stored.context.env.disk, &[*newest]).await
 }
 
 /// Writes and syncs a checkpoint file. `running` is absent before the member has started.
@@ -211,13 +283,27 @@ pub(super) async fn seal_at(
     level: Release,
     running: Option<(&Context, Option<PausePermit>)>,
 ) -> Result<Sealed, CheckpointError> {
+    fill(create(disk, ids, state, start).await?, &mut records::of(state, level), running).await
+}
+
+async fn create(
+    disk: &Arc<dyn Disk>,
+    ids: Ids,
+    state: &State,
+    start: LogStart,
+) -> Result<CheckpointWriter, CheckpointError> {
     let identity = Identity { cluster_id: ids.cluster, member_id: ids.member };
-    let mut writer =
-        CheckpointWriter::create(Arc::clone(disk), CheckpointHeader { format: state.format(), identity, start })
-            .await?;
+    CheckpointWriter::create(Arc::clone(disk), CheckpointHeader { format: state.format(), identity, start }).await
+}
+
+async fn fill<'a>(
+    mut writer: CheckpointWriter,
+    records: &mut (dyn Iterator<Item = Record<'a>> + Send),
+    running: Option<(&Context, Option<PausePermit>)>,
+) -> Result<Sealed, CheckpointError> {
     let now = || running.as_ref().map_or(Duration::ZERO, |(context, _)| context.now());
     let (mut encoded, mut cycle, mut began) = (Vec::new(), DutyCycle::new(DELAY_MAX), now());
-    for (count, record) in records::of(state, level).enumerate() {
+    for (count, record) in records.enumerate() {
         encoded.clear();
         let kind = record.encode(&mut encoded);
         if writer.push(kind, &encoded) {

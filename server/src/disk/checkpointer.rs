@@ -4,13 +4,10 @@
 //! sooner if the entries are large. Older WAL segments can be released only after the checkpoint is durable. Entries in
 //! memory are released independently of checkpoints; see `retention`.
 //!
-//! A checkpoint contains the whole key index, and the WAL after it holds the changes since. The interval between
-//! checkpoints therefore grows with the index: checkpoints write `VERSIONS_PER_ENTRY` versions per applied entry, and a
-//! restart replays one entry for that many versions that it loads. If the load would make checkpoints less than `min_interval`
-//! apart, the next one is deferred, which lowers the cost per entry. The cost is higher when a checkpoint is taken
-//! early, either after `checkpoint_log_bytes` or to free segments, so `size_factor` makes both rarer in a large store.
-//! Incremental checkpoints would need a new format and merging, and finding ten thousand scattered changes among a
-//! million keys would still scan a third of the index.
+//! In a large store, a checkpoint is a [delta](super::delta) unless it could free WAL segments, or the WAL since the last full one
+//! has reached `delta_log_bytes_max`. The interval still grows with the index, so that a restart replays
+//! one entry for `VERSIONS_PER_ENTRY` versions that it loads, and a full checkpoint follows about as many changes as it has versions.
+//! If the load would make checkpoints less than `min_interval` apart, the next one is deferred.
 //!
 //! A checkpoint that does not fit on the disk is deleted and retried.
 //!
@@ -30,6 +27,7 @@ use super::checkpoint;
 use super::log::{Log, WeakLog};
 use super::pauses::PausePermit;
 use super::stored::Checkpoints;
+use crate::config::Config;
 use crate::env::Event;
 use crate::member::failpoint;
 use crate::member::space::{FreeSpace, is_checkpoint_out_of_space};
@@ -70,6 +68,13 @@ pub(super) fn size_factor(versions: u64, bytes: u64) -> u64 {
 /// entries that arrive while the checkpoint is written.
 fn log_bytes_max(configured: u64, factor: u64, budget: usize) -> u64 {
     configured.saturating_mul(factor).min(budget as u64 / 2).max(configured)
+}
+
+/// The size of the WAL that deltas may cover. A member that cannot use them loads those entries too, so they must fit into memory
+/// that is unused at startup.
+fn delta_log_bytes_max(config: &Config, factor: u64) -> u64 {
+    let unused = config.read_cache_bytes.unwrap_or(0).max(config.capacity.bytes_in_flight / 2);
+    config.checkpoint_log_bytes.saturating_mul(factor).min(unused as u64)
 }
 
 /// Schedules and runs checkpoints, one at a time.
@@ -151,10 +156,18 @@ impl Checkpointer {
         }
         (self.last, self.earlier_bytes) = (index, std::mem::take(&mut self.bytes));
         (self.not_before, self.is_deferred) = (stored.context.now() + min_interval(versions), false);
-        let permit = (count == Count::Enough && !(large || wanted || is_low)).then(|| stored.pauses.permit());
+        let mut permit = (count == Count::Enough && !(large || wanted || is_low)).then(|| stored.pauses.permit());
         stored.wanted.store(false, Ordering::Relaxed);
+        let was_rewritten = stored.shared.take_rewritten();
         let (state, unused) = stored.shared.checkpoint_state();
-        self.running = Some(tokio::spawn(take(Arc::clone(stored), self.log.clone(), state, unused, permit)));
+        let must_be_full = was_rewritten || !unused.is_empty() || stored.context.space.room() != FreeSpace::Enough;
+        let delta_segments = delta_log_bytes_max(config, factor).div_ceil(config.wal_segment_bytes.into());
+        let (stored, log) = (Arc::clone(stored), self.log.clone());
+        self.running = Some(tokio::spawn(async move {
+            if must_be_full || !take_delta(&stored, &state, delta_segments, &mut permit).await {
+                take(stored, log, state, unused, permit).await;
+            }
+        }));
     }
 
     /// When [`Checkpointer::applied`] must be called again for a deferred checkpoint, even if nothing has been applied.
@@ -198,6 +211,23 @@ impl Count {
     }
 }
 
+/// Returns false if a full checkpoint is needed instead.
+async fn take_delta(stored: &Checkpoints, state: &State, segments_max: u64, permit: &mut Option<PausePermit>) -> bool {
+    match checkpoint::write_delta(stored, state, segments_max, permit).await {
+        Ok(Some(bytes)) => report(stored, Index(state.store.applied().0), Some(bytes)),
+        Ok(None) => return false,
+        Err(error) if is_checkpoint_out_of_space(&error) => return false,
+        Err(error) => stored.context.fail(format!("a checkpoint could not be written: {error}")),
+    }
+    // If the disk has filled up meanwhile, there may be no further entry that triggers a checkpoint.
+    stored.context.space.room() < FreeSpace::Low
+}
+
+fn report(stored: &Checkpoints, index: Index, delta_bytes: Option<u64>) {
+    stored.context.observe(Event::Checkpoint { index, storage: stored.storage().level() });
+    tracing::info!(snapshot_index = index.0, delta_bytes, "saved snapshot to disk");
+}
+
 async fn take(
     stored: Arc<Checkpoints>,
     log: WeakLog,
@@ -207,7 +237,7 @@ async fn take(
 ) {
     mutant!(stored.context.config.mutants, enabled CiAhead => super::mutants::label_ahead(&stored, &mut state).await);
     loop {
-        let (index, mut was_swept) = save(&stored, &log, state, unused, permit.take()).await;
+        let (index, mut has_freed_all) = save(&stored, &log, state, unused, permit.take()).await;
         // While the WAL is almost out of space, keep checkpointing: the next entry may be a compaction that frees
         // space, and no other entry may follow it for a long time.
         loop {
@@ -221,11 +251,11 @@ async fn take(
             if index < stored.shared.applied_index() {
                 break;
             }
-            // The checkpoint preceded the sweep and freed too little, and there may be no space for an entry that would
+            // The checkpoint has freed too little, and there may be no space for an entry that would
             // trigger another.
-            if !was_swept {
+            if !has_freed_all {
                 match checkpoint::renew(&stored, &log).await {
-                    Ok(()) => was_swept = true,
+                    Ok(()) => has_freed_all = true,
                     Err(error) if is_checkpoint_out_of_space(&error) => log.yield_space().await,
                     Err(error) => return stored.context.fail(format!("a checkpoint could not be written: {error}")),
                 }
@@ -236,7 +266,7 @@ async fn take(
 }
 
 /// Writes a checkpoint of `state`, retrying with a newer state while the disk is full. Returns the checkpoint's index
-/// and whether its state was swept.
+/// and whether it has freed all that it can, because it is a full checkpoint of a swept state.
 async fn save(
     stored: &Checkpoints,
     log: &WeakLog,
@@ -259,15 +289,14 @@ async fn save(
     match written {
         Ok(None) => {}
         Ok(Some(start)) => {
-            let index = start.index;
-            stored.context.observe(Event::Checkpoint { index, storage: stored.storage().level() });
-            tracing::info!(snapshot_index = index.0, "saved snapshot to disk");
+            report(stored, start.index, None);
             failpoint!(stored.context, "checkpoint.before_release");
             log.release(start, unused).await;
         }
         Err(error) => stored.context.fail(format!("a checkpoint could not be written: {error}")),
     }
-    (Index(state.store.applied().0), state.store.is_swept())
+    let is_full = stored.chain().is_none_or(|chain| chain.base == chain.last);
+    (Index(state.store.applied().0), is_full && state.store.is_swept())
 }
 
 #[cfg(test)]
@@ -296,6 +325,16 @@ mod tests {
             [(1, 1_024), (10, 64), (10, 512), (10, 1_024), (10, 8_192)].map(mebibytes),
             [256, 256, 256, 512, 2_560]
         );
+    }
+
+    #[test]
+    fn the_entries_that_deltas_cover_fit_into_the_read_cache_or_half_of_the_budget() {
+        let mebibytes = |(factor, cache): (u64, usize)| {
+            let mut config = Config { read_cache_bytes: Some(cache << 20), ..Config::default() };
+            config.capacity.bytes_in_flight = 128 << 20;
+            delta_log_bytes_max(&config, factor) >> 20
+        };
+        assert_eq!([(1, 0), (1, 1_024), (10, 1_024), (10, 4_096)].map(mebibytes), [64, 256, 1_024, 2_560]);
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! A member's persistent state, built on the file formats of `evenkeel-storage`.
 //!
 //! Start reading at [`checkpoint`], which writes the state as a stream of [`records`] when the [`checkpointer`]
-//! schedules it. [`stored`] tracks the newest checkpoint, and [`migrate`] changes its storage version. [`log`] is the
+//! schedules it. [`delta`] makes most checkpoints of a large store incremental.
+//! [`stored`] tracks the newest checkpoint, and [`migrate`] changes its storage version. [`log`] is the
 //! handle to the WAL task, and [`gc`] garbage-collects WAL segments. [`backup`] reads and writes etcd's snapshot
 //! file format.
 //!
@@ -10,6 +11,7 @@
 pub mod backup;
 pub mod checkpoint;
 pub mod checkpointer;
+pub mod delta;
 pub mod gc;
 pub mod log;
 pub mod migrate;

@@ -10,7 +10,7 @@ use std::fmt;
 
 use bytes::{BufMut, Bytes};
 use evenkeel_auth::Auth;
-use evenkeel_mvcc::{Header, Key, LeaseRecord, ValueRef, VersionKind, VersionRow, codec};
+use evenkeel_mvcc::{Header, Key, LeaseRecord, Revision, ValueRef, VersionKind, VersionRow, codec};
 use evenkeel_raft::{Mutants, mutant};
 use evenkeel_types::thresholds;
 use prost::Message;
@@ -35,6 +35,8 @@ pub(crate) const AUTH: u8 = 7;
 const VERSION_BEFORE_VALUE: u8 = 8;
 /// The number of a version among all versions of the stream (4 bytes, wrapping), and then its value.
 const VALUE: u8 = 9;
+/// The first record of a [delta](super::delta), which names the checkpoint that it follows.
+pub(crate) const PREDECESSOR: u8 = 10;
 
 /// Every release rejects a kind that it does not know with this text.
 pub(crate) const UNKNOWN_KIND: &str = "a record of unknown kind";
@@ -79,10 +81,23 @@ pub const HEAD: usize = 2;
 /// Returns all records of `state` at storage version `level`, in the order in which they are read back. `level` must
 /// not be below the cluster version, or data would be lost.
 pub fn of(state: &State, level: Release) -> impl Iterator<Item = Record<'_>> {
+    with_versions(state, level, state.store.borrowed_versions())
+}
+
+/// Like [`of`], but without the versions up to `revision`.
+pub(super) fn after(state: &State, level: Release, revision: Revision) -> impl Iterator<Item = Record<'_>> {
+    with_versions(state, level, state.store.versions_after(revision))
+}
+
+fn with_versions<'a>(
+    state: &'a State,
+    level: Release,
+    versions: impl Iterator<Item = VersionRow<&'a Key>>,
+) -> impl Iterator<Item = Record<'a>> {
     assert!(state.cluster().level() <= level, "the storage version must not be below the cluster version");
     let head: [_; HEAD] = [Part::Cluster(state), Part::Header(state.store.header())];
     let leases = state.store.lease_records().map(Part::Lease);
-    let versions = state.store.borrowed_versions().map(Part::Version);
+    let versions = versions.map(Part::Version);
     let auth = state.auth().map(|auth| Part::Auth(auth));
     head.into_iter().chain(auth).chain(leases).chain(versions).map(move |part| Record { part, level })
 }

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use evenkeel_raft::Index;
 
+use super::delta::Chain;
 use super::pauses::Pauses;
 use crate::member::Context;
 use crate::release::Release;
@@ -16,6 +17,8 @@ pub struct Checkpoints {
     pub(super) shared: Arc<Shared>,
     /// The index of the newest durable checkpoint. The lock is held while a checkpoint is being written.
     pub(super) newest: tokio::sync::Mutex<Index>,
+    /// What a delta would follow. It changes only under the lock of `newest`.
+    chain: Mutex<Option<Chain>>,
     /// Set when a checkpoint would free WAL segments.
     pub(super) wanted: AtomicBool,
     pub(super) pauses: Pauses,
@@ -32,6 +35,7 @@ impl Checkpoints {
             context: context.clone(),
             shared: shared.clone(),
             newest: tokio::sync::Mutex::new(newest),
+            chain: Mutex::default(),
             wanted: AtomicBool::new(false),
             pauses: Pauses::default(),
             first_spooled: AtomicU32::new(u32::MAX),
@@ -45,6 +49,10 @@ impl Checkpoints {
             self.pauses.revoke();
         }
         self.newest.lock().await
+    }
+
+    pub(super) fn chain(&self) -> std::sync::MutexGuard<'_, Option<Chain>> {
+        self.chain.lock().expect("not poisoned")
     }
 
     /// The storage version of the data on disk.

@@ -22,7 +22,7 @@ use evenkeel_proto::peer::query::Question;
 use evenkeel_proto::peer::{Query, QueryAnswer, WhoIsThere};
 use evenkeel_proto::store as pb;
 use evenkeel_raft::{Entry, Index, Payload};
-use evenkeel_storage::checkpoint::CHECKPOINT_DIR;
+use evenkeel_storage::checkpoint::{CHECKPOINT_DIR, DELTA_SUFFIX};
 use evenkeel_storage::wal::{Dump, Dumped, WAL_DIR};
 use evenkeel_storage::{Disk, LogStart, OpenMode, ReadPriority};
 use prost::Message;
@@ -130,7 +130,7 @@ impl Plan {
         file.write_at_and_sync(0, self.0.encode_to_vec().into()).await?;
         disk.rename(&draft, NOTE).await?;
         disk.sync_dir("").await?;
-        for (folder, ending) in [(WAL_DIR, ".seg"), (CHECKPOINT_DIR, ".ckpt")] {
+        for (folder, ending) in [(WAL_DIR, ".seg"), (CHECKPOINT_DIR, DELTA_SUFFIX), (CHECKPOINT_DIR, ".ckpt")] {
             for name in disk.list(folder).await?.iter().filter(|name| name.ends_with(ending)) {
                 disk.rename(&format!("{folder}/{name}"), &format!("{folder}/{name}{ASIDE}")).await?;
             }

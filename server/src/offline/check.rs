@@ -7,6 +7,7 @@ use evenkeel_storage::wal::{Dump, Dumped, END_FILE, LossKind, segment_path};
 use evenkeel_storage::{OpenMode, ReadPriority, value_crc, without_advice};
 
 use super::{Directory, auth_changes};
+use crate::disk::delta::Skipped;
 use crate::state::values::values_of;
 
 /// A report lists at most this many WAL problems, and at most this many corrupt values.
@@ -73,6 +74,9 @@ impl Directory {
         self.check_recovery(&mut report).await?;
         if self.checkpoint.was_corrected {
             report.found(Verdict::Harmless, "the checkpoint has a flipped bit, which the next start corrects".into());
+        }
+        if let Some(Skipped::Unreadable(problem) | Skipped::Inconsistent(problem)) = &self.checkpoint.skipped {
+            report.found(Verdict::Harmless, format!("{problem}; the next start replays the WAL instead"));
         }
         if self.contradiction.is_some() {
             report.found(Verdict::Unusable, CONTRADICTED.to_owned());

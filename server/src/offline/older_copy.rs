@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use evenkeel_mvcc::Store;
-use evenkeel_storage::checkpoint::CHECKPOINT_DIR;
+use evenkeel_storage::checkpoint::{CHECKPOINT_DIR, DELTA_SUFFIX};
 use evenkeel_storage::{Disk, File, OpenMode, Pending};
 
 use super::check::Verdict;
@@ -82,10 +82,10 @@ impl OlderCopy {
     }
 }
 
-/// The names of the checkpoints, oldest first.
+/// The names of the checkpoints and deltas, oldest first.
 async fn checkpoints(disk: &dyn Disk) -> Vec<String> {
     let mut names = disk.list(CHECKPOINT_DIR).await.unwrap_or_default();
-    names.retain(|name| name.ends_with(".ckpt"));
+    names.retain(|name| name.ends_with(".ckpt") || name.ends_with(DELTA_SUFFIX));
     names.sort_unstable();
     names
 }

@@ -4,6 +4,7 @@
 //! would avoid that, but then every entry would have to copy its path through the tree.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
@@ -62,6 +63,7 @@ pub struct Shared {
     /// The cached `HashKV` results of recent compactions.
     pub(crate) hashes: CompactionHashCache,
     recent: RecentHashes,
+    rewritten: AtomicBool,
 }
 
 /// The handle for changing the state. There is only one, and the apply task owns it.
@@ -85,6 +87,7 @@ impl Shared {
         state.show(context, Occasion::Loaded);
         let shared = Arc::new(Shared {
             recent,
+            rewritten: AtomicBool::new(false),
             context: context.clone(),
             values: ValueReader::new(log, &state.store)?,
             buffers: Buffers::default(),
@@ -244,6 +247,11 @@ impl Shared {
         (self.drop_off_thread(state.clone()), self.values.log().unused_segments())
     }
 
+    /// Whether the state was replaced, or values were moved, since the last call. Only a full checkpoint records that.
+    pub(crate) fn take_rewritten(&self) -> bool {
+        self.rewritten.swap(false, Ordering::Relaxed)
+    }
+
     /// Takes the read lock.
     pub(super) fn read(&self) -> RwLockReadGuard<'_, State> {
         acquire(self.clock(), || self.state.try_read(), || self.state.read())
@@ -304,6 +312,7 @@ impl Shared {
     /// Points the key index to the values' new locations. Returns how many of the values were still live.
     pub fn relocate(&self, moves: &[Move], places: &[ValueLocation]) -> u64 {
         let mut state = self.write();
+        self.rewritten.store(true, Ordering::Relaxed);
         let mut moved = 0;
         for (Move { row, from }, place) in moves.iter().zip(places) {
             let to = ValueRef { segment: place.segment, offset: place.offset, ..*from };
@@ -359,6 +368,7 @@ impl Writer {
         let mut current = self.0.write();
         self.0.values.replaced(&current.store);
         _old = self.0.drop_off_thread(std::mem::replace(&mut *current, state));
+        self.0.rewritten.store(true, Ordering::Relaxed);
         self.0.hashes.forget();
         mutant!(let previous_auth = self.0.published.auth());
         self.0.published.update(&current);

@@ -149,6 +149,8 @@ thresholds! {
     SCRUBBED_BYTES "scrubbed_bytes" = 1 << 20, least 1;
     /// Records of a checkpoint to write before yielding to other tasks.
     CHECKPOINT_RECORDS_PER_TURN "checkpoint_records_per_turn" = 1_024, least 1;
+    /// Key versions from which checkpoints may be incremental. A smaller index takes at most a few MiB.
+    DELTA_VERSIONS "delta_versions" = 1 << 16, least 1;
     /// Bytes of values that garbage collection moves in one batch. A single larger value is not split.
     COLLECTED_BYTES "collected_bytes" = 1 << 20, least 4 << 10;
     /// Key versions that garbage collection visits before yielding to other tasks.

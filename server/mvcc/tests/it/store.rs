@@ -179,6 +179,25 @@ proptest! {
     }
 
     #[test]
+    fn a_patched_store_takes_the_place_of_the_original(rounds in vec(vec(random::command(), 1..12), 1..8)) {
+        let mut pair = Pair::new();
+        for commands in rounds {
+            let base = pair.store.clone();
+            commands.into_iter().for_each(|command| _ = pair.apply(command));
+            let (revision, hash) = (base.revision(), pair.store.state_hash());
+            let patch = Patch::new(base, pair.store.header());
+            prop_assert_eq!(patch.is_ok(), pair.store.compacted() <= revision);
+            let Ok(mut patch) = patch else { continue };
+            pair.store.lease_records().for_each(|lease| patch.lease(lease).unwrap());
+            pair.store.versions_after(revision).for_each(|row| patch.version(row.owned()).unwrap());
+            pair.sweep(usize::MAX);
+            pair.store = patch.finish().unwrap();
+            prop_assert_eq!((pair.store.state_hash(), pair.store.is_swept()), (hash, true));
+            pair.compare();
+        }
+    }
+
+    #[test]
     fn moving_values_changes_nothing_else(commands in vec(random::command(), 1..40)) {
         let mut pair = Pair::new();
         for command in commands {

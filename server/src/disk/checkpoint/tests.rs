@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use evenkeel_mvcc::Store;
+use evenkeel_mvcc::{Command, LeaseId, Put, Store, ValueRef};
 use evenkeel_raft::NodeId;
 use evenkeel_storage::Wal;
 use evenkeel_storage::real::RealDisk;
@@ -16,6 +16,7 @@ use crate::env::real::secrets::RealSecrets;
 use crate::env::{Env, NoopObserver};
 use crate::member::Context;
 use crate::ports::peers::RealNetwork;
+use crate::state::lookup::NoValues;
 use crate::state::shared::{Shared, Writer};
 use crate::state::{Cluster, MemberInfo};
 
@@ -68,4 +69,57 @@ async fn what_a_cluster_was_founded_with_is_durable_once_a_snapshot_of_entry_0_i
     // Once is enough.
     writer.replace(snapshot.clone(), |_| {});
     assert_eq!(write(&stored, &snapshot, None).await.unwrap(), None);
+}
+
+/// Applies `count` puts of new keys.
+fn put_keys(state: &mut State, count: u64) {
+    for _ in 0..count {
+        let index = state.store.applied().0 + 1;
+        let put = Put {
+            key: index.to_le_bytes().as_slice().into(),
+            value: ValueRef::EMPTY,
+            lease: LeaseId::NONE,
+            prev_kv: false,
+            ignore_value: false,
+            ignore_lease: false,
+        };
+        let Ok(_) = state.store.apply(index, 1, &Command::Put(put), &NoValues);
+    }
+}
+
+#[tokio::test]
+async fn a_delta_has_the_size_of_its_changes_and_a_corrupt_one_ends_the_chain() {
+    let dir = TempDir::new().unwrap();
+    let (stored, _writer) = joined(&dir).await;
+    let mut state = State::new(Store::new(), Cluster::bootstrap(members()));
+    put_keys(&mut state, 70_000);
+    assert_eq!(write_delta(&stored, &state, 1, &mut None).await.unwrap(), None);
+    write(&stored, &state, None).await.unwrap();
+    for _ in 0..16 {
+        put_keys(&mut state, 100);
+        assert_eq!(write_delta(&stored, &state, 0, &mut None).await.unwrap(), None);
+        assert!(write_delta(&stored, &state, 1, &mut None).await.unwrap().unwrap() < 5_000);
+    }
+    let disk = &stored.context.env.disk;
+    let load = async || newest(&**disk, IDENTITY, Mutants::NONE).await.unwrap().unwrap();
+    assert_eq!(load().await.state.hash(), state.hash());
+    put_keys(&mut state, 1);
+    assert_eq!(write_delta(&stored, &state, 1, &mut None).await.unwrap(), None);
+
+    let path = |index: u64| format!("checkpoint/{index:016x}.delta");
+    disk.open(&path(70_500), evenkeel_storage::OpenMode::Write).await.unwrap().set_len(100).await.unwrap();
+    assert_eq!(load().await.start.index, Index(70_400));
+    disk.remove(&path(70_200)).await.unwrap();
+    let found = load().await;
+    assert_eq!((found.base, found.start.index), (Index(70_000), Index(70_100)));
+    assert!(matches!(found.skipped, Some(Skipped::Unreadable(_))));
+
+    // An earlier release writes its own checkpoint, and removes no delta.
+    let mut other = found.state.clone();
+    put_keys(&mut other, 100);
+    write_initial(disk, IDS, &other, start_of(&stored, &other)).await.unwrap();
+    assert!(matches!(load().await, Loaded { start: LogStart { index: Index(70_200), .. }, skipped: None, .. }));
+
+    merge_deltas(disk, IDS, &found, state.cluster().level()).await.unwrap();
+    assert_eq!(disk.list("checkpoint").await.unwrap(), [format!("{:016x}.ckpt", 70_100)]);
 }

@@ -4,7 +4,9 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use evenkeel_auth::Auth;
-use evenkeel_mvcc::{Restore, Revision, ValueRef, VersionKind, VersionRow, codec};
+use evenkeel_mvcc::{
+    LeaseRecord, Patch, Restore, RestoreError, Revision, Store, ValueRef, VersionKind, VersionRow, codec,
+};
 use evenkeel_proto::store as storepb;
 use evenkeel_storage::{ValueLocation, value_crc};
 use prost::Message;
@@ -32,12 +34,43 @@ fn split_number(record: &[u8]) -> Result<(u32, &[u8]), BadRecords> {
     Ok((u32::from_le_bytes(*number), rest))
 }
 
+/// The store that is being built.
+enum Target {
+    New(Box<Restore>),
+    Patched(Box<Patch>),
+}
+
+impl Target {
+    fn lease(&mut self, lease: LeaseRecord) -> Result<(), RestoreError> {
+        match self {
+            Target::New(restore) => restore.lease(lease),
+            Target::Patched(patch) => patch.lease(lease),
+        }
+    }
+
+    fn version(&mut self, row: VersionRow) -> Result<(), RestoreError> {
+        match self {
+            Target::New(restore) => restore.version(row),
+            Target::Patched(patch) => patch.version(row),
+        }
+    }
+
+    fn finish(self) -> Result<Store, RestoreError> {
+        match self {
+            Target::New(restore) => restore.finish(),
+            Target::Patched(patch) => patch.finish(),
+        }
+    }
+}
+
 /// Rebuilds a state from its records.
 #[derive(Default)]
 pub struct Rebuild {
     cluster: Option<storepb::CheckpointMeta>,
     auth: Option<Auth>,
-    restore: Option<Restore>,
+    /// The store that a delta follows, until the header arrives.
+    base: Option<Store>,
+    restore: Option<Target>,
     /// Versions that are buffered because their value, or an earlier version's value, has no WAL location yet.
     held: VecDeque<(VersionRow, Stage)>,
     /// The number of the first held version.
@@ -47,6 +80,11 @@ pub struct Rebuild {
 }
 
 impl Rebuild {
+    /// Expects the records of a delta that follows `base`.
+    pub(crate) fn after(base: Store) -> Rebuild {
+        Rebuild { base: Some(base), ..Rebuild::default() }
+    }
+
     /// Consumes one record from another member. Rejects records that refer to locations in the sender's WAL.
     pub fn take_from_peer(&mut self, kind: u8, record: &[u8]) -> Result<(), BadRecords> {
         if kind == VERSION {
@@ -60,7 +98,13 @@ impl Rebuild {
         let input = &mut record;
         match kind {
             CLUSTER => self.cluster = Some(storepb::CheckpointMeta::decode(record).map_err(bad)?),
-            HEADER => self.restore = Some(Restore::new(codec::decode_header(input).map_err(bad)?).map_err(bad)?),
+            HEADER => {
+                let header = codec::decode_header(input).map_err(bad)?;
+                self.restore = Some(match self.base.take() {
+                    Some(base) => Target::Patched(Patch::new(base, header).map_err(bad)?.into()),
+                    None => Target::New(Restore::new(header).map_err(bad)?.into()),
+                });
+            }
             AUTH => self.auth = Some(stored::from_proto(storepb::Auth::decode(record).map_err(bad)?).map_err(bad)?),
             LEASE => {
                 let lease = codec::decode_lease(input).map_err(bad)?;
@@ -82,7 +126,7 @@ impl Rebuild {
         Ok(())
     }
 
-    fn restore(&mut self) -> Result<&mut Restore, BadRecords> {
+    fn restore(&mut self) -> Result<&mut Target, BadRecords> {
         self.restore.as_mut().ok_or_else(|| bad("a record before the header"))
     }
 

@@ -23,6 +23,7 @@ use self::fragments::Fragments;
 use self::replay::Replay;
 use super::NO_WAL;
 use crate::disk::backup::partial;
+use crate::disk::delta::{self, Skipped};
 use crate::disk::records::Rebuild;
 use crate::state::State;
 use crate::state::values::ValueReader;
@@ -110,8 +111,15 @@ pub async fn salvage(disk: &Arc<dyn Disk>, options: Options) -> Result<Salvaged,
         }
         base = confirmed(&file);
         problems.extend((base.is_none() || !file.is_intact).then(|| format!("{}: corrupt", file.file)));
-        if base.is_some() {
-            first = file.header.map_or(0, |header| header.start.segment);
+        if let Some(state) = &mut base {
+            if let Some(mut header) = file.header {
+                if let Err(Skipped::Unreadable(problem) | Skipped::Inconsistent(problem)) =
+                    delta::apply_all(&**disk, header.identity, state, &mut header.start).await
+                {
+                    problems.push(problem);
+                }
+                first = header.start.segment;
+            }
             break;
         }
         // Without the state hash, nothing would confirm a corrected bit.

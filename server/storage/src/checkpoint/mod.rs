@@ -9,6 +9,9 @@
 //! ([`CheckpointReader::corrected_blocks`]). If the newest checkpoint has worse corruption, [`newest`]
 //! falls back to an older one and reports that. The fallback works only if the WAL reaches back far enough; otherwise
 //! opening the WAL fails with [`WalError::Gap`](crate::WalError::Gap) or `MissingSegment`.
+//!
+//! A *delta*, `INDEX.delta`, has the same layout and holds the changes since the preceding checkpoint or delta. The WAL is
+//! never released in reliance on a delta. Releases up to 0.3.0 ignore such files.
 
 pub mod blocks;
 mod correct;
@@ -23,7 +26,7 @@ use evenkeel_raft::{Index, Term};
 
 pub use blocks::{Block, BlockDecoder, BlockEncoder, BlockError};
 pub use error::CheckpointError;
-pub use reader::{CheckpointReader, Newest, Rejected, newest, open, stored_identity};
+pub use reader::{CheckpointReader, Newest, Rejected, newest, open, open_delta, stored_identity};
 pub use writer::{CheckpointWriter, Sealed};
 
 use crate::advice::BadHeader;
@@ -33,6 +36,9 @@ use crate::wal::{Identity, LogStart};
 
 /// The checkpoints' directory.
 pub const CHECKPOINT_DIR: &str = "checkpoint";
+
+/// The end of a delta's file name.
+pub const DELTA_SUFFIX: &str = ".delta";
 
 /// The newest data format that this build can read. Formats differ only in the caller's records.
 pub const FORMAT_MAX: u32 = 3;
@@ -80,6 +86,15 @@ fn path(index: Index) -> String {
     format!("{CHECKPOINT_DIR}/{:016x}.ckpt", index.0)
 }
 
+fn delta_path(index: Index) -> String {
+    format!("{CHECKPOINT_DIR}/{:016x}{DELTA_SUFFIX}", index.0)
+}
+
+fn index_of(name: &str, suffix: &str) -> Option<Index> {
+    let hex = name.strip_suffix(suffix)?;
+    u64::from_str_radix(hex, 16).ok().filter(|index| format!("{index:016x}") == hex).map(Index)
+}
+
 fn temporary_path(index: Index) -> String {
     format!("{CHECKPOINT_DIR}/{:016x}.tmp", index.0)
 }
@@ -88,6 +103,8 @@ fn temporary_path(index: Index) -> String {
 struct Listing {
     /// Oldest first.
     checkpoints: Vec<Index>,
+    /// Oldest first.
+    deltas: Vec<Index>,
     temporary: Vec<String>,
 }
 
@@ -99,27 +116,38 @@ async fn list(disk: &dyn Disk) -> Result<Listing, CheckpointError> {
     };
     let mut listing = Listing::default();
     for name in names {
-        if name.ends_with(".tmp") {
+        if let Some(index) = index_of(&name, ".ckpt") {
+            listing.checkpoints.push(index);
+        } else if let Some(index) = index_of(&name, DELTA_SUFFIX) {
+            listing.deltas.push(index);
+        } else if name.ends_with(".tmp") {
             listing.temporary.push(format!("{CHECKPOINT_DIR}/{name}"));
-        } else if let Some(hex) = name.strip_suffix(".ckpt")
-            && let Ok(index) = u64::from_str_radix(hex, 16)
-            && format!("{index:016x}") == hex
-        {
-            listing.checkpoints.push(Index(index));
         }
     }
+    listing.deltas.sort_unstable();
     listing.checkpoints.sort_unstable();
     Ok(listing)
 }
 
-/// Removes all checkpoints except those in `keep`, and the temporary files of unfinished writers. Do not call it while
+/// Returns the indexes of all deltas, oldest first.
+pub async fn deltas(disk: &dyn Disk) -> Result<Vec<Index>, CheckpointError> {
+    Ok(list(disk).await?.deltas)
+}
+
+/// Removes the deltas other than those after `base` and up to `last`.
+pub async fn retain_deltas(disk: &dyn Disk, base: Index, last: Index) -> Result<(), CheckpointError> {
+    let others = deltas(disk).await?.into_iter().filter(|index| *index <= base || last < *index);
+    remove(disk, others.map(delta_path).collect()).await
+}
+
+/// Removes all checkpoints except those in `keep`, all deltas, and the temporary files of unfinished writers. Do not call it while
 /// a checkpoint is being written.
 ///
 /// The WAL may be released only up to the oldest remaining checkpoint.
 pub async fn prune(disk: &dyn Disk, keep: &[Index]) -> Result<(), CheckpointError> {
     let listing = list(disk).await?;
     let old = listing.checkpoints.iter().filter(|index| !keep.contains(index)).map(|&index| path(index));
-    remove(disk, old.chain(listing.temporary).collect()).await
+    remove(disk, old.chain(listing.deltas.into_iter().map(delta_path)).chain(listing.temporary).collect()).await
 }
 
 /// Removes what a crash can leave behind: temporary files, and checkpoints older than `newest`, which must be intact and

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use evenkeel_raft::Index;
 
 use super::blocks::{Block, BlockDecoder};
-use super::{CheckpointError, CheckpointHeader, KIND_HEADER, correct, list, path};
+use super::{CheckpointError, CheckpointHeader, KIND_HEADER, correct, delta_path, list, path};
 use crate::advice::BadHeader;
 use crate::disk::{Disk, File, OpenMode, read_at};
 use crate::wal::Identity;
@@ -61,7 +61,24 @@ pub async fn stored_identity(disk: &dyn Disk) -> Result<Option<Identity>, Checkp
 
 /// Opens one checkpoint and verifies it from end to end.
 pub async fn open(disk: &dyn Disk, index: Index, identity: Identity) -> Result<CheckpointReader, CheckpointError> {
-    let name = path(index);
+    open_file(disk, path(index), index, identity).await
+}
+
+/// Opens one delta and verifies it from end to end.
+pub async fn open_delta(
+    disk: &dyn Disk,
+    index: Index,
+    identity: Identity,
+) -> Result<CheckpointReader, CheckpointError> {
+    open_file(disk, delta_path(index), index, identity).await
+}
+
+async fn open_file(
+    disk: &dyn Disk,
+    name: String,
+    index: Index,
+    identity: Identity,
+) -> Result<CheckpointReader, CheckpointError> {
     let file = disk.open(&name, OpenMode::Read).await.map_err(CheckpointError::io(&name, "opening"))?;
     let header = Blocks::new(file.clone(), &name, index).await?.header().await?;
     if header.start.index != index {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use evenkeel_raft::Index;
 
 use super::blocks::BlockEncoder;
-use super::{CHECKPOINT_DIR, CheckpointError, CheckpointHeader, KIND_HEADER, path, temporary_path};
+use super::{CHECKPOINT_DIR, CheckpointError, CheckpointHeader, KIND_HEADER, delta_path, path, temporary_path};
 use crate::disk::{Disk, File, OpenMode};
 
 /// Blocks are written and synced in chunks of about this size, so that WAL commits never wait behind a long sync.
@@ -83,7 +83,15 @@ pub struct Sealed {
 impl Sealed {
     /// Durably renames the checkpoint to its final name. Returns its length in bytes.
     pub async fn publish(self) -> Result<u64, CheckpointError> {
-        let name = path(self.index);
+        self.rename(path(self.index)).await
+    }
+
+    /// Like [`Sealed::publish`], for the records of a delta.
+    pub async fn publish_delta(self) -> Result<u64, CheckpointError> {
+        self.rename(delta_path(self.index)).await
+    }
+
+    async fn rename(&self, name: String) -> Result<u64, CheckpointError> {
         self.disk.rename(&self.name, &name).await.map_err(CheckpointError::io(&name, "renaming the temporary file"))?;
         let synced = self.disk.sync_dir(CHECKPOINT_DIR).await;
         synced.map_err(CheckpointError::io(CHECKPOINT_DIR, "syncing the directory"))?;

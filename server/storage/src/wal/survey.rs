@@ -105,6 +105,11 @@ impl Survey {
         Position { term: self.log.last_term(), index: self.log.last() }
     }
 
+    /// Returns whether the log ends before the checkpoint or disagrees with it.
+    pub fn is_superseded(&self) -> bool {
+        self.superseded
+    }
+
     /// Returns the part of the WAL that cannot be read.
     pub fn loss(&self) -> Option<&Loss> {
         self.loss.as_ref()

@@ -46,3 +46,48 @@ async fn a_flipped_bit_in_the_only_checkpoint_is_corrected_on_disk() {
         assert_eq!(std::fs::read(&path).unwrap(), original);
     }
 }
+
+#[tokio::test]
+async fn a_member_starts_from_its_deltas_without_a_corrupt_one_and_with_the_last_release() {
+    let mut cluster = filled(1, "--max-txn-ops=1000").await;
+    let node = &mut cluster.nodes[0];
+    let client = evenkeel_client::Client::connect([node.endpoint.clone()], None).await.unwrap();
+    for _ in 0..66 {
+        let puts = Vec::from_iter((0..1_000).map(|key| evenkeel_client::TxnOp::put(key.to_string(), "", None)));
+        client.txn(evenkeel_client::Txn::new().and_then(puts)).await.unwrap();
+    }
+    node.add("--snapshot-count=5");
+    restart(node);
+    let deltas = |node: &Node| files(node, "checkpoint", ".delta");
+    let write_deltas = async |node: &mut Node, key: &str| {
+        let before = deltas(node);
+        until("there are new deltas", async || {
+            rpc(node).ok("KV/Put", &format!("key: '{key}' value: '{}'", value(key))).await;
+            2 <= deltas(node).iter().filter(|path| !before.contains(path)).count()
+        })
+        .await;
+        node.kill();
+    };
+    write_deltas(node, "intact").await;
+    start(node);
+    write_deltas(node, "corrupt").await;
+    std::fs::write(&deltas(node)[0], "garbage").unwrap();
+    node.start();
+    node.logged("an incremental checkpoint cannot be used");
+    node.logged(READY);
+    assert_eq!((has(node, "intact").await, has(node, "corrupt").await), (Ok(true), Ok(true)));
+
+    let Some(old) = std::env::var_os("EVENKEEL_TEST_OLD") else {
+        return support::skip("set EVENKEEL_TEST_OLD to the path that scripts/last-release prints");
+    };
+    write_deltas(node, "rollback").await;
+    let current = std::mem::replace(&mut node.program, old.into());
+    start(node);
+    rpc(node).ok("KV/DeleteRange", "key: 'intact'").await;
+    // If the earlier release could not read the WAL, they would be the only way to start.
+    assert!(!deltas(node).is_empty());
+    node.program = current;
+    restart(node);
+    assert_eq!((has(node, "rollback").await, has(node, "intact").await), (Ok(true), Ok(false)));
+    assert!(!node.killed().contains("incremental"));
+}

@@ -13,7 +13,7 @@ use evenkeel_check::{MemberId, Observation};
 use evenkeel_disk_model::Crash;
 use evenkeel_mvcc::{Store, ValueRef, VersionKind};
 use evenkeel_scenario::verb::{Corrupt, Corruption};
-use evenkeel_storage::checkpoint::BlockDecoder;
+use evenkeel_storage::checkpoint::{BlockDecoder, DELTA_SUFFIX};
 
 use super::steps::Nemesis;
 use crate::cluster::simulated::observer::segment_file;
@@ -42,6 +42,7 @@ impl Nemesis {
             Corruption::Value => None,
             Corruption::Checkpoint => {
                 for number in self.members(&step.node, id, &[]) {
+                    self.corrupt_delta(number, id);
                     if self.flip_checkpoint(number, id).is_some()
                         && step.restart
                         && self.cluster.machine(number).is_up()
@@ -102,6 +103,19 @@ impl Nemesis {
             disk.restore_bytes(&file, bit / 8, &[bytes[bit as usize / 8] ^ (1 << (bit % 8))]);
             self.run_log.happened("fault.corrupt", Some(number));
         })
+    }
+
+    /// Inverts a byte of one of the member's deltas. That excuses no failure either, because an intact WAL has the same changes.
+    fn corrupt_delta(&self, number: u64, id: &str) {
+        let disk = &self.cluster.machine(number).disk;
+        let deltas = Vec::from_iter(disk.files().into_iter().filter(|(file, _)| file.ends_with(DELTA_SUFFIX)));
+        if deltas.is_empty() || 0 < disk.counters().silent_faults {
+            return;
+        }
+        let below = |limit| self.draws.below(self.draws.label(&format!("step/{id}/delta")), limit);
+        let (file, len) = &deltas[below(deltas.len() as u64) as usize];
+        let offset = below(*len);
+        disk.peek(file, offset, 1).inspect(|byte| disk.restore_bytes(file, offset, &[!byte[0]]));
     }
 
     /// Waits until `happens` returns true. Returns false after a timeout, or if all faults have ended.

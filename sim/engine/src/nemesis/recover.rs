@@ -28,6 +28,7 @@ use evenkeel_disk_model::{Crash, Keep};
 use evenkeel_raft::{Index, NodeId};
 use evenkeel_scenario::verb::{self, FileFault};
 use evenkeel_sim_base::record::trace::Value;
+use evenkeel_storage::checkpoint::DELTA_SUFFIX;
 use evenkeel_storage::wal::{Dump, Dumped, END_FILE};
 use evenkeel_types::error::RequestError;
 
@@ -229,7 +230,7 @@ impl Rehearsal<'_> {
 
     /// Corrupts a random segment, checkpoint or end file. Newer segments are more likely. Returns the file.
     fn corrupt(&self, how: FileFault) -> Option<String> {
-        let is_data = |path: &String| [".seg", ".ckpt", END_FILE].iter().any(|end| path.ends_with(end));
+        let is_data = |path: &String| [".seg", ".ckpt", DELTA_SUFFIX, END_FILE].iter().any(|end| path.ends_with(end));
         let paths = self.disk.files().into_iter().map(|(path, _)| path);
         let paths: Vec<String> = paths.filter(|path| is_data(path) && *path != segment_file(0)).collect();
         let place = || self.side.below("file", paths.len() as u64) as usize;

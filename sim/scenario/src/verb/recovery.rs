@@ -298,7 +298,7 @@ section! {
         node: Selector = Some(Selector::Any),
         /// What to corrupt. With `key`, `write`, `lease` and `role`, the member's state diverges at the next suitable
         /// entry. `value` flips a bit on its disk. These need `corrupt_check`. `snapshot` flips a bit in the next Raft
-        /// snapshot that it receives. `checkpoint` flips a bit in its newest checkpoint, which the next start must correct.
+        /// snapshot that it receives. `checkpoint` flips a bit in its newest checkpoint, which the next start must correct, and corrupts an incremental one.
         what: Corruption = needed(),
         /// Whether the member is killed and restarted after its repair, which shows that the repair is durable.
         restart: bool = Some(false),

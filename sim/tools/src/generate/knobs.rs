@@ -198,6 +198,10 @@ pub(super) fn thresholds(draft: &mut Draft, choices: &mut Choices) {
             draft.set_limit(name, least + choices.log_int(name, 1, 1 + usual.isqrt()) - 1);
         }
     }
+    // Most production stores have incremental checkpoints, but frequent compactions keep a simulated one tiny.
+    if choices.chance("deltas", 0.4) {
+        draft.set_limit("delta_versions", 1);
+    }
 }
 
 /// Gives small random values to the thresholds and intervals that decide how soon something happens.

@@ -12,6 +12,7 @@ use evenkeel_check::{LeaseId, Revision};
 use evenkeel_mvcc::Store;
 use evenkeel_raft::{Index, Term};
 use evenkeel_storage::SegmentUse;
+use evenkeel_storage::checkpoint::DELTA_SUFFIX;
 use evenkeel_storage::guard::GUARD;
 use evenkeel_storage::wal::segment_capacity;
 use evenkeel_types::limits::Limits;
@@ -135,7 +136,10 @@ pub(super) fn check_required_files(
 }
 
 fn newest_checkpoint(files: &[(String, u64)]) -> u64 {
-    let index = |path: &str| u64::from_str_radix(path.strip_prefix("checkpoint/")?.strip_suffix(".ckpt")?, 16).ok();
+    let index = |path: &str| {
+        let stem = path.strip_suffix(".ckpt").or(path.strip_suffix(DELTA_SUFFIX))?;
+        u64::from_str_radix(stem.strip_prefix("checkpoint/")?, 16).ok()
+    };
     files.iter().filter_map(|(path, _)| index(path)).max().unwrap_or(0)
 }
 
