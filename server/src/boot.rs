@@ -89,7 +89,7 @@ pub async fn boot(config: &Config, env: &Env) -> Result<Booted, ServeError> {
     }
     let (ids, cluster, incarnation) = identify(config, env).await?;
     let identity = Identity { cluster_id: ids.cluster, member_id: ids.member };
-    let (booted, known) = match checkpoint::newest(&*env.disk, identity, config.mutants).await {
+    let (booted, known) = match checkpoint::newest(&env.disk, identity, config.mutants).await {
         Ok(None) => return initialise(config, env, ids, cluster, incarnation).await,
         Ok(Some(found)) => {
             let known = (found.start, found.state.cluster().clone());

@@ -127,7 +127,7 @@ pub fn check(input: &[u8]) -> Verdict {
     let (disk, file, index) = (TestDisk::new(), file_of(&parts, &state), state.store.applied().0);
     assert_eq!(in_pieces(&file, index, 23), in_pieces(&file, index, usize::MAX));
     plant(&disk, &format!("checkpoint/{index:016x}.ckpt"), &file);
-    match run(evenkeel::disk::checkpoint::newest(&disk, IDENTITY, Mutants::NONE)) {
+    match run(evenkeel::disk::checkpoint::newest(&(std::sync::Arc::new(disk) as _), IDENTITY, Mutants::NONE)) {
         Ok(found) => assert_eq!(found.expect("a directory with a checkpoint is not new").state.hash(), state.hash()),
         // Only a Raft snapshot may contain values, so a checkpoint file with such a record is rightly rejected.
         Err(_) if parts.iter().any(|(kind, _)| [5, 8, 9].contains(kind)) => {}

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use evenkeel_raft::{Index, Mutants, Term, mutant};
 use evenkeel_storage::checkpoint::{
-    CheckpointError, Sealed, newest as newest_file, open, prune, remove_temporary_files,
+    CheckpointError, Sealed, mark_deltas, newest as newest_file, open, prune, remove_temporary_files,
 };
 use evenkeel_storage::wal::Identity;
 use evenkeel_storage::{CheckpointHeader, CheckpointWriter, Disk, LogStart};
@@ -46,8 +46,8 @@ pub struct Loaded {
 }
 
 /// Loads the newest readable checkpoint with its deltas. Returns `None` if there are no checkpoints.
-pub async fn newest(disk: &dyn Disk, identity: Identity, mutants: Mutants) -> Result<Option<Loaded>, String> {
-    let found = newest_file(disk, identity).await.map_err(|e| e.to_string())?;
+pub async fn newest(disk: &Arc<dyn Disk>, identity: Identity, mutants: Mutants) -> Result<Option<Loaded>, String> {
+    let found = newest_file(&**disk, identity).await.map_err(|e| e.to_string())?;
     for rejected in &found.rejected {
         tracing::error!(index = rejected.index.0, error = %rejected.error, "a checkpoint cannot be used");
     }
@@ -178,6 +178,7 @@ pub(super) async fn write_delta(
     let Some(chain) = chain else { return Ok(None) };
     failpoint!(context, "checkpoint.before_write");
     let sealing = async {
+        mark_deltas(&*context.env.disk).await?;
         let mut writer = create(&context.env.disk, context.ids, state, start).await?;
         let _ = writer.push(PREDECESSOR, &delta::predecessor(&[chain.base, chain.last]));
         fill(writer, &mut records::after(state, level, chain.revision), Some((context, permit.take()))).await

@@ -5,11 +5,13 @@
 //! replays the entries instead, and so does an earlier release. For the same reason, a delta need not record the values that
 //! garbage collection has moved: their old locations stay valid until the next full checkpoint.
 
+use std::sync::Arc;
+
 use evenkeel_mvcc::{Revision, Store};
 use evenkeel_raft::{Mutants, mutant};
-use evenkeel_storage::checkpoint::{CheckpointError, deltas, open_delta};
-use evenkeel_storage::wal::Identity;
-use evenkeel_storage::{CheckpointReader, Disk, LogStart};
+use evenkeel_storage::checkpoint::{CheckpointError, deltas, may_have_stale_deltas, open_delta};
+use evenkeel_storage::wal::{Identity, LossKind, Options};
+use evenkeel_storage::{CheckpointReader, Disk, LogStart, Wal, WalError};
 use evenkeel_types::thresholds;
 
 use super::records::{BadRecords, PREDECESSOR, Rebuild};
@@ -84,16 +86,21 @@ impl From<BadRecords> for Skipped {
 }
 
 /// Advances the `state` and the `start` of a full checkpoint by its deltas, up to the first one that cannot be used.
-/// An earlier release leaves deltas behind when it writes a checkpoint or rejoins as another member. Those are ignored.
+///
+/// After a start of an earlier release, they are used only if the WAL is corrupt, because that release must then have refused it.
+/// Even then, those of another full checkpoint or member are ignored.
 pub(crate) async fn apply_all(
-    disk: &dyn Disk,
+    disk: &Arc<dyn Disk>,
     identity: Identity,
     state: &mut State,
     start: &mut LogStart,
 ) -> Result<(), Skipped> {
     let base = *start;
-    for index in deltas(disk).await?.into_iter().filter(|index| base.index < *index) {
-        let reader = match open_delta(disk, index, identity).await {
+    if may_have_stale_deltas(&**disk).await? && !is_wal_corrupt(disk, identity, base).await {
+        return Ok(());
+    }
+    for index in deltas(&**disk).await?.into_iter().filter(|index| base.index < *index) {
+        let reader = match open_delta(&**disk, index, identity).await {
             Err(CheckpointError::Foreign { .. }) => break,
             opened => opened?,
         };
@@ -101,6 +108,15 @@ pub(crate) async fn apply_all(
         (*state, *start) = next;
     }
     Ok(())
+}
+
+async fn is_wal_corrupt(disk: &Arc<dyn Disk>, identity: Identity, start: LogStart) -> bool {
+    match Wal::survey(Arc::clone(disk), Options::new(identity), start).await {
+        Ok(survey) => survey.loss().is_some_and(|loss| loss.kind == LossKind::Unbounded),
+        Err(error) => {
+            matches!(error, WalError::Damaged { .. } | WalError::MissingSegment { .. } | WalError::Gap { .. })
+        }
+    }
 }
 
 /// Returns `None` if the delta belongs to another full checkpoint than `base`.

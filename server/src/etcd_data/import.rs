@@ -190,7 +190,7 @@ impl Base {
     /// Opens a prepared directory.
     async fn open(config: &Config, source: &EtcdDirectory, disk: &Arc<dyn Disk>) -> Result<Base, String> {
         let (log, options) = (&source.log, boot::options(config, source.log.ids));
-        let found = checkpoint::newest(&**disk, options.identity, Mutants::NONE).await?.ok_or("it is incomplete")?;
+        let found = checkpoint::newest(disk, options.identity, Mutants::NONE).await?.ok_or("it is incomplete")?;
         let LogStart { index: Index(index), term: Term(term), .. } = found.start;
         if source.database.index < index {
             return Err("the backup is newer than this member's database file".into());

@@ -65,7 +65,7 @@ impl Directory {
         const NO_CHECKPOINT: &str =
             "there is no checkpoint; either no member has started here, or member/checkpoint is lost";
         let identity = stored_identity(&*disk).await.map_err(|error| error.to_string())?.ok_or(NO_CHECKPOINT)?;
-        let checkpoint = checkpoint::newest(&*disk, identity, Mutants::NONE).await?.ok_or(NO_CHECKPOINT)?;
+        let checkpoint = checkpoint::newest(&disk, identity, Mutants::NONE).await?.ok_or(NO_CHECKPOINT)?;
         let wal = Wal::survey(disk.clone(), Options::new(identity), checkpoint.start).await;
         let is_marked = contradiction::is_marked(&*disk).await.map_err(|error| error.to_string())?;
         let ids = Ids { cluster: identity.cluster_id, member: identity.member_id };

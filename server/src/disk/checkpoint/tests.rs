@@ -53,7 +53,7 @@ fn members() -> BTreeMap<u64, MemberInfo> {
 
 /// Who a restart would think takes part.
 async fn voters(stored: &Checkpoints) -> Vec<NodeId> {
-    let found = newest(&*stored.context.env.disk, IDENTITY, Mutants::NONE).await.unwrap().expect("there is one");
+    let found = newest(&stored.context.env.disk, IDENTITY, Mutants::NONE).await.unwrap().expect("there is one");
     found.state.cluster().configuration.voters.iter().copied().collect()
 }
 
@@ -101,7 +101,7 @@ async fn a_delta_has_the_size_of_its_changes_and_a_corrupt_one_ends_the_chain() 
         assert!(write_delta(&stored, &state, 1, &mut None).await.unwrap().unwrap() < 5_000);
     }
     let disk = &stored.context.env.disk;
-    let load = async || newest(&**disk, IDENTITY, Mutants::NONE).await.unwrap().unwrap();
+    let load = async || newest(disk, IDENTITY, Mutants::NONE).await.unwrap().unwrap();
     assert_eq!(load().await.state.hash(), state.hash());
     put_keys(&mut state, 1);
     assert_eq!(write_delta(&stored, &state, 1, &mut None).await.unwrap(), None);
@@ -113,6 +113,12 @@ async fn a_delta_has_the_size_of_its_changes_and_a_corrupt_one_ends_the_chain() 
     let found = load().await;
     assert_eq!((found.base, found.start.index), (Index(70_000), Index(70_100)));
     assert!(matches!(found.skipped, Some(Skipped::Unreadable(_))));
+
+    // After a start of an earlier release, only a corrupt WAL shows that the history is still the same.
+    disk.remove("checkpoint/deltas.tmp").await.unwrap();
+    assert_eq!(load().await.start.index, Index(70_000));
+    disk.remove(&format!("wal/{:016x}.seg", found.start.segment)).await.unwrap();
+    assert_eq!(load().await.start.index, Index(70_100));
 
     // An earlier release writes its own checkpoint, and removes no delta.
     let mut other = found.state.clone();

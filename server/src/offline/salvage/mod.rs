@@ -114,7 +114,7 @@ pub async fn salvage(disk: &Arc<dyn Disk>, options: Options) -> Result<Salvaged,
         if let Some(state) = &mut base {
             if let Some(mut header) = file.header {
                 if let Err(Skipped::Unreadable(problem) | Skipped::Inconsistent(problem)) =
-                    delta::apply_all(&**disk, header.identity, state, &mut header.start).await
+                    delta::apply_all(disk, header.identity, state, &mut header.start).await
                 {
                     problems.push(problem);
                 }

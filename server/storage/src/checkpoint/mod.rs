@@ -11,7 +11,8 @@
 //! opening the WAL fails with [`WalError::Gap`](crate::WalError::Gap) or `MissingSegment`.
 //!
 //! A *delta*, `INDEX.delta`, has the same layout and holds the changes since the preceding checkpoint or delta. The WAL is
-//! never released in reliance on a delta. Releases up to 0.3.0 ignore such files.
+//! never released in reliance on a delta. Releases up to 0.3.0 ignore such files, and can give the WAL another history. At startup,
+//! they remove the empty file `deltas.tmp` because of its extension, so its absence shows that the deltas may be stale.
 
 pub mod blocks;
 mod correct;
@@ -31,7 +32,7 @@ pub use writer::{CheckpointWriter, Sealed};
 
 use crate::advice::BadHeader;
 use crate::bytes_in::{take_u32, take_u64};
-use crate::disk::Disk;
+use crate::disk::{Disk, OpenMode};
 use crate::wal::{Identity, LogStart};
 
 /// The checkpoints' directory.
@@ -39,6 +40,7 @@ pub const CHECKPOINT_DIR: &str = "checkpoint";
 
 /// The end of a delta's file name.
 pub const DELTA_SUFFIX: &str = ".delta";
+const DELTA_MARKER: &str = "deltas.tmp";
 
 /// The newest data format that this build can read. Formats differ only in the caller's records.
 pub const FORMAT_MAX: u32 = 3;
@@ -105,6 +107,7 @@ struct Listing {
     checkpoints: Vec<Index>,
     /// Oldest first.
     deltas: Vec<Index>,
+    delta_marker: Option<String>,
     temporary: Vec<String>,
 }
 
@@ -120,6 +123,8 @@ async fn list(disk: &dyn Disk) -> Result<Listing, CheckpointError> {
             listing.checkpoints.push(index);
         } else if let Some(index) = index_of(&name, DELTA_SUFFIX) {
             listing.deltas.push(index);
+        } else if name == DELTA_MARKER {
+            listing.delta_marker = Some(format!("{CHECKPOINT_DIR}/{name}"));
         } else if name.ends_with(".tmp") {
             listing.temporary.push(format!("{CHECKPOINT_DIR}/{name}"));
         }
@@ -132,6 +137,17 @@ async fn list(disk: &dyn Disk) -> Result<Listing, CheckpointError> {
 /// Returns the indexes of all deltas, oldest first.
 pub async fn deltas(disk: &dyn Disk) -> Result<Vec<Index>, CheckpointError> {
     Ok(list(disk).await?.deltas)
+}
+
+/// Returns whether there are deltas, and an earlier release may have been started since they were written.
+pub async fn may_have_stale_deltas(disk: &dyn Disk) -> Result<bool, CheckpointError> {
+    list(disk).await.map(|listing| !listing.deltas.is_empty() && listing.delta_marker.is_none())
+}
+
+/// Declares that no delta is stale. Call it before you write a delta, and only if this process has called [`prune`].
+pub async fn mark_deltas(disk: &dyn Disk) -> Result<(), CheckpointError> {
+    let name = format!("{CHECKPOINT_DIR}/{DELTA_MARKER}");
+    disk.open(&name, OpenMode::Create).await.map(drop).map_err(CheckpointError::io(&name, "creating"))
 }
 
 /// Removes the deltas other than those after `base` and up to `last`.
@@ -147,7 +163,8 @@ pub async fn retain_deltas(disk: &dyn Disk, base: Index, last: Index) -> Result<
 pub async fn prune(disk: &dyn Disk, keep: &[Index]) -> Result<(), CheckpointError> {
     let listing = list(disk).await?;
     let old = listing.checkpoints.iter().filter(|index| !keep.contains(index)).map(|&index| path(index));
-    remove(disk, old.chain(listing.deltas.into_iter().map(delta_path)).chain(listing.temporary).collect()).await
+    let deltas = listing.deltas.into_iter().map(delta_path).chain(listing.delta_marker);
+    remove(disk, old.chain(deltas).chain(listing.temporary).collect()).await
 }
 
 /// Removes what a crash can leave behind: temporary files, and checkpoints older than `newest`, which must be intact and

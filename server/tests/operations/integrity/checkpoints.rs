@@ -81,6 +81,7 @@ async fn a_member_starts_from_its_deltas_without_a_corrupt_one_and_with_the_last
         return support::skip("set EVENKEEL_TEST_OLD to the path that scripts/last-release prints");
     };
     write_deltas(node, "rollback").await;
+    node.add("--snapshot-count=10000");
     let current = std::mem::replace(&mut node.program, old.into());
     start(node);
     rpc(node).ok("KV/DeleteRange", "key: 'intact'").await;
@@ -89,5 +90,6 @@ async fn a_member_starts_from_its_deltas_without_a_corrupt_one_and_with_the_last
     node.program = current;
     restart(node);
     assert_eq!((has(node, "rollback").await, has(node, "intact").await), (Ok(true), Ok(false)));
+    assert!(deltas(node).is_empty(), "the earlier release might have changed the history");
     assert!(!node.killed().contains("incremental"));
 }

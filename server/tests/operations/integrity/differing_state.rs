@@ -36,7 +36,7 @@ async fn diverge_by(node: &mut Node, command: Command) {
     node.terminate();
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(node.data().join("member"), false).unwrap());
     let identity = stored_identity(&*disk).await.unwrap().unwrap();
-    let mut found = checkpoint::newest(&*disk, identity, Mutants::NONE).await.unwrap().unwrap();
+    let mut found = checkpoint::newest(&disk, identity, Mutants::NONE).await.unwrap().unwrap();
     let (index, term) = found.state.store.applied();
     let Ok(outcome) = found.state.store.apply(index + 1, term, &command, &NoValues);
     assert!(outcome.events.is_some());

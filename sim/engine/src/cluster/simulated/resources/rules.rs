@@ -161,6 +161,7 @@ pub(super) fn tasks_due(file: &str, loses_queries: bool, is_leader: bool, peers:
 const FILES: &[(&str, usize)] = &[
     ("*.ckpt", 1),
     ("*.delta", 16),
+    ("checkpoint/deltas.tmp", 1),
     // Two are ready for reuse, and one is being filled.
     ("*.spare", 3),
     // The record of the WAL's end.
