@@ -87,7 +87,7 @@ impl PeerCheck {
         let is_leaderless = SILENT_ELECTIONS * config.election_ticks() <= raft.elapsed_since_leader_ticks();
         mutant!(config.mutants, OnlyLeaderlessAsks, when !is_leaderless => return);
         members.remove(&own);
-        let mut targets = Vec::new();
+        let (mut targets, mut heard) = (Vec::new(), Vec::new());
         if members.is_empty() && !is_joining {
             // A former peer may have been forced into a cluster of its own too.
             targets.extend(record.former_peer_urls().iter().map(|url| (url.clone(), false)));
@@ -96,6 +96,8 @@ impl PeerCheck {
                 let is_member = is_joining || members.contains(&peer);
                 if is_leaderless || is_member && (record.is_unknown() || !self.heard.contains_key(&peer)) {
                     targets.push((url.clone(), is_member && is_listed));
+                } else if is_member {
+                    heard.push((url.clone(), is_listed));
                 }
             }
         }
@@ -112,17 +114,54 @@ impl PeerCheck {
             is_log_empty: raft.last_index().0 == 0,
         };
         tokio::spawn(async move {
-            let supporters = join_all(targets.iter().map(|(url, is_configured)| round.ask(url, *is_configured))).await;
-            if may_found && members.iter().all(|member| supporters.contains(&Some(member.0))) {
+            let mut answers = round.ask_all(&targets).await;
+            // Only the responses of all members can show a tie.
+            if round.is_log_empty && answers.iter().any(|it| it.log_is_empty && is_unknown(it)) {
+                answers.extend(round.ask_all(&heard).await);
+            }
+            let supports = |member: &NodeId| answers.iter().any(|it| it.from == member.0 && it.error.is_empty());
+            if may_found && members.iter().all(supports) {
                 round.adopt(record).await;
+            } else if round.is_log_empty && is_tied(&record, members.iter().copied(), &answers) {
+                // The others on this side must see the tie before it ends.
+                round.break_tie(interval * 3 / 2).await;
             }
         });
     }
 }
 
+fn is_unknown(answer: &QueryAnswer) -> bool {
+    answer.incarnation.clone().is_some_and(|theirs| Record::from(theirs).is_unknown())
+}
+
+/// Whether exactly half of the founders have an unknown incarnation, so that neither side has a quorum, and no peer has an entry.
+/// Nothing was then committed, not even with an earlier directory of this member.
+fn is_tied(own: &Record, peers: impl Iterator<Item = NodeId>, answers: &[QueryAnswer]) -> bool {
+    let (mut members, mut unknown) = (1, 0);
+    for peer in peers {
+        let answer =
+            answers.iter().find(|it| it.from == peer.0 && it.cluster_id == own.cluster_id() && it.log_is_empty);
+        let Some(answer) = answer else { return false };
+        (members, unknown) = (members + 1, unknown + usize::from(is_unknown(answer)));
+    }
+    own.follows_from_cluster_id() && 2 * unknown == members
+}
+
 impl Round {
-    /// Returns the ID of the member at `url`, if it supports incarnations and has a matching one.
-    async fn ask(&self, url: &str, is_configured: bool) -> Option<u64> {
+    /// Takes the unknown incarnation after `delay`, unless the cluster has begun to work.
+    async fn break_tie(&self, delay: Duration) {
+        let Ok(()) = self.context.sleep(delay).await else { return };
+        let is_stuck = |own: &Record| own.follows_from_cluster_id() && self.shared.applied_index().0 == 0;
+        incarnation::replace(&self.context, |own| is_stuck(&own).then(|| Record::unknown(own.cluster_id()))).await;
+    }
+
+    async fn ask_all(&self, targets: &[(String, bool)]) -> Vec<QueryAnswer> {
+        let answers = join_all(targets.iter().map(|(url, is_configured)| self.ask(url, *is_configured))).await;
+        answers.into_iter().flatten().collect()
+    }
+
+    /// Returns the response of the member at `url`, if it supports incarnations.
+    async fn ask(&self, url: &str, is_configured: bool) -> Option<QueryAnswer> {
         let (context, question) = (&self.context, query::from_member(&self.context));
         let answer = tokio::select! {
             biased;
@@ -138,12 +177,10 @@ impl Round {
         let theirs = Record::from(answer.incarnation.clone()?);
         if !answer.error.is_empty() {
             self.mismatch(is_configured.then_some(url), &answer, &own, theirs).await;
-            return None;
-        }
-        if is_configured && own.is_unknown() && !theirs.is_unknown() {
+        } else if is_configured && own.is_unknown() && !theirs.is_unknown() {
             self.adopt(theirs).await;
         }
-        Some(answer.from)
+        Some(answer)
     }
 
     async fn mismatch(&self, configured_url: Option<&str>, answer: &QueryAnswer, own: &Record, theirs: Record) {
@@ -204,5 +241,30 @@ impl Round {
         if incarnation::replace(context, |own| own.is_unknown().then(|| record.clone())).await {
             tracing::info!(incarnation = %record, "adopted a cluster incarnation");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tie_needs_equal_sides_and_an_empty_log_on_every_peer() {
+        let (new, old) = (&Record::bootstrapped(7), &Record::unknown(7));
+        let tied = |own, peers: &[(&Record, bool)]| {
+            let answer = |(from, &(record, log_is_empty)): (u64, &(&Record, bool))| QueryAnswer {
+                from,
+                cluster_id: 7,
+                log_is_empty,
+                incarnation: Some(record.shared()),
+                ..Default::default()
+            };
+            is_tied(own, (2..=4).map(NodeId), &Vec::from_iter((2..).zip(peers).map(answer)))
+        };
+        assert!(tied(new, &[(old, true), (old, true), (new, true)]));
+        assert!(!tied(old, &[(old, true), (old, true), (new, true)]));
+        assert!(!tied(new, &[(old, true), (old, true)]));
+        assert!(!tied(new, &[(old, true), (old, false), (new, true)]));
+        assert!(!tied(new, &[(old, true), (new, true), (new, true)]));
     }
 }
