@@ -180,6 +180,11 @@ pub struct Incarnation {
     pub forced_term: u64,
     #[prost(string, repeated, tag = "8")]
     pub former_peer_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The incarnation that the member left because its founders began with different releases, and the peer that it followed.
+    #[prost(message, optional, tag = "9")]
+    pub left: ::core::option::Option<IncarnationId>,
+    #[prost(uint64, tag = "10")]
+    pub followed: u64,
 }
 /// Nested message and enum types in `Incarnation`.
 pub mod incarnation {

@@ -37,6 +37,7 @@ pub mod first_start;
 pub mod force_check;
 pub mod force_new;
 mod forward;
+mod founders;
 pub mod join;
 pub mod peer_check;
 mod propose;

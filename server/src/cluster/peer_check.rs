@@ -10,10 +10,12 @@
 //! Only a response can stop a member, because only then has it chosen the address, and verified the peer's certificate.
 //!
 //! A member whose incarnation is unknown asks all peers. It adopts the incarnation of one that has seen it take part. If all
-//! peers support incarnations and none has one, it becomes the first founder of one.
+//! peers support incarnations and none has one, it becomes the first founder of one. `founders.rs` has the rules for
+//! members without entries.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use evenkeel_proto::peer::QueryAnswer;
@@ -21,6 +23,7 @@ use evenkeel_raft::{NodeId, Raft, mutant};
 use futures_util::future::join_all;
 
 use super::first_start::FirstStart;
+use super::founders::{self, Founder};
 use super::roster::Roster;
 use super::{join, query, removal, started};
 use crate::env::QUERY_TIMEOUT;
@@ -40,6 +43,11 @@ pub struct PeerCheck {
     heard: BTreeMap<NodeId, Duration>,
     next: Option<Duration>,
     has_hurried: bool,
+    /// The peers of earlier releases whose start was recorded in this interval. The next one repeats that, in case it failed.
+    recorded: BTreeSet<NodeId>,
+    /// The last index with which this founder has chosen the other side, and its record there.
+    chosen: Arc<Mutex<Option<(u64, Record)>>>,
+    is_moving: Arc<AtomicBool>,
 }
 
 /// The queries of one moment.
@@ -49,7 +57,7 @@ struct Round {
     first_start: FirstStart,
     /// This member has joined, but has received nothing yet.
     is_joining: bool,
-    is_log_empty: bool,
+    last_index: u64,
 }
 
 impl PeerCheck {
@@ -77,11 +85,14 @@ impl PeerCheck {
         let (now, config, own) = (context.now(), &context.config, NodeId(context.ids.member));
         let interval = INTERVAL_MIN.max(SILENT_ELECTIONS * config.election_timeout);
         self.heard.retain(|_, at| now < *at + interval);
+        self.record_earlier_peers(context, shared);
+        self.move_if_still_blank(context, raft);
         // A new member is querying its peers already.
         if now < *self.next.get_or_insert(if first_start.is_done() { now } else { now + interval / 2 }) {
             return;
         }
         self.next = Some(now + interval);
+        self.recorded.clear();
         let (mut members, record) = (raft.configuration().members(), context.incarnation.record());
         let is_joining = members.is_empty();
         let is_leaderless = SILENT_ELECTIONS * config.election_ticks() <= raft.elapsed_since_leader_ticks();
@@ -111,48 +122,67 @@ impl PeerCheck {
             shared: shared.clone(),
             first_start: first_start.clone(),
             is_joining,
-            is_log_empty: raft.last_index().0 == 0,
+            last_index: last_index(raft),
         };
+        let chosen = self.chosen.clone();
         tokio::spawn(async move {
-            let mut answers = round.ask_all(&targets).await;
-            // Only the responses of all members can show a tie.
-            if round.is_log_empty && answers.iter().any(|it| it.log_is_empty && is_unknown(it)) {
-                answers.extend(round.ask_all(&heard).await);
-            }
+            let (mut answers, founder) = (round.ask_all(&targets).await, round.founder(&record));
             let supports = |member: &NodeId| answers.iter().any(|it| it.from == member.0 && it.error.is_empty());
             if may_found && members.iter().all(supports) {
-                round.adopt(record).await;
-            } else if round.is_log_empty && is_tied(&record, members.iter().copied(), &answers) {
-                // The others on this side must see the tie before it ends.
-                round.break_tie(interval * 3 / 2).await;
+                round.adopt(|own| own).await;
+            } else if answers.iter().any(|answer| founder.may_join(answer)) {
+                answers.extend(round.ask_all(&heard).await);
+                let Ok(started) = started::recorded(&round.context).await else { return };
+                *chosen.lock().expect("not poisoned") =
+                    founder.choose(&answers, &started).map(|it| (founder.last_index, it));
             }
         });
     }
-}
 
-fn is_unknown(answer: &QueryAnswer) -> bool {
-    answer.incarnation.clone().is_some_and(|theirs| Record::from(theirs).is_unknown())
-}
-
-/// Whether exactly half of the founders have an unknown incarnation, so that neither side has a quorum, and no peer has an entry.
-/// Nothing was then committed, not even with an earlier directory of this member.
-fn is_tied(own: &Record, peers: impl Iterator<Item = NodeId>, answers: &[QueryAnswer]) -> bool {
-    let (mut members, mut unknown) = (1, 0);
-    for peer in peers {
-        let answer =
-            answers.iter().find(|it| it.from == peer.0 && it.cluster_id == own.cluster_id() && it.log_is_empty);
-        let Some(answer) = answer else { return false };
-        (members, unknown) = (members + 1, unknown + usize::from(is_unknown(answer)));
+    /// Whether this member is changing sides. It must stay blank, so it takes no part in Raft meanwhile.
+    pub fn is_moving(&self) -> bool {
+        self.is_moving.load(Ordering::Relaxed)
     }
-    own.follows_from_cluster_id() && 2 * unknown == members
+
+    fn move_if_still_blank(&self, context: &Arc<Context>, raft: &Raft) {
+        let Some((index, record)) = self.chosen.lock().expect("not poisoned").take() else { return };
+        // A leader may have sent a snapshot that is not installed yet.
+        if index != last_index(raft)
+            || raft.soft_state().leader.is_some()
+            || self.is_moving.swap(true, Ordering::Relaxed)
+        {
+            return;
+        }
+        let (context, is_moving) = (context.clone(), self.is_moving.clone());
+        tokio::spawn(async move {
+            let record =
+                if record.is_unknown() { record } else { record.with_founder(&context.env, context.ids.member) };
+            if incarnation::replace(&context, |own| record.has_left(&own).then(|| record.clone())).await {
+                tracing::info!(incarnation = %record, "took the cluster incarnation of the other founders");
+            }
+            is_moving.store(false, Ordering::Relaxed);
+        });
+    }
+
+    /// Records the start of each peer of an earlier release that takes part, so that it can adopt the incarnation later.
+    fn record_earlier_peers(&mut self, context: &Arc<Context>, shared: &Arc<Shared>) {
+        for &peer in self.heard.keys() {
+            if context.incarnation.is_earlier(peer) && !context.incarnation.is_unknown() && self.recorded.insert(peer) {
+                let (context, shared) = (context.clone(), shared.clone());
+                tokio::spawn(async move { started::record(&context, &shared, peer.0, true).await });
+            }
+        }
+    }
+}
+
+/// This includes entries that the member may have lost.
+fn last_index(raft: &Raft) -> u64 {
+    raft.last_index().max(raft.reported_position().index).0
 }
 
 impl Round {
-    /// Takes the unknown incarnation after `delay`, unless the cluster has begun to work.
-    async fn break_tie(&self, delay: Duration) {
-        let Ok(()) = self.context.sleep(delay).await else { return };
-        let is_stuck = |own: &Record| own.follows_from_cluster_id() && self.shared.applied_index().0 == 0;
-        incarnation::replace(&self.context, |own| is_stuck(&own).then(|| Record::unknown(own.cluster_id()))).await;
+    fn founder<'a>(&self, record: &'a Record) -> Founder<'a> {
+        Founder { id: self.context.ids.member, record, last_index: self.last_index }
     }
 
     async fn ask_all(&self, targets: &[(String, bool)]) -> Vec<QueryAnswer> {
@@ -178,7 +208,7 @@ impl Round {
         if !answer.error.is_empty() {
             self.mismatch(is_configured.then_some(url), &answer, &own, theirs).await;
         } else if is_configured && own.is_unknown() && !theirs.is_unknown() {
-            self.adopt(theirs).await;
+            self.adopt(|_| theirs).await;
         }
         Some(answer)
     }
@@ -191,17 +221,15 @@ impl Round {
         if own.matches(member, (answer.from, theirs.id())) {
             return;
         }
-        if own.is_unknown() && is_same_cluster && (answer.may_adopt || is_expected && self.is_joining) {
-            return self.adopt(theirs).await;
+        // This member has left that incarnation for a history that has adopted it since.
+        let may_return = own.has_left(&theirs)
+            && theirs.has_founder(member)
+            && (theirs.has_founder(own.followed()) || founders::is_named(answer, member));
+        if own.is_unknown() && is_same_cluster && (answer.may_adopt || may_return || is_expected && self.is_joining) {
+            return self.adopt(|own| own.moved_to(&theirs, answer.from)).await;
         }
-        // The other founders have begun with an earlier release, or with etcd.
-        if theirs.is_unknown() && is_expected && own.follows_from_cluster_id() {
-            let is_blank = self.is_blank(answer).await;
-            if is_blank || !join::knows_start(answer, member) {
-                let may_follow = |own: Record| !self.first_start.is_done() || is_blank && own.id().nonces.len() == 1;
-                incarnation::replace(context, |own| may_follow(own).then(|| theirs.clone())).await;
-                return;
-            }
+        if self.founder(own).may_join(answer) {
+            return;
         }
         // In these cases the peer may be about to change its incarnation. If it cannot, its own query is reported.
         let may_adopt = theirs.is_unknown() && self.first_start.is_done();
@@ -221,50 +249,19 @@ impl Round {
         }
     }
 
-    /// Whether this founder has done nothing but report its start, which an earlier release records without an incarnation.
-    /// It has no entry, the responder has not seen its name, and no peer can adopt its incarnation.
-    async fn is_blank(&self, answer: &QueryAnswer) -> bool {
-        self.is_log_empty
-            && answer.members.iter().any(|member| member.id == self.context.ids.member && member.name.is_empty())
-            && started::recorded(&self.context).await.is_ok_and(|started| started.is_empty())
-    }
-
     /// Whether the responder's own cluster has a member at `url`. A rehearsal may merely listen on all addresses.
     async fn is_listed_at(&self, answer: &QueryAnswer, url: &str) -> bool {
         let urls = Vec::from_iter(answer.members.iter().flat_map(|member| member.peer_urls.clone()));
         address::resolve_to_overlap(&self.context.env, &urls, &[url.to_owned()]).await
     }
 
-    async fn adopt(&self, record: Record) {
+    /// Replaces an unknown incarnation.
+    async fn adopt(&self, record: impl FnOnce(Record) -> Record) {
         let context = &self.context;
-        let record = record.with_founder(&context.env, context.ids.member);
-        if incarnation::replace(context, |own| own.is_unknown().then(|| record.clone())).await {
-            tracing::info!(incarnation = %record, "adopted a cluster incarnation");
+        let adopted =
+            |own: Record| own.is_unknown().then(|| record(own).with_founder(&context.env, context.ids.member));
+        if incarnation::replace(context, adopted).await {
+            tracing::info!(incarnation = %context.incarnation.record(), "adopted a cluster incarnation");
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_tie_needs_equal_sides_and_an_empty_log_on_every_peer() {
-        let (new, old) = (&Record::bootstrapped(7), &Record::unknown(7));
-        let tied = |own, peers: &[(&Record, bool)]| {
-            let answer = |(from, &(record, log_is_empty)): (u64, &(&Record, bool))| QueryAnswer {
-                from,
-                cluster_id: 7,
-                log_is_empty,
-                incarnation: Some(record.shared()),
-                ..Default::default()
-            };
-            is_tied(own, (2..=4).map(NodeId), &Vec::from_iter((2..).zip(peers).map(answer)))
-        };
-        assert!(tied(new, &[(old, true), (old, true), (new, true)]));
-        assert!(!tied(old, &[(old, true), (old, true), (new, true)]));
-        assert!(!tied(new, &[(old, true), (old, true)]));
-        assert!(!tied(new, &[(old, true), (old, false), (new, true)]));
-        assert!(!tied(new, &[(old, true), (new, true), (new, true)]));
     }
 }

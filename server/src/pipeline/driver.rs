@@ -291,7 +291,7 @@ impl Driver {
     fn tick_core(&mut self) {
         let may_time_out =
             self.context.config.election_ticks() <= self.raft.elapsed_since_leader_ticks().saturating_add(1);
-        if self.first_start.is_done() || !may_time_out {
+        if self.takes_part() || !may_time_out {
             self.raft.step(RaftInput::Tick);
         }
     }
@@ -391,6 +391,11 @@ impl Driver {
             self.consensus.waiters().proposed(proposal.id, soft_state.term, None);
         }
         let _ = proposal.reply.send(outcome);
+    }
+
+    /// Whether this member may vote, campaign and accept entries.
+    fn takes_part(&self) -> bool {
+        self.first_start.is_done() && !self.peer_check.is_moving()
     }
 
     fn check_peers(&mut self) {

@@ -104,6 +104,25 @@ impl Record {
         self
     }
 
+    /// The record with which this member follows `peer` to the incarnation `theirs`. If it returns there, it keeps its nonce.
+    pub fn moved_to(&self, theirs: &Record, peer: u64) -> Record {
+        let mut moved = Record(Incarnation { left: self.0.id.clone(), followed: peer, ..theirs.shared() });
+        if let Some(left) = self.0.left.as_ref().filter(|_| self.has_left(theirs)) {
+            moved.learn(left);
+        }
+        moved
+    }
+
+    /// Whether this directory had the incarnation `other` before its last move.
+    pub fn has_left(&self, other: &Record) -> bool {
+        self.0.left.as_ref().is_some_and(|left| agree(left, other.id()))
+    }
+
+    /// The peer that this member followed in its last move, or 0.
+    pub fn followed(&self) -> u64 {
+        self.0.followed
+    }
+
     /// The ID.
     pub fn id(&self) -> &IncarnationId {
         self.0.id.as_ref().expect("every constructor sets it")

@@ -82,7 +82,7 @@ impl Driver {
         self.roster.contacts().heard(from, now);
         match content {
             // A new member neither votes nor accepts entries before a quorum has recorded its start.
-            message::Content::Raft(_) | message::Content::SnapshotChunk(_) if !self.first_start.is_done() => {}
+            message::Content::Raft(_) | message::Content::SnapshotChunk(_) if !self.takes_part() => {}
             // Apply backpressure. The others continue without this member or, if they need it, at its pace.
             message::Content::Raft(message) if self.is_backlogged() && brings_entries(&message) => {}
             // The proposing member detects on its own that nothing is being committed.
