@@ -52,12 +52,12 @@ pub async fn run(options: &Options, environment: &str) -> Result<String, Error> 
         while let Some(nodes) = search::next_short(&short, most) {
             short.push((nodes, trial(server, nodes, duration.min(SHORT_DURATION), options).await?.2.is_held()));
         }
-        let (failed, found) = search::bounds(&short);
-        while let Some(nodes) = search::next_long(&outcomes(&rows, server), found.unwrap_or(0)) {
+        let found = search::bounds(&short).1;
+        while let Some(nodes) = search::next_long(&outcomes(&rows, server), found.unwrap_or(0), most) {
             rows.push(trial(server, nodes, duration, options).await?);
         }
-        let held = search::bounds(&outcomes(&rows, server)).1;
-        let limit = if failed.is_none() && held == found { ", and the disk had no space for more" } else { "" };
+        let (failed, held) = search::bounds(&outcomes(&rows, server));
+        let limit = if failed.is_none() { ", and the disk had no space for more" } else { "" };
         capacities += &format!("{} held {} nodes{limit}.\n", server.name, held.map_or("no".to_owned(), grouped));
     }
     rows.sort_by_key(|row| row.1);

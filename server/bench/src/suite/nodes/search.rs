@@ -27,11 +27,18 @@ pub fn next_short(trials: &[(u64, bool)], most: u64) -> Option<u64> {
     next.filter(|next| 0 < *next && trials.iter().all(|trial| trial.0 != *next))
 }
 
-/// Returns the size of the next long trial. These begin at the size that the short ones have found, and descend until one is held.
-pub fn next_long(trials: &[(u64, bool)], found: u64) -> Option<u64> {
+/// Returns the size of the next long trial. These begin at the size that the short ones have found, and move in small steps until
+/// one is held and the next is not. A short trial can err in both directions: it has less history, but its compactions weigh more.
+pub fn next_long(trials: &[(u64, bool)], found: u64, most: u64) -> Option<u64> {
     let (failed, held) = bounds(trials);
-    let next = failed.map_or(found, |failed| found.min((failed as f64 / PRECISION) as u64 / UNIT * UNIT));
-    Some(next).filter(|next| held.unwrap_or(0) < *next)
+    let (failed, held) = (failed.unwrap_or(u64::MAX), held.unwrap_or(0));
+    let scaled = |nodes: u64, factor: f64| (nodes as f64 * factor) as u64 / UNIT * UNIT;
+    let next = if held < found {
+        found.min(scaled(failed, 1.0 / PRECISION))
+    } else {
+        scaled(held, PRECISION).max(held + UNIT)
+    };
+    Some(next).filter(|next| held < *next && *next < failed && *next <= most)
 }
 
 #[cfg(test)]
@@ -62,9 +69,11 @@ mod tests {
     }
 
     #[test]
-    fn long_trials_confirm_the_size_or_lower_it() {
-        let held = |capacity| search(capacity, |trials| next_long(trials, 20_000)).1;
-        assert_eq!([30_000, 16_000, 3_500, 0].map(held), [Some(20_000), Some(14_000), Some(3_000), None]);
+    fn long_trials_correct_the_size_in_both_directions() {
+        let held = |capacity, found| search(capacity, |trials| next_long(trials, found, 27_000)).1;
+        let capacities = [99_000, 24_000, 16_000, 3_500, 0].map(|capacity| held(capacity, 20_000).unwrap_or(0));
+        assert_eq!(capacities, [26_000, 23_000, 14_000, 3_000, 0]);
+        assert_eq!(held(2_500, 0), Some(2_000));
     }
 
     #[test]
