@@ -10,6 +10,9 @@
 
 #[doc(hidden)]
 pub mod boot;
+#[cfg(not(madsim))]
+#[doc(hidden)]
+pub mod cli;
 #[doc(hidden)]
 pub mod cluster;
 pub mod config;

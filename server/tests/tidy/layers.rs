@@ -24,7 +24,7 @@ const BINARY_LAYERS: Layers =
 const SERVER_LAYERS: Layers = &[
     &["lib"],
     &["old_paths"],
-    &["data_dir"],
+    &["data_dir", "cli"],
     &["etcd_data", "flags"],
     &["restore"],
     &["boot"],
@@ -44,6 +44,9 @@ const SERVER_LAYERS: Layers = &[
     &["error", "release"],
 ];
 
+const ARCHIVE_LAYERS: Layers =
+    &[&["lib"], &["agent", "reader", "undo"], &["catalog"], &["archive"], &["format", "env"], &["error"]];
+
 const SIM_TOOLS_LAYERS: Layers =
     &[&["lib"], &["cli"], &["report"], &["search"], &["triage"], &["runner"], &["generate"]];
 const SIM_ENGINE_LAYERS: Layers =
@@ -52,6 +55,7 @@ const SIM_BASE_LAYERS: Layers = &[&["lib"], &["catalog"], &["record"], &["os"], 
 
 /// The crates that have layers: the source directory, its layers, and the file that describes them.
 const LAYERED_CRATES: &[(&str, Layers, &str)] = &[
+    ("server/archive/src/", ARCHIVE_LAYERS, "server/archive/src/lib.rs"),
     ("server/bench/src/", BENCH_LAYERS, "server/bench/src/main.rs"),
     ("server/src/bin/evenkeel/", BINARY_LAYERS, "server/src/bin/evenkeel/main.rs"),
     ("server/src/", SERVER_LAYERS, "ARCHITECTURE.md"),

@@ -20,6 +20,7 @@ const LINES_MAX: usize = 700;
 /// coverage and mutation tools, and build scripts.
 const TOUCH_FILES: &[&str] = &[
     "client/src/tls.rs",
+    "server/backup/",
     "server/bench/",
     "server/src/env/real/jwt_keys.rs",
     "server/src/transport/dns.rs",
@@ -30,7 +31,7 @@ const TOUCH_FILES: &[&str] = &[
     "server/src/bin/evenkeel/logging/mod.rs",
     "server/src/bin/evenkeel/logging/rotation.rs",
     "server/src/bin/evenkeel/process/mod.rs",
-    "server/src/bin/evenkeel/process/progress.rs",
+    "server/src/cli/progress.rs",
     "server/src/bin/evenkeel/server/mod.rs",
     "server/storage/src/real.rs",
     "server/storage/src/real/",

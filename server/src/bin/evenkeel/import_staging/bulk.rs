@@ -6,12 +6,11 @@ use std::time::Duration;
 use std::{fs, io, thread};
 
 use aws_lc_rs::digest;
+use evenkeel::cli::progress::ProgressFile;
 use evenkeel::data_dir::Writeback;
 use evenkeel::disk::backup::read::{self, Fault};
 use evenkeel_storage::bbolt::ReadError;
 use evenkeel_storage::wal::segment_path;
-
-use crate::process::progress::ProgressFile;
 
 /// How often the thread looks for completed segments.
 const SYNC_INTERVAL: Duration = Duration::from_millis(50);

@@ -5,12 +5,11 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use evenkeel::cli::progress::{Progress, ProgressFile};
 use evenkeel::data_dir::layout::Layout;
 use evenkeel::etcd_data::{DATABASE, File, Files};
 use evenkeel_storage::wal::WAL_DIR;
 use rustix::fs::{FlockOperation, fcntl_lock};
-
-use crate::process::progress::{Progress, ProgressFile};
 
 /// etcd's directory.
 pub struct EtcdFiles {

@@ -1,11 +1,8 @@
-//! The process and its host: the allocator, the runtime, signals, cgroups, the service manager and progress output.
+//! The process and its host: the allocator, the runtime and cgroups.
 
 pub mod allocator;
 pub mod machine;
-pub mod notify;
-pub mod progress;
 pub mod runtime;
-pub mod signals;
 
 use std::path::PathBuf;
 

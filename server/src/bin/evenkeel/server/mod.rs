@@ -13,6 +13,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel::cli::signals::{Signals, name_of};
 use evenkeel::config::Config;
 use evenkeel::data_dir::import::Pending;
 use evenkeel::env::Env;
@@ -33,7 +34,6 @@ use tokio::signal::unix::SignalKind;
 use crate::discovery;
 use crate::import_staging;
 use crate::logging;
-use crate::process::signals::{Signals, name_of};
 use crate::process::{allocator, machine, memory_limit, read_file, runtime};
 use watchdog::Watchdog;
 

@@ -10,13 +10,13 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use evenkeel::Server;
+use evenkeel::cli::notify::{self, Manager};
 use evenkeel::env::task_probe::TaskProbe;
 use evenkeel::service::Inspector;
 use evenkeel_raft::ready::Role;
 use evenkeel_storage::Disk;
 
 use super::stuck_detector::{StuckDetector, TaskSample, Thread, Verdict, WatchdogTimeouts};
-use crate::process::notify::{self, Manager};
 use crate::process::read_file;
 
 /// The interval at which the member's tasks are sampled.

@@ -10,6 +10,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
+use evenkeel::cli::notify;
+use evenkeel::cli::signals::{Signals, name_of};
 use evenkeel::env::real::files;
 use evenkeel::flags::arguments::CommandLine;
 use evenkeel::flags::{LogLevel, LogSettings, addresses, go};
@@ -19,8 +21,7 @@ use evenkeel::transport::tls::Tls;
 use evenkeel_proto::url::Url;
 
 use crate::logging;
-use crate::process::signals::{Signals, name_of};
-use crate::process::{notify, runtime};
+use crate::process::runtime;
 
 /// The timeout for connecting to a member.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use evenkeel::cli::table::{Align, printable, table};
 use evenkeel::offline::check::{Report, Verdict};
 use evenkeel::offline::older_copy::OlderCopy;
 use evenkeel::offline::{Directory, NO_WAL, auth_warning};
@@ -12,7 +13,6 @@ use serde_json::json;
 
 use super::directory::{fields, open};
 use super::status::Format;
-use super::table::{Align, printable, table};
 use super::{print, print_stderr};
 
 const PROGRESS_EVERY: Duration = Duration::from_secs(3);

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
+use evenkeel::cli::table::{Align, printable, table};
 use evenkeel::offline::check::CONTRADICTED;
 use evenkeel::offline::older_copy::OlderCopy;
 use evenkeel::offline::{Accepted, Directory, auth_warning};
@@ -15,7 +16,6 @@ use serde_json::{Value, json};
 
 use super::print;
 use super::status::Format;
-use super::table::{Align, printable, table};
 
 const RUN_CHECK: &str = "Run `evenkeel util check` on it.";
 

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use evenkeel::cli::progress::Progress;
 use evenkeel::config::DEFAULT_QUOTA_BYTES;
 use evenkeel::data_dir;
 use evenkeel::etcd_data::export::{self, Export};
@@ -11,7 +12,6 @@ use evenkeel_storage::without_advice;
 use super::status::{keys_at, size};
 use super::{directory, print, print_stderr};
 use crate::import_staging::RealHost;
-use crate::process::progress::Progress;
 
 pub async fn run(dir: &Path) -> Result<(), String> {
     let shown = dir.display();

@@ -8,7 +8,6 @@
 
 mod check;
 mod completion;
-mod connection;
 mod directory;
 mod export;
 mod manual;
@@ -18,7 +17,6 @@ mod reachability;
 mod restore;
 mod salvage;
 mod status;
-mod table;
 mod top;
 mod wal;
 
@@ -28,6 +26,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use evenkeel::cli::connection;
 use evenkeel::release::{EVENKEEL, Release};
 
 const EXIT_BAD_ARGUMENTS: u8 = 128;

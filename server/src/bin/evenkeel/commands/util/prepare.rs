@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use evenkeel::cli::progress::{Progress, ProgressFile};
 use evenkeel::config::Config;
 use evenkeel::data_dir::import::prepare;
 use evenkeel::data_dir::layout::{IMPORT, Layout};
@@ -12,7 +13,6 @@ use evenkeel_storage::bbolt::Source;
 use super::print_stderr;
 use super::status::keys_at;
 use crate::import_staging::{RealHost, bulk};
-use crate::process::progress::{Progress, ProgressFile};
 
 #[derive(clap::Args)]
 pub struct Prepare {

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use evenkeel::cli::connection::Connection;
+use evenkeel::cli::table::{Align, printable, table};
 use evenkeel::member::links::{Heard, routes_from};
 use evenkeel::service::reachability::{Member, Reachability};
 use evenkeel::transport::http_client::{self, StatusError};
@@ -11,9 +13,7 @@ use futures_util::future::join_all;
 use serde::Serialize;
 use serde_json::json;
 
-use super::connection::Connection;
 use super::status::Format;
-use super::table::{Align, printable, table};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]

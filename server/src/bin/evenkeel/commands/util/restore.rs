@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::{fs, io};
 
 use clap::ArgAction;
+use evenkeel::cli::progress::{Progress, ProgressFile};
 use evenkeel::config::{Config, DEFAULT_PEER_URL};
 use evenkeel::data_dir::layout::RESTORING;
 use evenkeel::data_dir::staging::write_durably;
@@ -18,7 +19,6 @@ use evenkeel_storage::wal::WAL_DIR;
 
 use super::print_stderr;
 use crate::import_staging::{RealHost, bulk};
-use crate::process::progress::{Progress, ProgressFile};
 
 #[derive(clap::Args)]
 pub struct Restore {

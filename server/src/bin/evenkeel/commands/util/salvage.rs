@@ -6,6 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use evenkeel::cli::table::printable;
 use evenkeel::disk::backup::pages::SnapshotFile;
 use evenkeel::offline::salvage::{Options, Report, Salvaged, salvage};
 use evenkeel_mvcc::{End, Interval};
@@ -16,7 +17,6 @@ use serde_json::{Value, json};
 use super::directory::{DataDir, fields, open};
 use super::print;
 use super::status::{Format, keys_at};
-use super::table::printable;
 
 #[derive(clap::Args)]
 pub struct Salvage {

@@ -5,12 +5,11 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use bytes::Bytes;
+use evenkeel::cli::progress::{Progress, ProgressFile};
+use evenkeel::cli::table::{Align, table};
 use evenkeel::disk::backup::read::{self, Contents, Fault, Versions};
 pub use evenkeel::util::size;
 use evenkeel_mvcc::{Key, VersionKind, VersionRow};
-
-use super::table::{Align, table};
-use crate::process::progress::{Progress, ProgressFile};
 
 /// The output format.
 #[derive(Clone, Copy, Default, clap::ValueEnum)]

@@ -3,6 +3,7 @@
 
 use std::io::{self, BufWriter, Write};
 
+use evenkeel::cli::table::printable;
 use evenkeel::metrics::RequestKind;
 use evenkeel::offline::Directory;
 use evenkeel_proto::etcdserverpb as pb;
@@ -14,7 +15,6 @@ use serde_json::json;
 
 use super::directory::{DataDir, fields, open};
 use super::status::Format;
-use super::table::printable;
 
 #[derive(clap::Args)]
 pub struct DumpArgs {

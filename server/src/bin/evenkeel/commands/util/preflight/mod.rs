@@ -12,6 +12,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use evenkeel::cli::connection::{Connection, Login};
+use evenkeel::cli::progress::{Progress, ProgressFile};
+use evenkeel::cli::table::{Align, printable, table};
 use evenkeel::config::Config;
 use evenkeel::data_dir::import::require_import_space;
 use evenkeel::data_dir::layout::Layout;
@@ -26,12 +29,9 @@ use evenkeel_storage::real::{FILE_SYSTEM, ScratchDisk};
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::connection::{Connection, Login};
 use super::status::{Format, keys_at, size};
-use super::table::{Align, printable, table};
 use crate::import_staging::RealHost;
 use crate::import_staging::files::EtcdFiles;
-use crate::process::progress::{Progress, ProgressFile};
 
 /// The timeout of each request. `HashKV` reads the entire store.
 const TIMEOUT: Duration = Duration::from_secs(120);

@@ -10,6 +10,8 @@ use std::io::{IsTerminal, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
+use evenkeel::cli::connection::{Connection, Login};
+use evenkeel::cli::table::printable;
 use evenkeel::flags::go;
 use evenkeel::service::top::{DEPTH_MAX, INTERVAL_MAX, SAMPLE_PATH};
 use evenkeel_client::Client;
@@ -19,9 +21,7 @@ use evenkeel_proto::top::{SampleRequest, SampleResponse};
 use futures_util::future::join_all;
 use tonic::Code;
 
-use super::connection::{Connection, Login};
 use super::status::Format;
-use super::table::printable;
 use layout::Screen;
 use report::{Order, Report};
 

@@ -3,13 +3,13 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
+use evenkeel::cli::table::printable;
 use evenkeel::service::top::table::{MEASURES, Table, add};
 use evenkeel_proto::top::{self, Row, SampleResponse};
 use serde_json::{Map, Value, json};
 
 use super::layout::{self, Screen};
 use crate::commands::util::status::size;
-use crate::commands::util::table::printable;
 
 /// The columns that a narrow terminal omits, in this order.
 const OPTIONAL_COLUMNS: [usize; 6] = [2, 6, 8, 3, 7, 9];

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use evenkeel::config::tls::KeyFiles;
 use evenkeel_client::{Client, ConnectOptions, TlsOptions};
+
+use crate::config::tls::KeyFiles;
 
 /// Parts of etcd's errors which mean that the cluster could not be examined with these credentials.
 const NEEDS_LOGIN: [&str; 3] = ["user name is empty", "user name not found", "permission denied"];
@@ -11,7 +12,7 @@ const NEEDS_LOGIN: [&str; 3] = ["user name is empty", "user name not found", "pe
 /// As with etcdctl, each of these flags can also be given as a variable, such as ETCDCTL_CACERT.
 #[derive(clap::Args)]
 pub struct Connection {
-    /// Comma-separated client URLs of the cluster. The other members are discovered [default: 127.0.0.1:2379]
+    /// Comma-separated client URLs of the cluster [default: 127.0.0.1:2379]
     #[arg(long)]
     endpoints: Option<String>,
     /// Path to the CA certificate that verifies the members.
@@ -66,9 +67,9 @@ impl Login {
         NEEDS_LOGIN.iter().any(|text| error.contains(text))
     }
 
-    /// Connects and logs in. `timeout` applies to each request.
-    pub async fn connect(&self, connection: &Connection, timeout: Duration) -> Result<Client, String> {
-        let mut options = ConnectOptions::new().with_timeout(timeout);
+    /// Returns the TLS settings and the credentials.
+    pub fn options(&self, connection: &Connection) -> Result<ConnectOptions, String> {
+        let mut options = ConnectOptions::new();
         let mut tls = connection.ca_file().map(|path| TlsOptions::new().ca_file(path));
         if let Some(identity) = connection.identity()? {
             tls = Some(tls.unwrap_or_default().identity_files(identity.cert, identity.key));
@@ -80,7 +81,12 @@ impl Login {
             let (name, password) = login.ok_or("--user needs a password: write NAME:PASSWORD, or set --password")?;
             options = options.with_user(name, password);
         }
-        let endpoints = connection.endpoints();
+        Ok(options)
+    }
+
+    /// Connects and logs in. `timeout` applies to each request.
+    pub async fn connect(&self, connection: &Connection, timeout: Duration) -> Result<Client, String> {
+        let (endpoints, options) = (connection.endpoints(), self.options(connection)?.with_timeout(timeout));
         let client = Client::connect(&endpoints, Some(options)).await;
         client.map_err(|error| format!("cannot connect to {}: {error}", endpoints.join(",")))
     }
