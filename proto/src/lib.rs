@@ -5,7 +5,7 @@
 //! awkward in Rust (`peerURLs`) is renamed here and keeps etcd's name as its JSON name. All `bytes` fields are
 //! [`bytes::Bytes`], and all maps are `BTreeMap`s.
 //!
-//! [`peer`], [`store`] and [`top`] are Evenkeel's own packages.
+//! [`changes`], [`peer`], [`store`] and [`top`] are Evenkeel's own packages.
 //!
 //! After you edit a `.proto` file, run `UPDATE=1 cargo test -p evenkeel-proto` to regenerate the code.
 
@@ -54,6 +54,10 @@ package!(
 // messages.
 mod evenkeel {
     package!(
+        /// The stream of applied changes, which `evenkeel-backup` reads.
+        changes, "evenkeel.changes"
+    );
+    package!(
         /// The peer protocol between members.
         peer, "evenkeel.peer"
     );
@@ -67,7 +71,7 @@ mod evenkeel {
     );
 }
 
-pub use evenkeel::{peer, store, top};
+pub use evenkeel::{changes, peer, store, top};
 
 /// The descriptors of everything above, encoded as a `google.protobuf.FileDescriptorSet`.
 pub const DESCRIPTORS: &[u8] = include_bytes!("../generated/descriptors.bin");

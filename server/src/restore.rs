@@ -7,6 +7,7 @@
 //! from different files, members that were not restored, and survivors of the old cluster therefore reject each other.
 //! With the same cluster ID, they would agree on every new entry but serve different data.
 
+pub mod forward;
 pub mod hash;
 
 use std::fmt;

@@ -25,7 +25,7 @@ const PROTOS: [&str; 14] = [
     "grpc/health.proto",
 ];
 
-const OURS: [&str; 3] = ["evenkeel/peer.proto", "evenkeel/store.proto", "evenkeel/top.proto"];
+const OURS: [&str; 4] = ["evenkeel/changes.proto", "evenkeel/peer.proto", "evenkeel/store.proto", "evenkeel/top.proto"];
 
 /// Rare requests are boxed, so that they do not increase the in-memory size of every log entry.
 const RARE: [&str; 8] = [

@@ -48,6 +48,9 @@ const RPCS: &str = "\
 /etcdserverpb.Maintenance/Snapshot>
 /etcdserverpb.Maintenance/Status
 /etcdserverpb.Watch/Watch<>
+/evenkeel.changes.Changes/Hash
+/evenkeel.changes.Changes/Read
+/evenkeel.changes.Changes/Snapshot>
 /evenkeel.peer.Peer/Ask
 /evenkeel.peer.Peer/Stream<
 /evenkeel.peer.Reverse/Receive>

@@ -655,6 +655,14 @@ mutant_table! {
         "a cached value that is overwritten keeps its old bytes under the new location";
     DeltaIgnoresCompaction = 218, "delta-ignores-compaction", Own,
         "a checkpoint is incremental although a compaction has removed some of the changes since the previous one";
+    ChangesOmitRevocation = 219, "changes-omit-revocation", Own,
+        "the stream of changes has the deleted keys of a revoked lease, but not the revocation";
+    AgentSkipsFailedUpload = 220, "agent-skips-failed-upload", Own,
+        "the backup agent moves its cursor past changes that it could not store";
+    RetentionDropsBase = 221, "retention-drops-base", Own,
+        "the backup agent deletes the snapshot from which the oldest retained points are restored";
+    UndoWithoutGuard = 222, "undo-without-guard", Own,
+        "an undo overwrites a key that has changed since its preview";
     BenignSmallBatches = 54, "benign-small-batches", Benign,
         "a group commit omits the one pending write that is queued behind it";
     BenignExtraHeartbeat = 55, "benign-extra-heartbeat", Benign,

@@ -250,6 +250,7 @@ impl Applier {
         let (revision, state_hash) = self.writer.change(|state| {
             change(state);
             state.store.note_applied(index.0, term.0);
+            self.shared.changes.record(state, None, self.context.now());
             // The first entry of every term is applied here.
             let use_remaining = feature_gates::LEASE_TIME <= state.cluster().level();
             block_in_place(&*self.context.env.clock, MANY_LEASES < state.store.lease_count(), || {
@@ -295,7 +296,9 @@ impl Applier {
         let change = |state: &mut State| -> Result<_, Absent> {
             let uncompacted = request.compaction.map(|_| state.store.clone());
             mutant!(let was_normalized = crate::state::imported::is_normalized(state));
-            let answer = match entry::apply(state, (index, term), request, command.as_ref(), memory, inputs)? {
+            let effect = entry::apply(state, (index, term), request, command.as_ref(), memory, inputs)?;
+            self.shared.changes.record(state, Some(&effect), self.context.now());
+            let answer = match effect {
                 Effect::Refused(refusal) => Err(refusal),
                 Effect::Store(command, outcome) => {
                     if let Some(before) = uncompacted.filter(|_| outcome.result.is_ok()) {

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use evenkeel_auth::Caller;
+use evenkeel_proto::changes::Position;
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::mutant;
 use evenkeel_types::thresholds;
@@ -22,6 +23,7 @@ use crate::disk::backup::save::Backup;
 use crate::error::RequestError;
 use crate::member::Context;
 use crate::member::budget::Reservation;
+use crate::state::changes;
 use crate::state::shared::Shared;
 use crate::transport::ResponseAllowance;
 
@@ -35,9 +37,12 @@ pub(super) struct Backups {
     consensus: Arc<Consensus>,
 }
 
+/// A chunk, and the position of its backup in the stream of changes.
+type Piece = (pb::SnapshotResponse, Position);
+
 /// The chunks of one backup in progress.
 pub(super) struct Pieces {
-    pieces: mpsc::Receiver<pb::SnapshotResponse>,
+    pieces: mpsc::Receiver<Piece>,
     outcome: oneshot::Receiver<Result<(), RequestError>>,
     /// Prepared chunks outlive the task, so their memory is held until the stream ends.
     _memory: Reservation,
@@ -90,13 +95,14 @@ impl Backups {
         if has_leader() { Err(error) } else { Ok(false) }
     }
 
-    async fn send(&self, caller: &Caller, to: &mpsc::Sender<pb::SnapshotResponse>) -> Result<(), RequestError> {
+    async fn send(&self, caller: &Caller, to: &mpsc::Sender<Piece>) -> Result<(), RequestError> {
         // Continue without a leader, so that the last surviving member can still be backed up after quorum loss.
         if !self.catch_up().await? {
             tracing::warn!("no leader confirms this member's state: the snapshot may lack the latest writes");
         }
         let (began, (state, hold)) = (self.context.now(), self.shared.held_state());
         state.authorise(caller, &pb::SnapshotRequest {})?;
+        let position = changes::position(&state);
         let mut backup = Backup::begin(&self.context, &self.shared, state, hold).await?;
         let (total_bytes, revision, version) =
             (backup.bytes(), backup.revision().0, backup.version().unwrap_or_default());
@@ -106,7 +112,7 @@ impl Backups {
             let piece = pb::SnapshotResponse { header, remaining_bytes, blob, version: version.to_owned() };
             tokio::select! {
                 biased;
-                sent = to.send(piece) => sent.map_err(|_| RequestError::Canceled),
+                sent = to.send((piece, position)) => sent.map_err(|_| RequestError::Canceled),
                 () = self.context.timer(STALL_MAX) => Err(RequestError::DeadlineExceeded),
             }
         };
@@ -132,6 +138,12 @@ impl Source for Pieces {
     type Answer = pb::SnapshotResponse;
 
     async fn next(&mut self) -> Result<Option<pb::SnapshotResponse>, Status> {
+        Ok(self.next_piece().await?.map(|piece| piece.0))
+    }
+}
+
+impl Pieces {
+    pub(super) async fn next_piece(&mut self) -> Result<Option<Piece>, Status> {
         let piece = self.pieces.recv().await;
         if piece.is_none() {
             (&mut self.outcome)

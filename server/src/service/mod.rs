@@ -11,6 +11,7 @@
 
 mod auth;
 mod backup;
+mod changes;
 mod cluster;
 mod concurrency;
 pub mod etcd_peers;
@@ -52,6 +53,7 @@ use middleware::relay::Relay;
 use middleware::rpc::Gate;
 
 pub use auth::AuthService;
+pub use changes::ChangesService;
 pub use cluster::ClusterService;
 pub use health::HealthService;
 pub use inspect::Inspector;
@@ -113,6 +115,8 @@ pub struct Services {
     pub inspector: Arc<Inspector>,
     /// The service behind `evenkeel top`.
     pub top: TopService,
+    /// The service behind `evenkeel-backup`.
+    pub changes: ChangesService,
     /// The state of the Lock and Election services.
     concurrency: Concurrency,
     gate: Arc<Gate>,
@@ -128,6 +132,7 @@ impl Services {
         Services {
             kv: KvService::new(parts, &gate, &relay, &top.traffic),
             top,
+            changes: ChangesService::new(parts, &gate),
             watch: WatchService::new(parts, &gate),
             lease: LeaseService::new(parts, &gate, &relay),
             cluster: ClusterService::new(parts, &gate),

@@ -21,6 +21,7 @@ use super::Bump;
 use super::lookup::NoValues;
 use super::to_wire::{self, Fetch, ValueRequest};
 use crate::error::RequestError;
+use crate::member::Context;
 pub(crate) use cache::CompactionHashCache;
 
 const BUCKET: &[u8] = b"key";
@@ -73,6 +74,20 @@ pub(crate) async fn hash_kv(
     }
     hasher.reach(revision);
     Ok(HashKv { hash: hasher.crc, compacted, revision })
+}
+
+/// Hashes the whole history of `store` at a low priority. It reads no value, because the index has their checksums.
+pub(crate) async fn in_background(
+    context: &Context,
+    store: &Store,
+    bump: Bump,
+    values: &impl Fetch,
+) -> Result<HashKv, RequestError> {
+    match store.key_count() {
+        // Only then does the hash of a compaction cover other versions.
+        0 => hash_kv(store, bump, 0, values).await,
+        _ => Ok(cache::of_compaction(context, store, bump, store.revision(), || false).await),
+    }
 }
 
 fn counts<K>(store: &Store, version: &VersionRow<K>, is_newest_at: impl Fn() -> bool) -> bool {

@@ -12,6 +12,7 @@
 pub mod auth;
 pub mod buffers;
 mod bump;
+pub mod changes;
 mod cluster;
 pub mod entry;
 pub(crate) mod events;

@@ -19,6 +19,7 @@ use super::State;
 use super::auth::needs::Needs;
 use super::auth::sessions::Sessions;
 use super::buffers::{Buffers, FREE_BYTES_MAX};
+use super::changes::RecentChanges;
 use super::hash_kv::CompactionHashCache;
 use super::published::Published;
 use super::recent_hashes::RecentHashes;
@@ -63,6 +64,8 @@ pub struct Shared {
     /// The cached `HashKV` results of recent compactions.
     pub(crate) hashes: CompactionHashCache,
     recent: RecentHashes,
+    /// The effects of recent entries.
+    pub(crate) changes: RecentChanges,
     rewritten: AtomicBool,
 }
 
@@ -87,6 +90,7 @@ impl Shared {
         state.show(context, Occasion::Loaded);
         let shared = Arc::new(Shared {
             recent,
+            changes: RecentChanges::new(&context.config, &state),
             rewritten: AtomicBool::new(false),
             context: context.clone(),
             values: ValueReader::new(log, &state.store)?,
@@ -267,15 +271,17 @@ impl Shared {
         while self.context.sleep(IDLE).await.is_ok() {
             self.values.log().clear_cache_if_unused();
             self.buffers.clear_if_unused();
+            self.changes.expire(self.context.now());
             self.sessions.remove_expired(self.context.now(), self.context.config.auth.token_ttl);
         }
     }
 
-    pub(crate) fn usage(&self) -> [Usage; 5] {
+    pub(crate) fn usage(&self) -> [Usage; 6] {
         let (config, log) = (&self.context.config, self.values.log());
         let overdue = config.auth.token_ttl.saturating_add(2 * IDLE);
         let (ordinary, hot) = log.bytes_by_cache();
         [
+            self.changes.usage(),
             Usage::of("segment_holds", log.holds().0),
             Usage::of("value_cache", ordinary).at_most(config.value_cache_bytes),
             Usage::of("hot_value_cache", hot).at_most(hot_value_bytes(config)),
@@ -376,6 +382,7 @@ impl Writer {
         // Always republish the users, because those of a corrupt state may have had the same auth revision.
         self.0.published.set_auth(current.auth().cloned());
         self.0.recent.begin(&current);
+        self.0.changes.restart(&current);
         current.show(&self.0.context, Occasion::Loaded);
         mutant!(self.0.context.config.mutants, AuthCacheStale,
             differs previous_auth.as_ref() != current.auth() => self.0.published.set_auth(previous_auth));

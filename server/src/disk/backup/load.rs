@@ -39,17 +39,9 @@ pub fn batch_bytes(segment_bytes: u32) -> usize {
 
 /// Validates all rows of `file`, and copies the values into `wal`.
 pub async fn copy(file: &dyn Source, wal: Wal, segment_bytes: u32) -> Result<(Contents, Loader, Wal), LoadError> {
-    let (rows, values) = Default::default();
-    let indexing = tokio::spawn(async { Ok(Loader::default()) });
-    let writing = Some(tokio::spawn(async { Ok(Writer { wal, indexing }) }));
-    let mut copy = Copy { writing, rows, values, bytes: 0, batch_max: batch_bytes(segment_bytes) };
-    let contents = read::read(file, &mut copy).await;
-    // After an error, the caller removes the files, so no write may remain in flight.
-    let Some(writing) = copy.writing else { return Err(contents.err().expect("a failed write ends the reading")) };
-    let writer = joined(writing).await?;
-    let contents = contents?;
-    let Writer { wal, indexing } = writer.write(copy.rows, copy.values).await?;
-    Ok((contents, joined(indexing).await?, wal))
+    let (contents, copy) = Copy::begin(file, wal, segment_bytes).await?;
+    let (versions, wal) = copy.finish().await?;
+    Ok((contents, versions, wal))
 }
 
 /// Builds the store with this revision and compact revision, as of the entry `applied`. Leases have their full TTL.
@@ -89,7 +81,7 @@ pub fn index(
 }
 
 /// Copies values into the WAL in batches.
-struct Copy {
+pub struct Copy {
     /// The task that writes the previous batch, or `None` after a write has failed.
     writing: Option<JoinHandle<Result<Writer, LoadError>>>,
     /// The versions of the next batch, and those of their values that are not empty.
@@ -97,6 +89,29 @@ struct Copy {
     values: Vec<Bytes>,
     bytes: usize,
     batch_max: usize,
+}
+
+impl Copy {
+    /// Takes all versions of `file`. Newer ones may follow.
+    pub async fn begin(file: &dyn Source, wal: Wal, segment_bytes: u32) -> Result<(Contents, Copy), LoadError> {
+        let (rows, values) = Default::default();
+        let indexing = tokio::spawn(async { Ok(Loader::default()) });
+        let writing = Some(tokio::spawn(async { Ok(Writer { wal, indexing }) }));
+        let mut copy = Copy { writing, rows, values, bytes: 0, batch_max: batch_bytes(segment_bytes) };
+        let contents = read::read(file, &mut copy).await;
+        // After an error, the caller removes the files, so no write may remain in flight.
+        if let Some(writing) = copy.writing.take_if(|_| contents.is_err()) {
+            joined(writing).await?;
+        }
+        Ok((contents?, copy))
+    }
+
+    /// Writes and indexes the last batch.
+    pub async fn finish(self) -> Result<(Loader, Wal), LoadError> {
+        let writer = joined(self.writing.expect("no write has failed")).await?;
+        let Writer { wal, indexing } = writer.write(self.rows, self.values).await?;
+        Ok((joined(indexing).await?, wal))
+    }
 }
 
 impl Versions for Copy {

@@ -9,6 +9,7 @@ use prost::Message;
 use sha2::{Digest, Sha256};
 
 use super::schema::{self, KeylessRows, Rows};
+use crate::member::incarnation::Record;
 use crate::state::values::ValueReader;
 use crate::state::{State, to_wire};
 
@@ -80,9 +81,24 @@ pub struct SnapshotFile<'a> {
 impl<'a> SnapshotFile<'a> {
     /// Computes the layout, for which it reads all values.
     pub async fn begin(state: &'a State, values: &'a ValueReader) -> Result<Self, ValueError> {
-        let mut trial = Pages::new(state, values, Layout::default(), None);
+        SnapshotFile::of_incarnation(state, values, None).await
+    }
+
+    /// Begins a file that names the incarnation of its data.
+    pub async fn of_incarnation(
+        state: &'a State,
+        values: &'a ValueReader,
+        record: Option<&Record>,
+    ) -> Result<Self, ValueError> {
+        let extra = record.map(|record| (schema::EXPORTED, schema::incarnation(record)));
+        let mut trial = Pages::new(state, values, Layout::default(), extra.clone());
         while trial.next_pages().await?.is_some() {}
-        Ok(SnapshotFile { pages: Pages::new(state, values, trial.layout, None), sha: Some(Sha256::new()) })
+        Ok(SnapshotFile { pages: Pages::new(state, values, trial.layout, extra), sha: Some(Sha256::new()) })
+    }
+
+    /// The size of the file without its checksum.
+    pub fn bytes(&self) -> u64 {
+        self.pages.layout.bytes()
     }
 
     /// Returns the next bytes, or `None` at the end.

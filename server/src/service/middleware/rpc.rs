@@ -20,6 +20,7 @@ use super::stats::Stats;
 use crate::consensus::Consensus;
 use crate::error::RequestError;
 use crate::member::Context;
+use crate::member::budget::Reservation;
 use crate::member::space::FreeSpace;
 use crate::metrics::RpcGuard;
 use crate::release::Release;
@@ -31,7 +32,7 @@ use crate::transport::CallInfo;
 use crate::util::poll_on_wake::PollOnWake;
 
 /// While a generated service responds, its message exists as fields, encoded, and framed.
-const MESSAGE_COPIES: usize = 3;
+pub(in crate::service) const MESSAGE_COPIES: usize = 3;
 /// The memory of one item of a repeated field, apart from its contents.
 const ITEM_BYTES: usize = 64;
 
@@ -302,10 +303,15 @@ where
         let memory = allowance.response(&gate.context, len, MESSAGE_COPIES * len + ITEM_BYTES * items).await?;
         Ok((answer(request, caller).await?, memory))
     });
-    let (message, memory) = reserved.await?.into_inner();
+    reserved.await.map(holding_memory)
+}
+
+/// Keeps the memory of a message reserved until it is sent.
+pub(in crate::service) fn holding_memory<R>(reserved: Response<(R, Reservation)>) -> Response<R> {
+    let (message, memory) = reserved.into_inner();
     let mut response = Response::new(message);
     response.extensions_mut().insert(Arc::new(memory));
-    Ok(response)
+    response
 }
 
 /// Produces the responses of one stream.

@@ -29,7 +29,7 @@ always!(Named: pb::StatusRequest, pb::MemberListRequest, pb::LeaseGrantRequest);
 always!(ShowLeases: pb::LeaseLeasesRequest);
 always!(Admin:
     pb::CompactionRequest, pb::DefragmentRequest, pb::HashRequest, pb::HashKvRequest, pb::SnapshotRequest,
-    pb::MoveLeaderRequest, pb::DowngradeRequest, top::SampleRequest,
+    pb::MoveLeaderRequest, pb::DowngradeRequest, top::SampleRequest, evenkeel_proto::changes::Cursor,
     pb::MemberAddRequest, pb::MemberRemoveRequest, pb::MemberUpdateRequest, pb::MemberPromoteRequest, Change,
     pb::AuthEnableRequest, pb::AuthDisableRequest,
     pb::AuthUserAddRequest, pb::AuthUserListRequest, pb::AuthUserDeleteRequest, pb::AuthUserChangePasswordRequest,

@@ -82,7 +82,7 @@ impl CompactionHashCache {
     }
 }
 
-async fn of_compaction(
+pub(super) async fn of_compaction(
     context: &Context,
     before: &Store,
     bump: Bump,

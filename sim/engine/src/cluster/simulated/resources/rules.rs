@@ -24,7 +24,14 @@ pub(super) const HELD_BY_CALLS: &[&str] = &[
 /// The resources that must only stay within their limits.
 pub(super) const ONLY_BOUNDED: Exceptions = &[
     (
-        &["value_cache", "hot_value_cache", "free_buffer_bytes", "recent_events", "encoded_event_bytes"],
+        &[
+            "value_cache",
+            "hot_value_cache",
+            "free_buffer_bytes",
+            "recent_changes",
+            "recent_events",
+            "encoded_event_bytes",
+        ],
         "a cache stays filled",
     ),
     (&["peak_bytes_in_flight"], "a maximum never decreases"),

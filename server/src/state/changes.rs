@@ -1,0 +1,176 @@
+//! The effects of the most recent entries, for continuous backups.
+//!
+//! The buffer holds no values, pins nothing in the WAL, and drops its oldest changes whether or not they were read. A reader
+//! therefore cannot delay the member. A member that nobody reads keeps just enough for a reader whose own member has failed.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use evenkeel_mvcc::{Command, Event, RevisionEvents};
+use evenkeel_proto::changes::change::Other;
+use evenkeel_proto::changes::{Lease, Position};
+use evenkeel_raft::{Mutants, mutant};
+
+use super::State;
+use super::auth::stored;
+use super::entry::Effect;
+use crate::config::Config;
+use crate::member::resources::Usage;
+
+/// The buffer has at most the size of the Raft log in memory, and of the memory budget divided by this number.
+const BUDGET_DIVISOR: usize = 8;
+/// Without a reader, its size is divided by this number.
+const UNREAD_DIVISOR: usize = 16;
+/// How long a change is kept, and how long a reader counts after its last call.
+const AGE_MAX: Duration = Duration::from_secs(15 * 60);
+
+/// The effect of one entry.
+#[derive(Clone, Default)]
+pub struct Change {
+    /// The state after the entry.
+    pub position: Position,
+    /// When this member applied it.
+    pub at: Duration,
+    /// The keys that it has changed.
+    pub keys: Option<Arc<RevisionEvents>>,
+    /// What else it has changed.
+    pub other: Option<Arc<Other>>,
+    memory: usize,
+    /// The same with its values, or `None` if the change was too large to keep.
+    bytes: Option<usize>,
+}
+
+/// A member's recent changes.
+pub struct RecentChanges {
+    buffer: Mutex<Buffer>,
+    memory_max: usize,
+    mutants: Mutants,
+}
+
+#[derive(Default)]
+struct Buffer {
+    /// The state before the first change.
+    start: Position,
+    changes: VecDeque<Change>,
+    memory: usize,
+    has_reader_until: Duration,
+}
+
+/// The position of a state in the stream of changes.
+pub fn position(state: &State) -> Position {
+    Position { index: state.store.applied().0, revision: state.store.revision().0, state_hash: state.data_hash() }
+}
+
+fn other(state: &State, effect: &Effect<'_>) -> Option<Other> {
+    match effect {
+        Effect::Store(command, outcome) if outcome.result.is_ok() => match command {
+            Command::LeaseGrant { id, ttl_seconds } => Some(Other::Granted(Lease { id: id.0, ttl: *ttl_seconds })),
+            Command::LeaseRevoke { id, .. } => Some(Other::Revoked(id.0)),
+            Command::Compact { .. } => Some(Other::Compacted(state.store.compacted().0)),
+            _ => None,
+        },
+        Effect::Users => state.auth().map(|auth| Other::Auth(stored::to_proto(auth))),
+        Effect::Cluster => state.cluster().version.map(|version| Other::ClusterVersion(version.to_string())),
+        Effect::Store(..) | Effect::Refused(_) => None,
+    }
+}
+
+impl RecentChanges {
+    pub(super) fn new(config: &Config, state: &State) -> RecentChanges {
+        let memory_max = config.raft_log_bytes.min(config.capacity.bytes_in_flight / BUDGET_DIVISOR);
+        let buffer = Mutex::new(Buffer { start: position(state), ..Buffer::default() });
+        RecentChanges { buffer, memory_max, mutants: config.mutants }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Buffer> {
+        self.buffer.lock().expect("not poisoned")
+    }
+
+    /// Forgets all changes, because `state` has replaced their result.
+    pub(super) fn restart(&self, state: &State) {
+        *self.lock() = Buffer { start: position(state), ..Buffer::default() };
+    }
+
+    /// Records the entry that was just applied to `state`.
+    pub fn record(&self, state: &State, effect: Option<&Effect<'_>>, at: Duration) {
+        let keys = if let Some(Effect::Store(_, outcome)) = effect { outcome.events.clone() } else { None };
+        let other = effect.and_then(|effect| other(state, effect));
+        mutant!(self.mutants, ChangesOmitRevocation, when matches!(other, Some(Other::Revoked(_))) => let other = None);
+        let events = keys.as_ref().map_or(&[][..], |keys| &keys.events);
+        let memory = size_of::<Change>()
+            + other.as_ref().map_or(0, |other| size_of::<Other>() + other.encoded_len())
+            + keys.as_ref().map_or(0, |keys| keys.events.capacity() * size_of::<Event>())
+            + events.iter().map(|event| event.row.key.len()).sum::<usize>();
+        let bytes = memory + events.iter().map(|event| event.row.value.len as usize).sum::<usize>();
+        let (mut buffer, position) = (self.lock(), position(state));
+        let limit = self.limit(&buffer, at);
+        // The deletion of a large range must not evict the changes just before it, which an operator may soon need.
+        let change = match memory <= limit / 2 && bytes <= self.memory_max / 2 {
+            true => Change { position, at, keys, other: other.map(Arc::new), memory, bytes: Some(bytes) },
+            false => Change { position, at, memory: size_of::<Change>(), ..Change::default() },
+        };
+        buffer.memory += change.memory;
+        buffer.changes.push_back(change);
+        buffer.trim(limit, at);
+    }
+
+    fn limit(&self, buffer: &Buffer, now: Duration) -> usize {
+        if now < buffer.has_reader_until { self.memory_max } else { self.memory_max / UNREAD_DIVISOR }
+    }
+
+    /// Frees old changes, even if no new ones arrive.
+    pub(super) fn expire(&self, now: Duration) {
+        let mut buffer = self.lock();
+        let (limit, capacity) = (self.limit(&buffer, now), 2 * buffer.changes.len());
+        buffer.trim(limit, now);
+        buffer.changes.shrink_to(capacity);
+    }
+
+    /// The position after the newest change.
+    pub fn current(&self) -> Position {
+        let buffer = self.lock();
+        buffer.changes.back().map_or(buffer.start, |change| change.position)
+    }
+
+    /// Whether `position` is certainly not in this member's history. The member must be up to date.
+    pub fn contradicts(&self, position: Position) -> bool {
+        let buffer = self.lock();
+        match position.index < buffer.start.index {
+            true => buffer.start.revision < position.revision,
+            false => buffer.count_up_to(position).is_none(),
+        }
+    }
+
+    /// Returns about `bytes_max` of the changes after `position`, and their size. Returns `None` if the next one is not kept.
+    pub fn after(&self, position: Position, bytes_max: usize, now: Duration) -> Option<(Vec<Change>, usize)> {
+        let (mut buffer, mut found, mut total) = (self.lock(), Vec::new(), 0);
+        buffer.has_reader_until = now + AGE_MAX;
+        for change in buffer.changes.range(buffer.count_up_to(position)?..) {
+            if !found.is_empty() && change.bytes.is_none_or(|bytes| bytes_max.min(self.memory_max / 2) < total + bytes)
+            {
+                break;
+            }
+            total += change.bytes?;
+            found.push(change.clone());
+        }
+        Some((found, total))
+    }
+
+    pub(super) fn usage(&self) -> Usage {
+        Usage::of("recent_changes", self.lock().memory).at_most(self.memory_max)
+    }
+}
+
+impl Buffer {
+    fn count_up_to(&self, position: Position) -> Option<usize> {
+        let count = self.changes.partition_point(|change| change.position.index <= position.index);
+        (count.checked_sub(1).map_or(self.start, |last| self.changes[last].position) == position).then_some(count)
+    }
+
+    fn trim(&mut self, limit: usize, now: Duration) {
+        while let Some(oldest) = self.changes.pop_front_if(|oldest| limit < self.memory || oldest.at + AGE_MAX < now) {
+            (self.start, self.memory) = (oldest.position, self.memory - oldest.memory);
+        }
+    }
+}
