@@ -1,0 +1,109 @@
+//! Stores the stream of changes. The cursor moves only past what is durable, so nothing is buffered during an outage.
+
+use std::time::Duration;
+
+use evenkeel_proto::changes::Cursor;
+use evenkeel_raft::mutant;
+
+use super::Session;
+use crate::error::{Error, Result};
+use crate::format::{Kind, Object, Point, Segment};
+
+/// After this many intervals the head is written, and a segment even if nothing has changed.
+const HEARTBEAT_INTERVALS: u32 = 10;
+
+/// The outcome of one read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Step {
+    Idle,
+    CaughtUp,
+    More,
+}
+
+impl Session<'_> {
+    /// Runs until the agent is stopped, or the cluster has another history.
+    pub(super) async fn follow(&self) -> Result<()> {
+        let (agent, interval) = (self.agent, self.agent.settings.interval);
+        let (mut written, mut heartbeat, mut is_stopping) = (self.progress().head.clone(), Duration::ZERO, false);
+        loop {
+            let began = agent.clock.monotonic();
+            let is_due = is_stopping || heartbeat <= began;
+            let stored = async {
+                let step = match self.store_changes(is_due).await {
+                    Err(Error::Behind) => self.record_gap().await,
+                    step => step,
+                }?;
+                let head = self.progress().head.clone();
+                if head != written && (is_due || step == Step::Idle) {
+                    agent.archive.write(&self.timeline.head(), &head).await?;
+                    (written, heartbeat) = (head, began + HEARTBEAT_INTERVALS * interval);
+                }
+                Ok(step)
+            };
+            let next = match stored.await {
+                Ok(Step::More) => began,
+                Err(Error::OtherHistory) if !is_stopping => return Err(Error::OtherHistory),
+                Err(error) if is_stopping => {
+                    return Err(Error::Unavailable(format!("cannot store the last changes: {error}")));
+                }
+                Ok(_) if is_stopping => return Ok(()),
+                Ok(_) => began + interval,
+                Err(error) => {
+                    agent.failed("store the changes", &error);
+                    began + interval
+                }
+            };
+            is_stopping |= agent.pause(next.saturating_sub(agent.clock.monotonic()), &agent.stop).await;
+        }
+    }
+
+    async fn store_changes(&self, even_if_idle: bool) -> Result<Step> {
+        let (agent, start, sent) = (self.agent, self.progress().head.end, self.agent.time());
+        let response = agent.members.read(&self.cursor()).await?;
+        let segment = Segment { start: start.position(), received: agent.time(), changes: response.changes };
+        let mut end =
+            segment.changes.last().map_or(Point::new(Some(segment.start), sent), |last| segment.point_of(last));
+        let step = match end.index {
+            index if index < response.current.unwrap_or_default().index => Step::More,
+            index if index == start.index => Step::Idle,
+            _ => Step::CaughtUp,
+        };
+        if step == Step::CaughtUp {
+            end.time = end.time.max(sent);
+        }
+        if step != Step::Idle || even_if_idle {
+            let object = Object { timeline: self.timeline, end, after: start.index, kind: Kind::Changes };
+            let written = agent.archive.write_segment(&object.name(), segment).await;
+            mutant!(agent.settings.mutants, AgentSkipsFailedUpload, when written.is_err() => let written = Ok(()));
+            written?;
+            let mut progress = self.progress();
+            (progress.head.end, progress.head.incarnation) = (end, response.incarnation);
+            if progress.base.is_some_and(|base| base <= end.index) {
+                agent.lock_status().restorable = Some((self.timeline, end));
+            }
+        }
+        Ok(step)
+    }
+
+    /// Moves the cursor to the cluster's current state.
+    async fn record_gap(&self) -> Result<Step> {
+        let (agent, start) = (self.agent, self.progress().head.end);
+        let response = agent.members.read(&Cursor { position: None, ..self.cursor() }).await?;
+        let end = Point::new(response.current, agent.time());
+        if end.index <= start.index {
+            return Err(Error::OtherHistory);
+        }
+        let gap = Object { timeline: self.timeline, end, after: start.index, kind: Kind::Gap };
+        agent.archive.write(&gap.name(), &()).await?;
+        let mut progress = self.progress();
+        (progress.head.end, progress.base) = (end, None);
+        agent.lock_status().gaps += 1;
+        self.gap_recorded.notify_one();
+        tracing::warn!(
+            after_revision = start.revision,
+            revision = end.revision,
+            "recorded a gap, because no member has the changes"
+        );
+        Ok(Step::CaughtUp)
+    }
+}

@@ -1,0 +1,272 @@
+//! The agent, which keeps an archive up to date. All of its state is in the archive.
+//!
+//! Three loops run side by side, so that a snapshot does not delay the changes. `follow` stores the changes, or records a gap.
+//! `snapshots` takes a snapshot whenever the newest one is old or does not lead to the cursor, and applies the `retention`.
+//! The third records hashes. They all start over when the cluster has another history.
+
+mod follow;
+mod members;
+mod retention;
+mod snapshots;
+
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use evenkeel::env::Clock;
+use evenkeel::member::incarnation::Record;
+use evenkeel_client::ConnectOptions;
+use evenkeel_proto::changes::Cursor;
+use evenkeel_raft::Mutants;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use prost::Message;
+use tokio::sync::Notify;
+
+use crate::archive::{Archive, if_intact};
+use crate::error::{Error, Result};
+use crate::format::{Head, Kind, Object, Point, TimelineId};
+use members::Members;
+
+/// At most one failure is logged in this time.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How an agent works.
+#[derive(Clone)]
+pub struct Settings {
+    /// The client URLs of the members.
+    pub endpoints: Vec<String>,
+    /// The credentials.
+    pub options: ConnectOptions,
+    /// The time between two reads of the changes.
+    pub interval: Duration,
+    /// The time between two snapshots.
+    pub snapshot_interval: Duration,
+    /// Whether it begins with a snapshot even if there is a recent one.
+    pub snapshot_now: bool,
+    /// The time between two hashes.
+    pub hash_interval: Duration,
+    /// How long a point stays restorable.
+    pub retention: Duration,
+    /// Whether the timelines of other cluster IDs expire too.
+    pub expires_other_clusters: bool,
+    /// The size of a segment, or 0 for the largest.
+    pub segment_bytes: u32,
+    /// A random number.
+    pub id: u32,
+    /// The enabled mutants.
+    pub mutants: Mutants,
+}
+
+/// What an agent has achieved since its start.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Status {
+    /// The newest point that it knows to be restorable.
+    pub restorable: Option<(TimelineId, Point)>,
+    /// The snapshots that it has stored.
+    pub snapshots: u64,
+    /// The gaps that it has recorded.
+    pub gaps: u64,
+    /// The times that objects which it needed have disappeared.
+    pub losses: u64,
+    /// The attempts that have failed.
+    pub failures: u64,
+    next_log: Duration,
+}
+
+/// An agent.
+pub struct Agent {
+    archive: Archive,
+    settings: Settings,
+    clock: Arc<dyn Clock>,
+    members: Members,
+    status: Mutex<Status>,
+    stop: Notify,
+}
+
+/// The work on one timeline.
+struct Session<'a> {
+    agent: &'a Agent,
+    timeline: TimelineId,
+    progress: Mutex<Progress>,
+    gap_recorded: Notify,
+    snapshot_stored: Notify,
+}
+
+struct Progress {
+    /// Its end is the cursor.
+    head: Head,
+    /// The index of a snapshot that the stored changes are known to continue. The cursor may still be before it.
+    base: Option<u64>,
+    /// Whether the existing snapshots must not be relied on.
+    needs_snapshot: bool,
+    /// The time of this agent's last snapshot.
+    snapshot_time: Option<u64>,
+}
+
+impl Agent {
+    /// Creates an agent.
+    pub fn new(archive: Archive, settings: Settings, clock: Arc<dyn Clock>) -> Agent {
+        Agent {
+            archive,
+            members: Members::new(&settings),
+            settings,
+            clock,
+            status: Mutex::default(),
+            stop: Notify::new(),
+        }
+    }
+
+    /// Returns the status.
+    pub fn status(&self) -> Status {
+        *self.lock_status()
+    }
+
+    fn lock_status(&self) -> MutexGuard<'_, Status> {
+        self.status.lock().expect("not poisoned")
+    }
+
+    /// Makes [`Agent::run`] store the latest changes and return.
+    pub fn stop(&self) {
+        self.stop.notify_one();
+    }
+
+    /// Runs until it is stopped. It fails only if it is refused at its start, which points to a wrong flag.
+    pub fn run(&self) -> BoxFuture<'_, Result<()>> {
+        async move {
+            let mut has_started = false;
+            loop {
+                match self.resume().await {
+                    Ok(session) => {
+                        has_started = true;
+                        tokio::select! {
+                            biased;
+                            ended = session.follow() => if !matches!(ended, Err(Error::OtherHistory)) { return ended },
+                            () = session.keep_snapshots() => {}
+                            () = session.keep_hashes() => {}
+                        }
+                        tracing::warn!(timeline = %session.timeline, "the cluster has another history, so this timeline ends");
+                    }
+                    Err(error @ Error::Refused(_)) if !has_started => return Err(error),
+                    Err(error) => self.failed("start", &error),
+                }
+                if self.pause(self.settings.interval, &self.stop).await {
+                    return Ok(());
+                }
+            }
+        }
+        .boxed()
+    }
+
+    /// Waits for `duration`. Returns true if `event` has ended the wait.
+    async fn pause(&self, duration: Duration, event: &Notify) -> bool {
+        tokio::select! {
+            biased;
+            () = event.notified() => true,
+            () = self.clock.sleep(duration) => false,
+        }
+    }
+
+    /// It is rounded up, so that no change gets a time at which it had not happened yet.
+    fn time(&self) -> u64 {
+        self.clock.wall().as_nanos().div_ceil(1_000_000) as u64
+    }
+
+    fn failed(&self, activity: &str, error: &Error) {
+        let (mut status, now) = (self.lock_status(), self.clock.monotonic());
+        status.failures += 1;
+        if status.next_log <= now {
+            status.next_log = now + LOG_INTERVAL;
+            tracing::warn!("cannot {activity}, and will try again: {error}");
+        }
+    }
+
+    /// Finds or begins the timeline of the cluster's history.
+    async fn resume(&self) -> Result<Session<'_>> {
+        let (heads, recipients) = (self.archive.heads().await?, self.archive.cipher.recipients());
+        if recipients.is_empty() && heads.values().flatten().any(|head| !head.recipients.is_empty()) {
+            return Err(Error::Refused("the archive is encrypted; set --encrypt-to, or use another location".into()));
+        }
+        let now = self.members.read(&Cursor::default()).await?;
+        let (current, record) =
+            (Point::new(now.current, self.time()), Record::from(now.incarnation.clone().unwrap_or_default()));
+        let is_ours = |head: &&Head| head.incarnation.clone().is_some_and(|theirs| record.agrees_with(&theirs.into()));
+        let known = heads.iter().filter_map(|(id, head)| Some((head.as_ref().filter(is_ours)?.end.time, *id))).max();
+        let mut timeline = known.map_or_else(|| TimelineId::of(&record.id().encode_to_vec()), |known| known.1);
+        // Each round passes one existing timeline.
+        loop {
+            // The members were rolled back if a timeline has a successor, and may have passed its end since.
+            let successor = TimelineId::of(timeline.to_string().as_bytes());
+            let head = heads.get(&timeline).cloned().flatten();
+            let (end, is_corrupt) = self.end_of(timeline, head.as_ref()).await?;
+            let cursor =
+                Cursor { incarnation: now.incarnation.clone(), position: end.map(Point::position), max_bytes: 1 };
+            let is_continued = match self.members.read(&cursor).await {
+                Ok(_) | Err(Error::Behind) => !heads.contains_key(&successor),
+                Err(Error::OtherHistory) if end.is_some() => false,
+                Err(error) => return Err(error),
+            };
+            if !is_continued {
+                timeline = successor;
+                continue;
+            }
+            if end.is_none() {
+                for (other, _) in heads
+                    .iter()
+                    .filter(|(_, head)| head.as_ref().is_some_and(|it| it.cluster_id() != record.cluster_id()))
+                {
+                    tracing::warn!(
+                        "timeline {other} has another cluster ID. That is expected after a restore; otherwise check --endpoints \
+                         and --to. It expires only with --expire-other-clusters"
+                    );
+                }
+                self.archive.write(&Object { timeline, end: current, after: 0, kind: Kind::Gap }.name(), &()).await?;
+            }
+            let mut head =
+                Head { incarnation: now.incarnation, end: end.unwrap_or(current), ..head.unwrap_or_default() };
+            let needs_snapshot = self.settings.snapshot_now || is_corrupt || head.recipients != recipients;
+            if head.manifest.is_empty() {
+                head.recipients = recipients;
+            }
+            match self.archive.write(&timeline.head(), &head).await {
+                // The storage may be full until the retention has been applied.
+                Err(Error::Unavailable(_)) if !head.manifest.is_empty() => {}
+                written => written?,
+            }
+            tracing::info!(%timeline, revision = head.end.revision, "{} a timeline", if end.is_some() { "resuming" } else { "beginning" });
+            let progress = Mutex::new(Progress { head, base: None, needs_snapshot, snapshot_time: None });
+            return Ok(Session {
+                agent: self,
+                timeline,
+                progress,
+                gap_recorded: Notify::new(),
+                snapshot_stored: Notify::new(),
+            });
+        }
+    }
+
+    /// Returns the end of the stored changes, and whether corrupt objects follow it.
+    async fn end_of(&self, timeline: TimelineId, head: Option<&Head>) -> Result<(Option<Point>, bool)> {
+        let (known, mut is_corrupt) = (head.map(|head| head.end), false);
+        let mut objects = self.archive.changes(timeline, known.unwrap_or_default().index..u64::MAX).await?.sizes;
+        objects.retain(|object, _| object.kind != Kind::Hash);
+        while let Some((object, _)) = objects.pop_last() {
+            if if_intact(self.archive.check(&object.name()).await)?.is_some() {
+                return Ok((Some(object.end), is_corrupt));
+            }
+            tracing::error!("{} is corrupt", object.name());
+            is_corrupt = true;
+        }
+        Ok((known, is_corrupt))
+    }
+}
+
+impl Session<'_> {
+    fn progress(&self) -> MutexGuard<'_, Progress> {
+        self.progress.lock().expect("not poisoned")
+    }
+
+    fn cursor(&self) -> Cursor {
+        let (head, max_bytes) = (&self.progress().head, self.agent.settings.segment_bytes);
+        Cursor { incarnation: head.incarnation.clone(), position: Some(head.end.position()), max_bytes }
+    }
+}

@@ -1,0 +1,157 @@
+//! Stores snapshots and hashes.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use evenkeel_client::raw::Receiver;
+use evenkeel_proto::changes::SnapshotResponse;
+use futures_util::{StreamExt, stream};
+use sha2::{Digest, Sha256};
+
+use super::Session;
+use crate::archive::if_intact;
+use crate::catalog::Timeline;
+use crate::error::{Error, Result};
+use crate::format::{Kind, Manifest, Object, Point};
+
+/// The archive is listed after at most this many intervals, which shows lost objects and another agent's snapshots.
+const SURVEY_INTERVALS: u32 = 60;
+/// After a snapshot, the agent waits this many times as long as it took. That limits its load on the cluster.
+const REST_FACTOR: u32 = 3;
+/// A member needs a pass over its index for the first chunk.
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(300);
+
+impl Session<'_> {
+    pub(super) async fn keep_snapshots(&self) {
+        let (agent, settings, mut failures) = (self.agent, &self.agent.settings, 0);
+        let longest = settings.snapshot_interval.min(SURVEY_INTERVALS * settings.interval);
+        loop {
+            let began = agent.clock.monotonic();
+            match self.maintain(failures).await {
+                Ok(()) => {
+                    failures = 0;
+                    let rest = longest.min(REST_FACTOR * (agent.clock.monotonic() - began));
+                    agent.clock.sleep(rest).await;
+                    agent.pause(longest - rest, &self.gap_recorded).await;
+                }
+                Err(error) => {
+                    agent.failed("store a snapshot", &error);
+                    failures += 1;
+                    agent.clock.sleep(longest.min(settings.interval.saturating_mul(failures as u32))).await;
+                }
+            }
+        }
+    }
+
+    async fn maintain(&self, failures: usize) -> Result<()> {
+        let (agent, newest) = (self.agent, self.survey().await?);
+        // This comes first, because the storage may be full.
+        if let Err(error) = self.apply_retention().await {
+            agent.failed("delete expired objects", &error);
+        }
+        // In an idle cluster, a snapshot with a wrong time in the future stays the last one.
+        let own = self.progress().snapshot_time;
+        let age = |time: u64| Duration::from_millis(time.abs_diff(agent.time()));
+        let is_recent =
+            |point: Point| own.into_iter().chain([point.time]).any(|time| age(time) < agent.settings.snapshot_interval);
+        if !newest.is_some_and(is_recent) {
+            self.store_snapshot(failures).await?;
+            self.survey().await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the newest snapshot, if the stored changes lead from it to the cursor.
+    async fn survey(&self) -> Result<Option<Point>> {
+        let (archive, cursor, gaps) = (&self.agent.archive, self.progress().head.end, self.agent.status().gaps);
+        let mut timeline = Timeline::of_snapshots(self.timeline, &archive.snapshots().await?.sizes);
+        let mut newest = timeline.all(Kind::Manifest).next_back().filter(|_| !self.progress().needs_snapshot);
+        if let Some(manifest) = newest {
+            timeline.objects.extend(archive.changes(self.timeline, manifest.end.index..u64::MAX).await?.sizes);
+            let is_complete = self.is_complete(&timeline, &manifest).await?;
+            let end = timeline.newest().filter(|_| is_complete);
+            self.agent.lock_status().restorable = end.map(|end| (self.timeline, end));
+            newest.take_if(|_| end.is_none_or(|end| end.index < cursor.index));
+        } else {
+            self.agent.lock_status().restorable = None;
+        }
+        let mut progress = self.progress();
+        if newest.is_none() && progress.base.is_some() {
+            tracing::error!(
+                "objects of the archive have been lost, so a new snapshot is needed; run `evenkeel-backup verify`"
+            );
+            self.agent.lock_status().losses += 1;
+        }
+        progress.base = newest.map(|manifest| manifest.end.index).filter(|_| gaps == self.agent.status().gaps);
+        newest.inspect(|manifest| progress.head.manifest = manifest.name());
+        Ok(newest.map(|manifest| manifest.end))
+    }
+
+    /// Whether a manifest is intact, and its file has the right size.
+    pub(super) async fn is_complete(&self, timeline: &Timeline, object: &Object) -> Result<bool> {
+        let manifest: Option<Manifest> = if_intact(self.agent.archive.read(&object.name()).await)?;
+        Ok(manifest.is_some_and(|manifest| timeline.objects.get(&manifest.file(object)) == Some(&manifest.bytes)))
+    }
+
+    async fn store_snapshot(&self, failures: usize) -> Result<()> {
+        let (agent, archive) = (self.agent, &self.agent.archive);
+        let mut chunks = agent.members.snapshot(&self.cursor(), failures).await?;
+        let first = self.next_chunk(&mut chunks).await?.ok_or(Error::Unavailable("the snapshot is empty".into()))?;
+        let end = Point::new(first.position, agent.time());
+        tracing::info!(revision = end.revision, "storing a snapshot");
+        let object = Object { timeline: self.timeline, end, after: agent.settings.id.into(), kind: Kind::Manifest };
+        let mut manifest = Manifest { is_encrypted: archive.is_encrypted(), ..Manifest::default() };
+        let (file, mut sha) = (manifest.file(&object), Sha256::new());
+        let mut encryptor = manifest.is_encrypted.then(|| archive.cipher.encryptor());
+        let plain = stream::try_unfold((Some(first), chunks), |(chunk, mut chunks)| async move {
+            let Some(chunk) = chunk else { return Ok(None) };
+            let next = self.next_chunk(&mut chunks).await?;
+            Ok(Some(((chunk.blob, next.is_none()), (next, chunks))))
+        });
+        let parts = plain.map(|chunk: Result<(Bytes, bool)>| {
+            let (blob, is_last) = chunk?;
+            let part = encryptor.as_mut().map(|encryptor| encryptor.push(&blob, is_last)).unwrap_or(blob);
+            sha.update(&part);
+            manifest.bytes += part.len() as u64;
+            Ok(part)
+        });
+        archive.storage.put(&file.name(), parts.boxed()).await?;
+        manifest.sha256 = sha.finalize().to_vec();
+        archive.write(&object.name(), &manifest).await?;
+        let mut progress = self.progress();
+        (progress.needs_snapshot, progress.head.recipients) = (false, archive.cipher.recipients());
+        progress.snapshot_time = Some(end.time);
+        agent.lock_status().snapshots += 1;
+        self.snapshot_stored.notify_one();
+        tracing::info!(revision = end.revision, bytes = manifest.bytes, "stored a snapshot");
+        Ok(())
+    }
+
+    async fn next_chunk(&self, chunks: &mut Receiver) -> Result<Option<SnapshotResponse>> {
+        tokio::select! {
+            biased;
+            chunk = chunks.message() => Ok(chunk?),
+            () = self.agent.clock.sleep(CHUNK_TIMEOUT) => Err(Error::Unavailable("the member has stopped sending".into())),
+        }
+    }
+
+    /// Returns if most endpoints have another history, as when the agent has found a member that was started alone by mistake.
+    pub(super) async fn keep_hashes(&self) {
+        let agent = self.agent;
+        loop {
+            agent.pause(agent.settings.hash_interval, &self.snapshot_stored).await;
+            let stored = async {
+                let response = agent.members.hash(&self.cursor()).await?;
+                let end = Point::new(response.position, agent.time());
+                let object = Object { timeline: self.timeline, end, after: end.index, kind: Kind::Hash };
+                agent.archive.write(&object.name(), &response.hash).await
+            };
+            if let Err(error) = stored.await {
+                agent.failed("record a hash", &error);
+            }
+            if agent.members.follow_majority(&self.cursor()).await {
+                return;
+            }
+        }
+    }
+}

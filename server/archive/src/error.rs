@@ -1,0 +1,83 @@
+//! The errors, classified by what the caller can do about them.
+
+use std::fmt;
+
+use evenkeel_client::Code;
+
+/// The result of an operation on an archive.
+pub type Result<T> = std::result::Result<T, Error>;
+
+/// An object that cannot be used.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Problem {
+    /// Its name. That of a missing object may end in `*`.
+    pub object: String,
+    /// The rest of a sentence about it.
+    pub what: String,
+}
+
+/// Why an operation failed.
+#[derive(Clone, Debug)]
+pub enum Error {
+    /// Another attempt may succeed.
+    Unavailable(String),
+    /// The operator must change something first.
+    Refused(String),
+    /// An object is missing or corrupt.
+    Corrupt(Problem),
+    /// The intact objects do not lead to the requested point.
+    NotRestorable,
+    /// The member does not have the next change.
+    Behind,
+    /// The cluster's history is no longer that of the timeline.
+    OtherHistory,
+}
+
+impl Error {
+    pub(crate) fn corrupt(object: &str, what: impl Into<String>) -> Error {
+        Error::Corrupt(Problem { object: object.to_owned(), what: what.into() })
+    }
+
+    /// The error for a temporary file.
+    pub fn scratch(error: impl fmt::Display) -> Error {
+        Error::Refused(format!(
+            "cannot use the temporary files: {error}; set --temp-dir to a directory with free space"
+        ))
+    }
+}
+
+impl From<evenkeel_client::Error> for Error {
+    fn from(error: evenkeel_client::Error) -> Error {
+        let text = error.message();
+        let needs_root = ["user name", "permission denied", "authentication failed"].iter().any(|it| text.contains(it));
+        match error.code() {
+            Code::Unimplemented => {
+                Error::Refused("this is etcd, a proxy, a peer port or a release before Evenkeel 0.4.0".into())
+            }
+            Code::OutOfRange if text.contains("next change") => Error::Behind,
+            Code::Aborted if text.contains("another history") => Error::OtherHistory,
+            _ if needs_root => Error::Refused(format!("{text}; set --user or --cert to a user with the root role")),
+            _ => Error::Unavailable(text.to_owned()),
+        }
+    }
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.object.escape_debug(), self.what)
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Error::Unavailable(text) | Error::Refused(text) => f.write_str(text),
+            Error::Corrupt(problem) => problem.fmt(f),
+            Error::NotRestorable => f.write_str("the archive cannot restore that point"),
+            Error::Behind => f.write_str("the cluster no longer has the next change"),
+            Error::OtherHistory => f.write_str("the cluster has another history than the timeline"),
+        }
+    }
+}
+
+impl std::error::Error for Error {}

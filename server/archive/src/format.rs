@@ -1,0 +1,238 @@
+//! The archive's format, version 1.
+//!
+//! | Object | Contents |
+//! |---|---|
+//! | `timelines/TIMELINE` | A [`Head`], which is the only object that is ever replaced |
+//! | `snapshots/TIMELINE-NAME.db`, `.db.age` | A snapshot file in etcd's format, or that file encrypted with age |
+//! | `snapshots/TIMELINE-NAME.manifest` | Its [`Manifest`], which is written after it |
+//! | `changes/TIMELINE/NAME.changes` | A [`Segment`] of the stream of changes, which may be encrypted |
+//! | `changes/TIMELINE/NAME.gap` | Nothing. It records that the cluster no longer had these changes |
+//! | `changes/TIMELINE/NAME.hash` | The cluster's `HashKV` at this point |
+//!
+//! A *timeline* is one linear history, in which an index of the Raft log identifies a state. Segments may therefore overlap, and
+//! agents need neither a lock nor conditional writes. A name consists of the [`Point`] at which the object ends, and the index
+//! after which it begins.
+//!
+//! Every object but a snapshot file consists of a magic string, the version, a flag for encryption, a protobuf message and a
+//! SHA-256. That also covers the object's name, so an object is valid only in its own place.
+
+use std::fmt;
+
+use bytes::Bytes;
+use evenkeel_proto::changes::{Change, Position};
+use evenkeel_proto::store::Incarnation;
+use sha2::{Digest, Sha256};
+
+use crate::error::{Error, Result};
+
+const MAGIC: &[u8] = b"evenkeel-backup\n";
+const VERSION: u8 = 1;
+const HEADER_BYTES: usize = MAGIC.len() + 2;
+const CHECKSUM_BYTES: usize = 32;
+pub(crate) const HEADS: &str = "timelines";
+pub(crate) const SNAPSHOTS: &str = "snapshots";
+
+/// The ID of a timeline.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct TimelineId(u32);
+
+impl TimelineId {
+    /// Derives an ID, so that agents which begin a timeline together choose the same one.
+    pub(crate) fn of(origin: &[u8]) -> TimelineId {
+        TimelineId(u32::from_be_bytes(Sha256::digest(origin)[..4].try_into().expect("four bytes")))
+    }
+
+    /// Parses the form in which an ID is displayed.
+    pub fn parse(text: &str) -> Option<TimelineId> {
+        u32::from_str_radix(text, 16).ok().map(TimelineId).filter(|id| id.to_string() == text)
+    }
+
+    /// The name of the timeline's head.
+    pub fn head(self) -> String {
+        format!("{HEADS}/{self}")
+    }
+
+    pub(crate) fn directory(self) -> String {
+        format!("changes/{self}")
+    }
+}
+
+impl fmt::Display for TimelineId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:08x}", self.0)
+    }
+}
+
+/// A state of the cluster, and a time at which the cluster had reached it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
+pub struct Point {
+    /// The index of the last entry.
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    /// Milliseconds since the Unix epoch, on the agent's clock.
+    #[prost(uint64, tag = "2")]
+    pub time: u64,
+    /// The revision.
+    #[prost(int64, tag = "3")]
+    pub revision: i64,
+    #[prost(fixed64, tag = "4")]
+    state_hash: u64,
+}
+
+impl Point {
+    pub(crate) fn new(position: Option<Position>, time: u64) -> Point {
+        let Position { index, revision, state_hash } = position.unwrap_or_default();
+        Point { index, time, revision, state_hash }
+    }
+
+    pub(crate) fn position(self) -> Position {
+        Position { index: self.index, revision: self.revision, state_hash: self.state_hash }
+    }
+}
+
+/// The kinds of objects that are never replaced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[allow(missing_docs, reason = "the module's table describes them")]
+pub enum Kind {
+    Snapshot,
+    EncryptedSnapshot,
+    Manifest,
+    Changes,
+    Gap,
+    Hash,
+}
+
+const EXTENSIONS: [(Kind, &str); 6] = [
+    (Kind::Snapshot, "db"),
+    (Kind::EncryptedSnapshot, "db.age"),
+    (Kind::Manifest, "manifest"),
+    (Kind::Changes, "changes"),
+    (Kind::Gap, "gap"),
+    (Kind::Hash, "hash"),
+];
+
+/// What the name of an object says.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Object {
+    /// Its timeline.
+    pub timeline: TimelineId,
+    /// The point at which it ends.
+    pub end: Point,
+    /// The index after which it begins. A snapshot has its agent's random ID instead, because members' files differ.
+    pub after: u64,
+    /// Its kind.
+    pub kind: Kind,
+}
+
+/// The beginning of the names of the objects that end at `index`. Names sort by it.
+pub(crate) fn name_prefix(index: u64) -> String {
+    format!("{index:020}")
+}
+
+impl Object {
+    /// Its name in the storage.
+    pub fn name(&self) -> String {
+        let Object { timeline, end: Point { index, time, revision, state_hash }, after, kind } = *self;
+        let place =
+            if kind <= Kind::Manifest { format!("{SNAPSHOTS}/{timeline}-") } else { timeline.directory() + "/" };
+        let extension = EXTENSIONS[kind as usize].1;
+        format!("{place}{}-{time}-r{revision}-{state_hash:x}-{after}.{extension}", name_prefix(index))
+    }
+
+    /// The inverse of [`Object::name`].
+    pub fn parse(name: &str) -> Option<Object> {
+        let (stem, extension) = name.split_once('.')?;
+        let [_, timeline, index, time, revision, hash, after] = Vec::from_iter(stem.split(['/', '-']))[..] else {
+            return None;
+        };
+        let end = Point {
+            index: index.parse().ok().filter(|index| *index < u64::MAX)?,
+            time: time.parse().ok()?,
+            revision: revision.strip_prefix('r')?.parse().ok()?,
+            state_hash: u64::from_str_radix(hash, 16).ok()?,
+        };
+        let kind = EXTENSIONS.iter().find(|known| known.1 == extension)?.0;
+        Some(Object { timeline: TimelineId::parse(timeline)?, end, after: after.parse().ok()?, kind })
+            .filter(|it| it.name() == name)
+    }
+}
+
+/// What a timeline has at least. It reveals the loss of the newest objects, and tells an agent where to resume.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Head {
+    #[prost(message, optional, tag = "1")]
+    pub(crate) incarnation: Option<Incarnation>,
+    #[prost(message, required, tag = "2")]
+    pub(crate) end: Point,
+    /// The name of the newest manifest.
+    #[prost(string, tag = "3")]
+    pub(crate) manifest: String,
+    /// The public keys to which that snapshot and the later changes are encrypted.
+    #[prost(string, tag = "4")]
+    pub(crate) recipients: String,
+}
+
+impl Head {
+    pub(crate) fn cluster_id(&self) -> u64 {
+        self.incarnation.as_ref().map_or(0, |incarnation| incarnation.cluster_id)
+    }
+}
+
+/// Describes a snapshot file as it is stored.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Manifest {
+    #[prost(uint64, tag = "1")]
+    pub(crate) bytes: u64,
+    #[prost(bytes = "vec", tag = "2")]
+    pub(crate) sha256: Vec<u8>,
+    #[prost(bool, tag = "3")]
+    pub(crate) is_encrypted: bool,
+}
+
+impl Manifest {
+    pub(crate) fn file(&self, manifest: &Object) -> Object {
+        Object { kind: if self.is_encrypted { Kind::EncryptedSnapshot } else { Kind::Snapshot }, ..*manifest }
+    }
+}
+
+/// Consecutive changes. One without any shows that the cluster was idle.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Segment {
+    #[prost(message, required, tag = "1")]
+    pub(crate) start: Position,
+    /// The time from which the ages of the changes count.
+    #[prost(uint64, tag = "2")]
+    pub(crate) received: u64,
+    #[prost(message, repeated, tag = "3")]
+    pub(crate) changes: Vec<Change>,
+}
+
+impl Segment {
+    pub(crate) fn point_of(&self, change: &Change) -> Point {
+        Point::new(change.position, self.received.saturating_sub(change.age_ms))
+    }
+}
+
+fn checksum(name: &str, contents: &[u8]) -> [u8; CHECKSUM_BYTES] {
+    Sha256::new().chain_update(name).chain_update(contents).finalize().into()
+}
+
+/// Adds the header and the checksum to a message.
+pub(crate) fn encode(name: &str, message: &[u8], is_encrypted: bool) -> Bytes {
+    let mut bytes = [MAGIC, &[VERSION, is_encrypted.into()], message, &[0; CHECKSUM_BYTES]].concat();
+    let (contents, sum) = bytes.split_at_mut(HEADER_BYTES + message.len());
+    sum.copy_from_slice(&checksum(name, contents));
+    bytes.into()
+}
+
+/// The inverse of [`encode`].
+pub(crate) fn decode(name: &str, bytes: &Bytes) -> Result<(Bytes, bool)> {
+    let end = bytes.len().saturating_sub(CHECKSUM_BYTES);
+    if end < HEADER_BYTES || !bytes.starts_with(MAGIC) || bytes[end..] != checksum(name, &bytes[..end]) {
+        return Err(Error::corrupt(name, "has a wrong checksum: it is truncated, altered or from another place"));
+    }
+    match bytes[MAGIC.len()] {
+        VERSION => Ok((bytes.slice(HEADER_BYTES..end), bytes[MAGIC.len() + 1] != 0)),
+        version => Err(Error::Refused(format!("{name} has format {version}; use a newer evenkeel-backup"))),
+    }
+}

@@ -1,0 +1,252 @@
+//! Restores points of a timeline, and checks its objects. A corrupt object is recorded, and other objects are tried.
+
+use std::collections::BTreeSet;
+use std::io::{self, Write};
+
+use evenkeel::restore::RestoreError;
+use evenkeel::restore::forward::{RollForward, RolledForward};
+use evenkeel_proto::changes::Change;
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt, stream};
+use sha2::{Digest, Sha256};
+
+use crate::archive::{Archive, MISSING};
+use crate::catalog::{Chain, Target, Timeline};
+use crate::env::Host;
+use crate::error::{Error, Result};
+use crate::format::{Kind, Manifest, Object, Point, Segment};
+
+/// The number of segments, and of parts of a snapshot file, that are downloaded at once.
+const DOWNLOADS_MAX: (usize, usize) = (32, 4);
+const PART_BYTES: u64 = 8 << 20;
+
+/// Reads one timeline.
+pub struct Reader<'a> {
+    /// The timeline, with the problems that were found so far.
+    pub timeline: Timeline,
+    archive: &'a Archive,
+    host: &'a dyn Host,
+    /// The objects whose checksums were correct.
+    intact: BTreeSet<Object>,
+}
+
+/// The comparison of a restored state with the cluster's own hash.
+pub struct Comparison {
+    /// The snapshot from which the state was restored.
+    pub snapshot: Point,
+    /// The state.
+    pub point: Point,
+    /// Its `HashKV`.
+    pub restored: u32,
+    /// The cluster's, unless the agent has recorded none after this snapshot.
+    pub recorded: Option<u32>,
+}
+
+fn blame(object: &Object) -> impl Fn(RestoreError) -> Error {
+    move |error| match error {
+        RestoreError::Backup(fault) => Error::corrupt(&object.name(), format!("cannot be restored: {fault}")),
+        error => Error::scratch(error),
+    }
+}
+
+impl<'a> Reader<'a> {
+    /// Creates a reader.
+    pub fn new(archive: &'a Archive, host: &'a dyn Host, timeline: Timeline) -> Reader<'a> {
+        Reader { timeline, archive, host, intact: BTreeSet::new() }
+    }
+
+    /// Records the problem and returns `None` if an object is corrupt.
+    fn unless_corrupt<T>(&mut self, result: Result<T>) -> Result<Option<T>> {
+        let Err(Error::Corrupt(problem)) = result else { return result.map(Some) };
+        self.timeline.discard(problem);
+        Ok(None)
+    }
+
+    /// Restores `target`, or else the newest point. That fails if a later point has been lost.
+    pub async fn restore(&mut self, target: Option<Target>) -> Result<(Point, RolledForward)> {
+        loop {
+            let is_last = |end: &Point| self.timeline.problems.iter().all(|(index, _)| *index <= end.index);
+            let target = target.or_else(|| self.timeline.newest().filter(is_last).map(|end| Target::Index(end.index)));
+            let target = target.ok_or(Error::NotRestorable)?;
+            let chain = self.timeline.plan(target).ok_or(Error::NotRestorable)?;
+            let restored = self.replay(chain, target).await;
+            if let Some(restored) = self.unless_corrupt(restored)? {
+                return Ok(restored);
+            }
+        }
+    }
+
+    async fn replay(&mut self, chain: Chain, target: Target) -> Result<(Point, RolledForward)> {
+        let (mut state, mut point) = (self.load(&chain.manifest).await?, chain.manifest.end);
+        let mut segments = self.segments(chain.segments);
+        'segments: while let Some((object, segment)) = segments.next().await {
+            let mut segment = segment?;
+            let mut previous = segment.start;
+            self.intact.insert(object);
+            for change in std::mem::take(&mut segment.changes) {
+                let next = segment.point_of(&change);
+                if point.index < next.index {
+                    if target.is_reached(point) || target.is_before(next) {
+                        break 'segments;
+                    }
+                    if previous != point.position() {
+                        return Err(Error::corrupt(
+                            &object.name(),
+                            "continues another history than the objects before it",
+                        ));
+                    }
+                    state.apply(change).await.map_err(blame(&object))?;
+                    point = next;
+                }
+                previous = next.position();
+            }
+        }
+        Ok((point, state.finish(point.position()).await.map_err(blame(&chain.manifest))?))
+    }
+
+    async fn load(&mut self, manifest: &Object) -> Result<RollForward> {
+        let mut spool = self.host.spool().map_err(Error::scratch)?;
+        let file = self.download(manifest, &mut spool).await?;
+        if file.kind == Kind::EncryptedSnapshot {
+            let encrypted = spool.finish("decrypting the snapshot").map_err(Error::scratch)?;
+            spool = self.host.spool().map_err(Error::scratch)?;
+            self.archive.cipher.decrypt(&file.name(), &*encrypted, &mut spool)?;
+        }
+        let source = spool.finish("loading the snapshot").map_err(Error::scratch)?;
+        let (disk, segment_bytes) = self.host.scratch_disk().map_err(Error::scratch)?;
+        RollForward::begin(&*source, disk, segment_bytes).await.map_err(blame(&file))
+    }
+
+    /// Copies and checks the snapshot file of a manifest.
+    async fn download(&mut self, object: &Object, to: &mut (dyn Write + Send)) -> Result<Object> {
+        let manifest: Manifest = self.archive.read(&object.name()).await?;
+        let (file, total, mut sha) = (manifest.file(object), manifest.bytes, Sha256::new());
+        let (name, size) = (&file.name(), self.timeline.objects.get(&file).copied().unwrap_or(0));
+        if size != total {
+            return Err(Error::corrupt(name, format!("has {size} bytes instead of {total}")));
+        }
+        let get = |at: u64| self.archive.storage.get(name, at..total.min(at + PART_BYTES));
+        let mut parts = stream::iter((0..total).step_by(PART_BYTES as usize)).map(get).buffered(DOWNLOADS_MAX.1);
+        while let Some(part) = parts.next().await {
+            let part = part?.ok_or_else(|| Error::corrupt(name, MISSING))?;
+            sha.update(&part);
+            to.write_all(&part).map_err(Error::scratch)?;
+            self.host.progress("reading the snapshot", part.len() as u64, total);
+        }
+        if sha.finalize()[..] != manifest.sha256 {
+            return Err(Error::corrupt(name, "has a wrong checksum: it is altered or from another place"));
+        }
+        self.intact.insert(*object);
+        Ok(file)
+    }
+
+    fn segments(&self, objects: Vec<Object>) -> BoxStream<'a, (Object, Result<Segment>)> {
+        let sized = Vec::from_iter(objects.into_iter().map(|object| (object, self.timeline.objects[&object])));
+        let (archive, host, total) = (self.archive, self.host, sized.iter().map(|it| it.1).sum());
+        let read = move |(object, size): (Object, u64)| async move {
+            let segment = match object.kind {
+                Kind::Changes => archive.read(&object.name()).await,
+                _ => archive.check(&object.name()).await.map(|_| Segment::default()),
+            };
+            host.progress("reading the changes", size, total);
+            (object, segment)
+        };
+        stream::iter(sized).map(read).buffered(DOWNLOADS_MAX.0).boxed()
+    }
+
+    /// Shows each archived change between two times once, in order, until `visit` returns false.
+    pub async fn log(
+        &mut self,
+        (since, until): (u64, u64),
+        visit: &mut (dyn FnMut(Point, &Change) -> bool + Send),
+    ) -> Result<()> {
+        let objects = self.timeline.all(Kind::Changes).filter(|it| it.after < it.end.index && since <= it.end.time);
+        let mut objects = Vec::from_iter(objects);
+        objects.sort_by_key(|object| object.after);
+        let (mut segments, mut shown) = (self.segments(objects), 0);
+        while let Some((_, segment)) = segments.next().await {
+            let Some(segment) = self.unless_corrupt(segment)? else { continue };
+            for change in &segment.changes {
+                let point = segment.point_of(change);
+                if shown < point.index && (until < point.time || since <= point.time && !visit(point, change)) {
+                    return Ok(());
+                }
+                shown = shown.max(point.index);
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads those of the segments, gaps and hashes that were not read yet.
+    async fn check(&mut self, mut objects: Vec<Object>) -> Result<()> {
+        objects.retain(|object| Kind::Manifest < object.kind && !self.intact.contains(object));
+        let mut segments = self.segments(objects);
+        while let Some((object, segment)) = segments.next().await {
+            if self.unless_corrupt(segment)?.is_some() {
+                self.intact.insert(object);
+            }
+        }
+        Ok(())
+    }
+
+    /// Finds the newest point whose objects are all intact.
+    pub async fn newest_intact(&mut self) -> Result<Option<Point>> {
+        while let Some(end) = self.timeline.newest() {
+            let chain = self.timeline.plan(Target::Index(end.index)).expect("a range leads to its end");
+            let problems = self.timeline.problems.len();
+            if !self.intact.contains(&chain.manifest) {
+                let downloaded = self.download(&chain.manifest, &mut io::sink()).await;
+                self.unless_corrupt(downloaded)?;
+            }
+            self.check(chain.segments).await?;
+            if self.timeline.problems.len() == problems {
+                return Ok(Some(end));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Checks the last `count` snapshots and all later objects. Rolls each snapshot forward to the last hash before the next one.
+    pub async fn verify(&mut self, count: usize, report: &mut (dyn FnMut(Comparison) + Send)) -> Result<()> {
+        let manifests = Vec::from_iter(self.timeline.all(Kind::Manifest));
+        let skipped = manifests.len().saturating_sub(count);
+        let first = manifests.get(skipped).map(|manifest| manifest.end).filter(|_| 0 < skipped).unwrap_or_default();
+        self.timeline.problems.retain(|(index, _)| !(1..=first.index).contains(index));
+        for (place, manifest) in manifests.iter().enumerate().skip(skipped) {
+            let next = manifests.get(place + 1).map_or(u64::MAX, |next| next.end.index);
+            while self.timeline.objects.contains_key(manifest) {
+                let compared = self.compare(*manifest, next).await;
+                if let Some(comparison) = self.unless_corrupt(compared)? {
+                    report(comparison);
+                    break;
+                }
+            }
+        }
+        self.check(self.timeline.objects.keys().filter(|it| first <= it.end).copied().collect()).await?;
+        // A running agent may have deleted the oldest objects in the meantime.
+        let now = Timeline::of_snapshots(self.timeline.id, &self.archive.snapshots().await?.sizes);
+        if let Some(oldest) =
+            now.all(Kind::Manifest).next().filter(|oldest| manifests.first().is_some_and(|it| it < oldest))
+        {
+            self.timeline.problems.retain(|(index, problem)| oldest.end.index < *index || problem.what != MISSING);
+        }
+        Ok(())
+    }
+
+    async fn compare(&mut self, manifest: Object, next: u64) -> Result<Comparison> {
+        let reachable = manifest.end.index..=self.timeline.chain(manifest, Target::Index(next)).end.index;
+        let hash = self.timeline.all(Kind::Hash).rfind(|hash| reachable.contains(&hash.end.index));
+        let recorded = match hash {
+            Some(hash) => Some(self.archive.read::<u32>(&hash.name()).await?),
+            None => None,
+        };
+        let target = Target::Index(hash.map_or(*reachable.end(), |hash| hash.end.index));
+        let (point, state) = self.replay(self.timeline.chain(manifest, target), target).await?;
+        Ok(Comparison {
+            snapshot: manifest.end,
+            point,
+            restored: state.hash_kv().await.map_err(Error::scratch)?,
+            recorded,
+        })
+    }
+}

@@ -1,0 +1,97 @@
+//! `run`: the agent as a service.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use evenkeel::cli::connection::{Connection, Login};
+use evenkeel::cli::signals::Signals;
+use evenkeel::env::real::clock::RealClock;
+use evenkeel_archive::agent::{Agent, Settings};
+use evenkeel_archive::{Archive, Error, Result};
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::prelude::*;
+
+use super::metrics;
+use crate::encryption::Keys;
+use crate::{storage, time};
+
+/// How long the agent may take to store the last changes after a signal.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(clap::Args)]
+pub struct Run {
+    /// The archive: a directory, or s3://BUCKET/PREFIX.
+    #[arg(long, value_name = "URL")]
+    to: String,
+    /// Encrypt the archive to this public key of age. Repeat the flag for several keys.
+    #[arg(long, value_name = "KEY")]
+    encrypt_to: Vec<String>,
+    /// How long a point stays restorable.
+    #[arg(long, value_name = "DURATION", value_parser = time::duration, default_value = "3d")]
+    retention: Duration,
+    /// Let the timelines of other cluster IDs expire too, such as that from before a restore.
+    #[arg(long)]
+    expire_other_clusters: bool,
+    /// How often the changes are stored.
+    #[arg(long, value_name = "DURATION", value_parser = time::duration, default_value = "1s")]
+    interval: Duration,
+    /// How often a full snapshot is stored.
+    #[arg(long, value_name = "DURATION", value_parser = time::duration, default_value = "1h")]
+    snapshot_interval: Duration,
+    /// Begin with a full snapshot, even if the archive has a recent one.
+    #[arg(long)]
+    snapshot_now: bool,
+    /// How often the cluster's HashKV is recorded for `verify`.
+    #[arg(long, value_name = "DURATION", value_parser = time::duration, default_value = "5m")]
+    hash_interval: Duration,
+    /// Serve /metrics at this address, such as 127.0.0.1:2383.
+    #[arg(long, value_name = "HOST:PORT")]
+    listen_metrics: Option<String>,
+    #[command(flatten)]
+    connection: Connection,
+    #[command(flatten)]
+    login: Login,
+}
+
+impl Run {
+    pub async fn run(self, mut signals: Signals) -> Result<()> {
+        // The messages of libraries may have signed URLs.
+        let log = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_ansi(false).with_target(false);
+        tracing_subscriber::registry()
+            .with(log)
+            .with(Targets::new().with_target("evenkeel", tracing::Level::INFO))
+            .init();
+        let archive = Archive { storage: storage::open(&self.to)?, cipher: Arc::new(Keys::public(&self.encrypt_to)?) };
+        super::check_endpoints(&self.connection)?;
+        let identity = self.connection.identity().map_err(Error::Refused)?;
+        for file in identity.into_iter().flat_map(|it| [it.cert, it.key]).chain(self.connection.ca_file()) {
+            std::fs::File::open(&file).map_err(|error| Error::Refused(format!("cannot read {file}: {error}")))?;
+        }
+        let settings = Settings {
+            endpoints: self.connection.endpoints(),
+            options: self.login.options(&self.connection).map_err(Error::Refused)?,
+            interval: self.interval,
+            snapshot_interval: self.snapshot_interval,
+            snapshot_now: self.snapshot_now,
+            hash_interval: self.hash_interval,
+            retention: self.retention,
+            expires_other_clusters: self.expire_other_clusters,
+            segment_bytes: 0,
+            id: getrandom::u32().map_err(|error| Error::Refused(error.to_string()))?,
+            mutants: Default::default(),
+        };
+        let agent = Arc::new(Agent::new(archive, settings, Arc::new(RealClock::new())));
+        if let Some(address) = &self.listen_metrics {
+            metrics::listen(address, agent.clone()).await?;
+        }
+        let mut running = agent.run();
+        tokio::select! {
+            biased;
+            ended = &mut running => return ended,
+            _ = signals.next() => agent.stop(),
+        }
+        tracing::info!("storing the last changes, and stopping");
+        let ended = tokio::time::timeout(STOP_TIMEOUT, running).await;
+        ended.unwrap_or_else(|_| Err(Error::Unavailable("stopped without the last changes".into())))
+    }
+}

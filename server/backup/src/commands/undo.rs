@@ -1,0 +1,129 @@
+//! `undo`: the preview, the question and the report.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::time::Duration;
+
+use evenkeel::cli::connection::{Connection, Login};
+use evenkeel::cli::table::printable;
+use evenkeel_archive::undo::{self, Action, Step};
+use evenkeel_archive::{Error, Result};
+
+use super::{Source, When, describe, print};
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(clap::Args)]
+pub struct Undo {
+    #[command(flatten)]
+    source: Source,
+    /// The keys to put back.
+    #[arg(long, requires = "point")]
+    prefix: OsString,
+    #[command(flatten)]
+    when: When,
+    /// Only bring back deleted keys, and leave all that exist now as they are.
+    #[arg(long)]
+    only_deleted: bool,
+    /// Restore the keys whose lease has ended, without a lease. They then never expire.
+    #[arg(long)]
+    detach_ended_leases: bool,
+    /// Show the changes, and make none.
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask.
+    #[arg(long, short)]
+    yes: bool,
+    /// Accept a cluster with another ID than that of the timeline, such as one that was restored.
+    #[arg(long)]
+    other_cluster: bool,
+    #[command(flatten)]
+    connection: Connection,
+    #[command(flatten)]
+    login: Login,
+}
+
+fn words(action: Action) -> (&'static str, &'static str) {
+    match action {
+        Action::Create => ("create", "deleted since then"),
+        Action::Revert => ("revert", "changed since then"),
+        Action::Delete => ("delete", "created since then; --only-deleted keeps them"),
+        Action::Detach => ("detach", "the lease has ended, so they are restored without one and never expire"),
+        Action::Skip => ("skip", "the lease has ended, so they stay as they are; see --detach-ended-leases"),
+    }
+}
+
+fn preview(steps: &[Step]) {
+    let mut counts = BTreeMap::new();
+    for step in steps {
+        print(&format!("{:6}  {}", words(step.action).0, printable(&step.key)));
+        *counts.entry(step.action).or_insert(0) += 1;
+    }
+    for ((verb, reason), count) in counts.into_iter().map(|(action, count)| (words(action), count)) {
+        print(&format!("Keys to {verb}: {count} ({reason})"));
+    }
+}
+
+async fn is_confirmed() -> bool {
+    eprint!("Make these changes? [y/N] ");
+    let answer = tokio::task::spawn_blocking(|| std::io::stdin().lines().next()).await;
+    matches!(answer, Ok(Some(Ok(line))) if ["y", "yes"].contains(&&*line.trim().to_lowercase()))
+}
+
+impl Undo {
+    pub async fn run(self) -> Result<()> {
+        let prefix = self.prefix.as_encoded_bytes();
+        if prefix.is_empty() {
+            return Err(Error::Refused("--prefix is empty; to put the whole store back, use `restore`".into()));
+        }
+        super::check_endpoints(&self.connection)?;
+        let client = self.login.connect(&self.connection, REQUEST_TIMEOUT).await.map_err(Error::Refused)?;
+        let opened = self.source.open().await?;
+        let (timeline, point, earlier) = opened.restore(&self.when).await?;
+        let undo = undo::Undo {
+            channel: client.channel(),
+            earlier: &earlier,
+            host: &opened.machine,
+            only_deleted: self.only_deleted,
+            detaches: self.detach_ended_leases,
+            mutants: Default::default(),
+        };
+        let ((steps, cluster), archived) =
+            (undo.plan(prefix).await?, earlier.incarnation.as_ref().map_or(0, |it| it.cluster_id()));
+        if cluster != archived && !self.other_cluster {
+            let advice = "check --endpoints, or add --other-cluster";
+            return Err(Error::Refused(format!(
+                "this is cluster {cluster:x}, but the timeline is of cluster {archived:x}; {advice}"
+            )));
+        }
+        preview(&steps);
+        let (count, prefix) = (steps.iter().filter(|step| step.action != Action::Skip).count(), printable(prefix));
+        if count == 0 {
+            print(&format!(
+                "There is nothing to undo under {prefix} since {}. If you expected changes, check the prefix with `log`.",
+                describe(point)
+            ));
+            return Ok(());
+        }
+        let again = format!("--timeline {} --revision {}", timeline.id, point.revision);
+        print(&format!("This puts {prefix} back to {}. To repeat it, use {again}.", describe(point)));
+        if self.dry_run {
+            return Ok(());
+        }
+        if !self.yes && !is_confirmed().await {
+            return Err(Error::Refused("nothing was changed; answer y, or add --yes".into()));
+        }
+        let mut left = Vec::new();
+        let applied = undo.apply(&steps, &mut left).await;
+        opened.machine.end_progress();
+        left.iter().for_each(|(key, reason)| _ = print(&format!("Not changed, because {reason}: {}", printable(key))));
+        applied
+            .map_err(|error| Error::Unavailable(format!("{error}. The undo is incomplete; repeat it with {again}")))?;
+        print(&format!("Keys changed: {} of {count}.", count - left.len()));
+        if left.is_empty() {
+            Ok(())
+        } else {
+            Err(Error::Refused(format!("some keys were left; for a new preview, repeat the command with {again}")))
+        }
+    }
+}
