@@ -17,7 +17,7 @@ impl Resolved {
     /// Returns the error for a run that combines the previous release with a feature that cannot be checked on it.
     pub fn build_conflict(&self) -> Option<String> {
         // The checks of these features read the server's internal state, or require what only the current source does.
-        let verbs = ["backup", "restore", "recover", "corrupt", "move", "misbehave", "roll", "downgrade"];
+        let verbs = ["archive", "backup", "restore", "recover", "corrupt", "move", "misbehave", "roll", "downgrade"];
         let verb = self.steps.iter().map(|step| step.action.verb()).find(|verb| verbs.contains(verb));
         let gateway = self.clients.iter().find_map(|group| group.knobs.gateway).map(|_| "gateway");
         let release = (self.cluster.release != Release::V3_7).then_some("release");

@@ -135,9 +135,12 @@ impl Spec {
         match action {
             Action::Restore(step) => (!(1..=Spec::BUMP_MAX).contains(&step.bump_revision))
                 .then(|| format!("with a program, it needs a `bump_revision` between 1 and {}", Spec::BUMP_MAX)),
-            Action::Users(_) | Action::Permit(_) | Action::PauseClients(_) | Action::Backup(_) | Action::Recover(_) => {
-                Some("it needs the scenario's own clients, which the program replaces".to_owned())
-            }
+            Action::Users(_)
+            | Action::Permit(_)
+            | Action::PauseClients(_)
+            | Action::Archive(_)
+            | Action::Backup(_)
+            | Action::Recover(_) => Some("it needs the scenario's own clients, which the program replaces".to_owned()),
             Action::Corrupt(_) | Action::Move(_) | Action::Drill(_) | Action::Operate(_) | Action::Misbehave(_) => {
                 Some("it cannot be combined with a program".to_owned())
             }

@@ -393,8 +393,12 @@ impl Nemesis {
         Ok(())
     }
 
-    /// Returns whether a membership change or a rolling upgrade is in progress.
+    /// Returns whether a membership change, a rolling upgrade or a continuous backup is in progress.
     pub fn is_operated(&self) -> bool {
+        #[cfg(madsim)]
+        if 0 < self.run_log.lock().states.strong_count() {
+            return true;
+        }
         self.operator.try_lock().is_err()
     }
 

@@ -39,9 +39,9 @@ const PAGE_BYTES: (u64, u64) = (4096, 64);
 const CHECKSUM_BYTES: usize = 32;
 
 /// Compares the state that a restored member loads with the source of its backup.
-struct Comparison {
-    source: Contents,
-    run_log: RunLog,
+pub(super) struct Comparison {
+    pub source: Contents,
+    pub run_log: RunLog,
 }
 
 impl Observer for Comparison {

@@ -69,6 +69,7 @@ impl Nemesis {
             Action::Stall(stall) => self.stall(stall, hold, id).await,
             Action::Users(step) => Box::pin(self.users(step, id)).await,
             Action::Backup(step) => Box::pin(self.backup(step, id)).await,
+            Action::Archive(step) => Box::pin(self.archive(step, id)).await,
             Action::Permit(step) => Box::pin(self.permit(step, id)).await,
             Action::Restore(step) => Box::pin(self.restore(step, id)).await,
             Action::Recover(step) => Box::pin(self.recover(step, id)).await,

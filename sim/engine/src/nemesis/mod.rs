@@ -6,6 +6,7 @@
 //! - `attrition` restarts members repeatedly, and `liveness` requires service from a quorum while faults last.
 //! - [`admin`] changes the membership, transfers leadership and performs rolling upgrades.
 //! - `auth_admin` changes users and roles, and `backup` takes a snapshot and restores it into a second cluster.
+//! - `archive` runs the agent for continuous backups, and restores from its archive.
 //! - `restore` rolls the cluster itself back, and `corrupt` tests the members' corruption checks.
 //! - `recover` rehearses disaster recovery on a copied disk, and `drill` in a cluster of its own. They and `backup`
 //!   start their members in `side_cluster`.
@@ -14,6 +15,8 @@
 //! - `membership_errors` checks why membership changes are rejected.
 
 pub mod admin;
+#[cfg(madsim)]
+mod archive;
 mod attrition;
 #[cfg(madsim)]
 mod auth_admin;

@@ -89,6 +89,9 @@ impl Contents {
 #[derive(Default)]
 pub struct Digests(BTreeMap<u64, [u64; 4]>);
 
+/// The states after each entry, with the time of their first appearance. After a rollback, an index has several.
+pub type States = BTreeMap<(u64, u128), (Contents, std::time::Duration)>;
+
 /// The parts of the state, in the order of their digests.
 const PARTS: [&str; 4] = ["keys", "leases", "users and roles", "alarms"];
 

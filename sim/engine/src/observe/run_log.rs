@@ -74,6 +74,9 @@ pub struct Inner {
     /// The digests of the states that members have copied.
     #[cfg(madsim)]
     pub digests: Digests,
+    /// The recent states, while an `archive` step runs.
+    #[cfg(madsim)]
+    pub states: std::sync::Weak<Mutex<super::copies::States>>,
     /// The time at which the cluster was last rolled back.
     rolled_back: Option<Duration>,
     releases: BTreeMap<u64, &'static str>,
@@ -121,6 +124,8 @@ impl RunLog {
             agreed: Agreed::default(),
             #[cfg(madsim)]
             digests: Digests::default(),
+            #[cfg(madsim)]
+            states: Default::default(),
             rolled_back: None,
             releases: BTreeMap::new(),
             sequence: 0,

@@ -224,9 +224,12 @@ pub fn unsupported(action: &Action, env: &ProcessEnv, programs: Option<&Spec>) -
         Action::Users(_) | Action::Permit(_) => {
             Some("a real server does not report at which revision its users change")
         }
-        Action::Backup(_) | Action::Restore(_) | Action::Recover(_) | Action::Drill(_) | Action::Operate(_) => {
-            Some("real runs do not start a second cluster")
-        }
+        Action::Archive(_)
+        | Action::Backup(_)
+        | Action::Restore(_)
+        | Action::Recover(_)
+        | Action::Drill(_)
+        | Action::Operate(_) => Some("real runs do not start a second cluster"),
         Action::Member(step) if step.rejoin == Some(true) => Some("real runs do not corrupt files"),
         Action::Move(_) => Some("real runs do not change a member's program"),
         Action::Misbehave(_) => Some("real runs have no misbehaving client"),

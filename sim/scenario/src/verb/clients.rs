@@ -47,3 +47,12 @@ section! {
         how: Misbehavior = needed(),
     }
 }
+section! {
+    /// The arguments of `archive`, which runs the agent of `evenkeel-backup`.
+    ArchiveSpec => Archive, "the step `archive`" {
+        /// How long the agents run among their faults.
+        hold as "for": Nanos = needed(),
+        /// How long a point must stay restorable.
+        retention: Nanos = needed(),
+    }
+}

@@ -145,6 +145,8 @@ verbs! {
     /// Saves a snapshot file, restores it into a separate new cluster, and checks the restored data against the
     /// history.
     Backup, BackupSpec, "backup";
+    /// Runs one or two backup agents, which crash and whose storage fails. Then checks restores from their archive, and an undo.
+    Archive, ArchiveSpec, "archive";
     /// Isolates members one at a time, then reconnects them one at a time, each in random order.
     Swizzle, SwizzleSpec, "swizzle";
     /// Restarts members repeatedly.
@@ -442,6 +444,7 @@ impl Action {
             | Action::Users(_)
             | Action::Permit(_)
             | Action::PauseClients(_)
+            | Action::Archive(_)
             | Action::LoseResponse(_)
             | Action::DelayRequest(_)
             | Action::EndLease(_)

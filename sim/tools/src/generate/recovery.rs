@@ -19,6 +19,8 @@ use super::verb::Verb;
 const BACKUPS: f64 = 0.04;
 const RESTORES: f64 = 0.08;
 const BAD_SNAPSHOTS: f64 = 0.1;
+/// The fraction of runs with a continuous backup.
+const ARCHIVES: f64 = 0.06;
 /// The fraction of the suitable runs in which backups are requested from a member with a full disk.
 const FULL_DISK_BACKUPS: f64 = 0.25;
 /// A run has too few writes to fill larger WAL segments.
@@ -90,6 +92,11 @@ pub(super) fn add(draft: &mut Draft, frame: &Frame, diverges: bool, choices: &mu
         steps.push(step.with("bump_revision", choices.pick("restore/bump", &[0, 0, 1_000_000_000])));
         super::scenario::wait_for_operator(draft, RESTORE_MS);
         draft.mention("restore");
+    }
+    if !diverges && choices.chance("archive", ARCHIVES) {
+        let step = Table::step(frame.from_ms, Verb::Archive).with("for", ms(frame.until_ms - frame.from_ms));
+        steps.push(step.with("retention", ms(choices.log("archive/retention", 300.0, 30_000.0))));
+        draft.mention("archive");
     }
     if choices.chance("recover", RECOVERS) {
         for number in 0..choices.range("recover/count", 1, RECOVERIES_MAX) {

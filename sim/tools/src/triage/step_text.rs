@@ -102,6 +102,7 @@ pub(super) fn as_executed(verb: &str, arguments: &str, chosen: &[(&str, &str)], 
             "an operator compacts the history and disarms all alarms".to_owned()
         }
         "disarm" => "an operator disarms all alarms".to_owned(),
+        "archive" => format!("backup agents write an archive{hold}"),
         "backup" => format!("an operator requests a backup from {node}"),
         "recover" => format!("an operator recovers a separate cluster from a copy of the disk of {node}"),
         "move" => format!("{node} move{s} to {}", if given.of("to") == Some("etcd") { "etcd" } else { "Evenkeel" }),

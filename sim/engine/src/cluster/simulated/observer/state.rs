@@ -14,6 +14,8 @@ use crate::observe::copies::Contents;
 
 /// The number of recent backups whose source is remembered.
 const BACKUPS_KEPT: usize = 4;
+/// The number of states that are remembered for an `archive` step.
+const STATES_KEPT: usize = 4_096;
 
 /// What is remembered about one member's state.
 #[derive(Default)]
@@ -59,6 +61,13 @@ impl MemberObserver {
                 let message =
                     format!("{member} has a state at i{index}, but an earlier copy at that index had other {part}");
                 self.run_log.report(state_hash::NAME, message);
+            }
+        }
+        if let Some(states) = self.run_log.lock().states.upgrade() {
+            let (mut states, key) = (states.lock().expect("one thread"), (index, state.store.state_hash()));
+            states.entry(key).or_insert_with(|| (Contents::of(state), self.run_log.now()));
+            if STATES_KEPT < states.len() {
+                states.pop_first();
             }
         }
         if let Some(followed) = &mut shown.followed {

@@ -1,0 +1,253 @@
+//! The `archive` step. It runs the agent of `evenkeel-backup` among faults, and then checks the archive.
+//!
+//! Every point that an agent has reported must be restorable until it expires. A restore to a random point must equal the state
+//! that the members had there, even after an object was corrupted. `undo` continues with a cluster made from such a restore.
+
+mod env;
+mod undo;
+
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use evenkeel::restore::forward::RolledForward;
+use evenkeel_archive::agent::{Agent, Settings};
+use evenkeel_archive::catalog::{Catalog, Target, Timeline};
+use evenkeel_archive::format::{Kind, Object, Point, TimelineId};
+use evenkeel_archive::reader::Reader;
+use evenkeel_archive::{Archive, Error};
+use evenkeel_check::backup::NAME;
+use evenkeel_scenario::verb;
+use futures_util::future::join_all;
+
+use super::steps::Nemesis;
+use crate::cluster::Cluster;
+use crate::cluster::connection::ROOT;
+use crate::env::clock::RunClock;
+use crate::observe::copies::{Contents, States};
+use env::Environment;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// While the faults last, an agent crashes after one in this many polls.
+const CRASH_ODDS: u64 = 30;
+/// How long after its own faults an agent waits for those of the cluster to end.
+const HEAL_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long an agent may take to catch up with a healthy cluster.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(40);
+
+type Verdict<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+struct Trial<'a> {
+    nemesis: &'a Nemesis,
+    env: Arc<Environment>,
+    archive: Archive,
+    retention: Duration,
+    began: Duration,
+    states: Arc<Mutex<States>>,
+    /// The points that the agents have reported as restorable.
+    reported: Mutex<BTreeSet<(TimelineId, Point)>>,
+}
+
+impl Nemesis {
+    pub(super) async fn archive(&self, step: &verb::Archive, id: &str) {
+        let (began, states) = (self.run_log.now(), self.run_log.lock().states.upgrade().unwrap_or_default());
+        self.run_log.lock().states = Arc::downgrade(&states);
+        let env = Arc::new(Environment {
+            draws: self.draws.clone(),
+            time: self.run_log.time().clone(),
+            faults_until: began + step.hold.to_std(),
+            outage_until: Mutex::default(),
+            objects: Mutex::default(),
+            is_encrypted: self.chance("archive", 0.5),
+        });
+        let (archive, retention) = (Archive { storage: env.clone(), cipher: env.clone() }, step.retention.to_std());
+        let trial = Trial { nemesis: self, env, archive, retention, began, states, reported: Mutex::default() };
+        let agents = join_all((0..=trial.env.below(2)).map(|_| trial.run_agent())).await;
+        let verdict = match agents.into_iter().find_map(Result::err) {
+            None => trial.check(id).await,
+            Some(error) => Err(error),
+        };
+        let has_diverged = self.cluster.numbers().any(|number| self.run_log.divergence().has_ever_diverged(number));
+        if let Some(error) = verdict.err().filter(|_| !has_diverged) {
+            self.run_log.report(NAME, format!("the continuous backup is wrong: {error}"));
+        }
+        self.ended(id, None);
+    }
+}
+
+impl Trial<'_> {
+    fn agent(&self) -> Agent {
+        let (cluster, env) = (&self.nemesis.cluster, &self.env);
+        let mut endpoints = Vec::from_iter((1..=cluster.machines().len() as u64).map(|it| cluster.client_url(it)));
+        endpoints.rotate_left(env.below(cluster.machines().len() as u64) as usize);
+        let settings = Settings {
+            endpoints,
+            options: cluster.client_options(Some(ROOT)),
+            interval: Duration::from_millis(30 + env.below(150)),
+            snapshot_interval: Duration::from_millis(300 << env.below(5)),
+            snapshot_now: false,
+            hash_interval: Duration::from_millis(400),
+            retention: self.retention,
+            expires_other_clusters: true,
+            segment_bytes: 4_096 << env.below(6),
+            id: env.below(1 << 32) as u32,
+            mutants: cluster.machine(1).config.mutants,
+        };
+        Agent::new(self.archive.clone(), settings, Arc::new(RunClock(env.time.clone())))
+    }
+
+    /// Runs an agent, and restarts it after each crash, until it has caught up after the faults.
+    async fn run_agent(&self) -> Verdict {
+        let (env, nemesis) = (&self.env, self.nemesis);
+        loop {
+            let agent = self.agent();
+            let (mut running, mut healthy_since) = (agent.run(), env.faults_until);
+            while env.faults_until <= env.time.now() || env.below(CRASH_ODDS) != 1 {
+                tokio::select! {
+                    biased;
+                    ended = &mut running => return Err(format!("the agent has exited with {ended:?}").into()),
+                    () = env.time.sleep(POLL_INTERVAL) => {}
+                }
+                let (status, now) = (agent.status(), env.time.now());
+                self.reported.lock().expect("one thread").extend(status.restorable);
+                if status.restorable.is_some_and(|it| env.faults_until <= Duration::from_millis(it.1.time)) {
+                    return Ok(());
+                }
+                let leader = nemesis.cluster.leader().filter(|_| nemesis.is_healed());
+                match leader {
+                    // The liveness check waits for all steps before it ends the faults.
+                    None if env.faults_until + HEAL_TIMEOUT < now => return Ok(()),
+                    None => healthy_since = now.max(env.faults_until),
+                    // Limits or corrupt values may rule out any snapshot.
+                    Some(leader) if healthy_since + CATCH_UP_TIMEOUT < now => {
+                        return nemesis
+                            .save(leader)
+                            .await
+                            .map_or(Ok(()), |_| Err(format!("the agent is stuck at {status:?}").into()));
+                    }
+                    Some(_) => {}
+                }
+            }
+            drop(running);
+            env.time.sleep(Duration::from_millis(env.below(500))).await;
+        }
+    }
+
+    fn reader(&self, timeline: &Timeline) -> Reader<'_> {
+        Reader::new(&self.archive, &*self.env, timeline.clone())
+    }
+
+    async fn check(&self, id: &str) -> Verdict {
+        let timelines = Catalog::load(&self.archive).await?.timelines;
+        self.check_reported(&timelines)?;
+        let Some(timeline) = self.env.pick(&timelines).filter(|timeline| timeline.newest().is_some()) else {
+            return Ok(());
+        };
+        if let Some(problem) = self.verify(&timeline).await?.first() {
+            return Err(problem.clone().into());
+        }
+        let (one, other) = (self.restore_any(&timeline).await?, self.restore_any(&timeline).await?);
+        self.corrupt_one(&timeline).await?;
+        let (one, other) = one.zip(other).ok_or("a point within a listed range cannot be restored")?;
+        self.undo(id, &one, &other).await
+    }
+
+    fn check_reported(&self, timelines: &[Timeline]) -> Verdict {
+        let cutoff = self.env.time.now().saturating_sub(self.retention).as_millis() as u64;
+        let is_expired = |base: Object| base.end.time <= cutoff;
+        let has_base = |timeline: &Timeline| timeline.all(Kind::Manifest).any(is_expired);
+        for (id, point) in self.reported.lock().expect("one thread").iter() {
+            let own = timelines.iter().find(|it| it.id == *id && it.newest().is_some());
+            let is_kept_or_expired = own.map_or(timelines.iter().any(has_base), |own| {
+                own.has(Target::Index(point.index))
+                    || own.all(Kind::Manifest).any(|it| is_expired(it) && point.index < it.end.index)
+            });
+            if !is_kept_or_expired && cutoff < point.time {
+                return Err(format!(
+                    "an agent has reported r{} (i{}), but that is not restorable",
+                    point.revision, point.index
+                )
+                .into());
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the missing and corrupt objects.
+    async fn verify(&self, timeline: &Timeline) -> Verdict<Vec<String>> {
+        let (mut reader, mut wrong) = (self.reader(timeline), Vec::new());
+        reader
+            .verify(usize::MAX, &mut |it| {
+                wrong.extend(it.recorded.filter(|hash| *hash != it.restored).map(|_| it.point))
+            })
+            .await?;
+        match wrong.first() {
+            Some(point) => {
+                Err(format!("the restore of r{} has another HashKV than the cluster had", point.revision).into())
+            }
+            None => Ok(reader.timeline.problems.iter().map(|problem| problem.1.to_string()).collect()),
+        }
+    }
+
+    /// Restores a random point of a listed range, and compares it with the members' state. Returns `None` if that is refused.
+    async fn restore_any(&self, timeline: &Timeline) -> Verdict<Option<RolledForward>> {
+        let Some((first, last)) = self.env.pick(&timeline.ranges()) else { return Ok(None) };
+        let between = |low: u64, high: u64| low + self.env.below(high.saturating_sub(low) + 1);
+        let revision = Some(Target::Revision(between(first.revision as u64, last.revision as u64) as i64));
+        let target =
+            self.env.pick(&[revision, revision, Some(Target::Time(between(first.time, last.time))), None]).flatten();
+        let mut reader = self.reader(timeline);
+        let (point, restored) = match reader.restore(target).await {
+            Err(Error::NotRestorable) => return Ok(None),
+            restored => restored?,
+        };
+        let (states, contents) = (self.states.lock().expect("one thread"), Contents::of_state(&restored.state));
+        let at = |index| Vec::from_iter(states.range((index, 0)..(index + 1, 0)).map(|state| state.1));
+        let all_at =
+            |index, is: &dyn Fn(&(Contents, Duration)) -> bool| !at(index).is_empty() && at(index).into_iter().all(is);
+        // States from before the step are unknown, and after a rollback their indexes are used again.
+        let is_known = !self.nemesis.run_log.was_rolled_back_since(self.began) || first.index < point.index;
+        if is_known && all_at(point.index, &|state| contents.difference(&state.0, false).is_some()) {
+            let difference = contents.difference(&at(point.index)[0].0, false).unwrap_or_default();
+            return Err(format!("the restore of r{} {difference}", point.revision).into());
+        }
+        let has_drifted = self.nemesis.cluster.machines().iter().any(|it| it.has_drifted.load(Ordering::Relaxed));
+        let is_first = reader.timeline.ranges().iter().any(|range| range.0.index == point.index);
+        let is_wrong = match target {
+            Some(Target::Revision(revision)) => {
+                point.revision != revision
+                    || !is_first && all_at(point.index - 1, &|it| it.0.store.revision().0 == revision)
+            }
+            Some(Target::Time(time)) => {
+                !has_drifted && !is_first && all_at(point.index, &|it| Duration::from_millis(time) < it.1)
+            }
+            _ => false,
+        };
+        if is_wrong { Err(format!("the restore of {target:?} ends at {point:?}").into()) } else { Ok(Some(restored)) }
+    }
+
+    /// Deletes, truncates, alters or replaces an object. `verify` must name it if it still exists, and no restore may be wrong.
+    async fn corrupt_one(&self, timeline: &Timeline) -> Verdict {
+        let is_used =
+            |it: &&Object| timeline.objects.contains_key(&Object { kind: it.kind.max(Kind::Manifest), ..**it });
+        let names =
+            Vec::from_iter(timeline.objects.keys().filter(is_used).map(Object::name).chain([timeline.id.head()]));
+        let [name, other] = [(); 2].map(|()| self.env.pick(&names).unwrap_or_default());
+        let foreign = self.env.objects()[&other].to_vec();
+        let original = self.env.objects().remove(&name).unwrap_or_default();
+        let (mut altered, place) = (original.to_vec(), self.env.below(original.len() as u64) as usize);
+        altered[place] ^= 1;
+        let replacement =
+            self.env.pick(&[Some(altered), Some(original[..place].to_vec()), Some(foreign), None]).flatten();
+        let must_be_named = replacement.as_ref().is_some_and(|bytes| *bytes != original);
+        self.env.objects().extend(replacement.map(|bytes| (name.clone(), bytes.into())));
+        for timeline in Catalog::load(&self.archive).await?.timelines.iter().filter(|it| it.id == timeline.id) {
+            if must_be_named && !self.verify(timeline).await?.iter().any(|problem| problem.contains(&name)) {
+                return Err(format!("{name} is corrupt, but `verify` does not say so").into());
+            }
+            self.restore_any(timeline).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,106 @@
+//! Starts a cluster from one restored state, compares it with the reference model, and undoes a prefix to another state.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use evenkeel::restore::forward::RolledForward;
+use evenkeel::restore::{Options, restore};
+use evenkeel_archive::undo::Undo;
+use evenkeel_check::{MemberId, Observation};
+use evenkeel_client::raw::Channel;
+use evenkeel_client::{Client, GetOptions};
+use evenkeel_mvcc::Store;
+use evenkeel_raft::NodeId;
+use evenkeel_storage::value_crc;
+
+use super::{Trial, Verdict};
+use crate::cluster::connection::ROOT;
+use crate::env::disk::SimDisk;
+use crate::nemesis::backup::Comparison;
+use crate::nemesis::side_cluster::{MACHINES, QUICK_DISK, SideCluster, client_url};
+use crate::observe::copies::Contents;
+
+/// The value that another client writes between the preview and the undo.
+const CONCURRENT: &[u8] = b"written after the preview";
+
+/// The checksum of each key's value, or `None` if the key has a lease, which may end at any time.
+fn keys(store: &Store) -> BTreeMap<Vec<u8>, Option<u32>> {
+    let rows = store.borrowed_versions().filter_map(|version| store.get(version.key, 0));
+    rows.map(|row| (row.key.to_vec(), (row.lease.0 == 0).then_some(row.value.crc))).collect()
+}
+
+impl Trial<'_> {
+    pub(super) async fn undo(&self, id: &str, live: &RolledForward, earlier: &RolledForward) -> Verdict {
+        let side = SideCluster::new(self.nemesis, id).await;
+        let verdict = async {
+            self.start(&side, live).await?;
+            self.undo_prefix(&side, &live.state.store, earlier).await
+        };
+        let verdict = verdict.await;
+        side.kill_all();
+        verdict
+    }
+
+    async fn start(&self, side: &SideCluster<'_>, live: &RolledForward) -> Verdict {
+        let (mut snapshot, mut file, run_log) = (live.snapshot_file().await?, Vec::new(), &self.nemesis.run_log);
+        while let Some(bytes) = snapshot.next_bytes().await? {
+            file.extend_from_slice(&bytes);
+        }
+        let (mut config, disk) = (side.config(MACHINES[0]), SimDisk::new("undo", &self.env.draws, QUICK_DISK));
+        config.initial_cluster.truncate(1);
+        let made = restore(&config, &disk.mount(), &Bytes::from(file), Options::default()).await?;
+        let observer = Arc::new(Comparison { source: Contents::of_state(&live.state), run_log: run_log.clone() });
+        side.add(MACHINES[0], NodeId(made.ids.member));
+        side.start((MACHINES[0], NodeId(made.ids.member)), config, &disk, observer).await?;
+        let (connection, hash) = side.serving(MACHINES[0]).await?;
+        let found = side.read(&connection, hash.compact_revision.clamp(1, made.revision), made.revision).await;
+        if run_log.is_checked(self.began) {
+            run_log.observe(Observation::Restored { member: MemberId::ANY, found });
+        }
+        Ok(())
+    }
+
+    async fn undo_prefix(&self, side: &SideCluster<'_>, live: &Store, earlier: &RolledForward) -> Verdict {
+        let (env, then, mut expected) = (&*self.env, keys(&earlier.state.store), keys(live));
+        let key = env.pick(&Vec::from_iter(then.keys().chain(expected.keys()))).cloned().unwrap_or(vec![b'k']);
+        let prefix = &key[..=env.below(key.len() as u64) as usize];
+        let channel = &Channel::pinned(&client_url(MACHINES[0]), side.client_options(Some(ROOT)));
+        let (client, mutants) = (Client::from(channel.clone()), side.config(MACHINES[0]).mutants);
+        let undo = Undo { channel, earlier, host: env, only_deleted: false, detaches: env.below(2) == 1, mutants };
+        expected.retain(|key, _| !key.starts_with(prefix));
+        expected.extend(then.into_iter().filter(|(key, _)| key.starts_with(prefix)));
+
+        // The first attempt is interrupted.
+        let (steps, mut left) = (undo.plan(prefix).await?.0, Vec::new());
+        tokio::select! {
+            biased;
+            applied = undo.apply(&steps[..env.below(steps.len() as u64 + 1) as usize], &mut left) => applied?,
+            () = env.time.sleep(Duration::from_micros(env.below(4_000))) => {}
+        }
+        let steps = undo.plan(prefix).await?.0;
+        if let Some(step) = env.pick(&Vec::from_iter(&steps)) {
+            client.put(step.key.to_vec(), CONCURRENT, None).await?;
+            expected.insert(step.key.to_vec(), Some(value_crc(CONCURRENT)));
+        }
+        undo.apply(&steps, &mut left).await?;
+        // A key that expires after the preview has changed too.
+        let leased = keys(live).into_iter().filter(|(key, crc)| crc.is_none() && left.iter().any(|it| it.0 == *key));
+        expected.extend(leased);
+
+        let all = client.get("", Some(GetOptions::new().with_all_keys())).await?;
+        let found = BTreeMap::from_iter(all.kvs().iter().map(|kv| (kv.key().to_vec(), Some(value_crc(kv.value())))));
+        match found
+            .keys()
+            .chain(expected.keys())
+            .find(|key| ![found.get(*key), Some(&None)].contains(&expected.get(*key)))
+        {
+            Some(key) => {
+                Err(format!("after an undo of \"{}\", \"{}\" is wrong", prefix.escape_ascii(), key.escape_ascii())
+                    .into())
+            }
+            None => Ok(()),
+        }
+    }
+}
