@@ -29,6 +29,7 @@ jobs:
         with:
           go-version: stable
           cache: false
+      - uses: mamba-org/setup-micromamba@v2
       - name: Install the toolchain
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"

@@ -138,6 +138,22 @@ impl Cluster {
         Ok(cluster)
     }
 
+    /// Starts the backup agent `program` for a cluster with TLS, with an encrypted archive. Returns it as a cluster of one.
+    pub fn start_backup_agent(&self, program: &Path, options: &Options) -> Result<Cluster, Error> {
+        let (directory, mut command) = (options.cluster_directory(), Command::new(program));
+        let key = Command::new(program).args(["keygen", "--out"]).arg(directory.join("backup.key")).output()?.stdout;
+        command.args(["run", "--endpoints", self.address(0), "--encrypt-to", str::from_utf8(&key)?.trim()]);
+        for (flag, file) in
+            [("--to", "archive"), ("--cacert", "trusted-ca.pem"), ("--cert", "cert.pem"), ("--key", "key.pem")]
+        {
+            command.arg(flag).arg(directory.join(file));
+        }
+        Ok(Cluster {
+            members: vec![Member::spawn(command, String::new(), directory.join("agent.log"))?],
+            ..Cluster::default()
+        })
+    }
+
     /// Starts the gRPC proxy of `program` in front of member 0. Returns it as a cluster of one, which is measured like
     /// any other.
     pub async fn start_proxy(&self, program: &Path, options: &Options) -> Result<Cluster, Error> {

@@ -101,6 +101,10 @@ pub struct Options {
     /// Omit the compactions from each trial of the part `nodes` of --table
     #[arg(long)]
     pub without_compaction: bool,
+    /// Run this evenkeel-backup during each trial of the part `nodes` of --table, and print its own CPU time and memory. Use it
+    /// with `--etcd none`
+    #[arg(long, value_name = "PROGRAM", conflicts_with = "write")]
+    pub backup_agent: Option<PathBuf>,
     /// Replace the generated sections of this Markdown file with the results of --table. The part `objects` also writes a
     /// chart beside it, with the extension `svg`
     #[arg(long, value_name = "FILE")]

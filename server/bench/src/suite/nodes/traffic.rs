@@ -162,6 +162,8 @@ pub async fn run(cluster: &Cluster, size: Size, duration: Duration, options: &Op
 
     let bytes_before = device_bytes(&options.data);
     let (before, own_before, start) = (CpuCounters::read(cluster)?, process_ticks("self")?, Instant::now());
+    let agent =
+        options.backup_agent.as_ref().map(|program| cluster.start_backup_agent(program, options)).transpose()?;
     let begin = start + warm_up(duration);
     let dispatcher = tokio::spawn(traffic.clone().dispatch(start, begin + duration));
     let compactions = async {
@@ -179,6 +181,10 @@ pub async fn run(cluster: &Cluster, size: Size, duration: Duration, options: &Op
     let (after, own_ticks) = (CpuCounters::read(cluster)?, process_ticks("self")? - own_before);
     let elapsed_micros = start.elapsed().as_micros() as f64;
     let megabytes_per_second = (device_bytes(&options.data) - bytes_before) / elapsed_micros;
+    if let Some(agent) = agent {
+        let (cores, mebibytes) = (agent.cpu_micros()? / elapsed_micros, agent.max_mebibytes("VmHWM")?);
+        eprintln!("  the backup agent used {cores:.3} cores and at most {mebibytes:.0} MiB");
+    }
 
     let State { calls, writes, .. } = std::mem::take(&mut *traffic.state());
     // An overloaded trial can end during its warm-up.
