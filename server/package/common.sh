@@ -43,7 +43,7 @@ is_of_arch() {
 
 # The shared libraries that the server names.
 libraries() {
-    readelf -d "$programs/evenkeel" | sed -n 's/.*(NEEDED).*\[\(.*\)\]/\1/p'
+    readelf -d "$programs"/evenkeel{,-backup} | sed -n 's/.*(NEEDED).*\[\(.*\)\]/\1/p' | sort -u
 }
 
 # Writes standard input to a file, and makes its folders.

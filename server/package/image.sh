@@ -63,10 +63,10 @@ etcdctl_tree() {
 }
 
 evenkeel_tree() {
-    install -D -t "$1/usr/local/bin" "$programs/evenkeel"
+    install -D -t "$1/usr/local/bin" "$programs"/evenkeel{,-backup}
     ln -s evenkeel "$1/usr/local/bin/etcd"
     ln -s evenkeel "$1/usr/local/bin/etcdutl"
-    install -D -m 644 -t "$1/usr/share/doc/evenkeel" "$root/LICENSE" "$programs/evenkeel.licences"
+    install -D -m 644 -t "$1/usr/share/doc/evenkeel" "$root/LICENSE" "$programs"/evenkeel{,-backup}.licences
 }
 
 # Folder $1 as a tar file. It has no date, so that a layer that is as it was is not pulled again.

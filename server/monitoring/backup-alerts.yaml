@@ -1,0 +1,26 @@
+# Load these rules if you run evenkeel-backup, and scrape it in a job whose name contains "evenkeel-backup".
+groups:
+  - name: evenkeel-backup
+    rules:
+      - alert: EvenkeelArchiveStale
+        expr: min by (cluster, namespace, job) (evenkeel_archive_age_seconds) > 60
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: Recent writes cannot be restored.
+          description: "The newest restorable point of {{ $labels.job }} is {{ $value | humanizeDuration }} old. Read the agent's log."
+
+      - alert: EvenkeelArchiveAgentDown
+        expr: max by (cluster, namespace, job) (up{job=~".*evenkeel-backup.*"}) == 0 or absent(up{job=~".*evenkeel-backup.*"})
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: No backup agent is running.
+          description: Prometheus cannot scrape evenkeel-backup, so new writes may not be archived. Start the agent.
+
+      - alert: EvenkeelArchiveLosesObjects
+        expr: increase(evenkeel_archive_losses_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Objects have disappeared from the archive.
+          description: "Earlier points of {{ $labels.job }} may be lost. Run evenkeel-backup verify, and find what deletes them."
