@@ -97,7 +97,8 @@ async fn all_failed_logins_look_alike_and_take_as_long() {
 
 #[tokio::test]
 async fn guesses_are_limited_and_writes_go_on_meanwhile() {
-    let mut cluster = cluster(1, &["--bcrypt-cost=7"]);
+    // The guesses take so little time that one slow sync would decide the number of writes.
+    let mut cluster = cluster(1, &["--bcrypt-cost=7", "--unsafe-no-fsync"]);
     let nobody = with_users(&mut cluster).await;
     let writer = logged_in(&nobody, "writer").await;
     let guesses = tokio::spawn(async move {
