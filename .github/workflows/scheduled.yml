@@ -64,12 +64,13 @@ jobs:
           rustup default 1.95.0
           sudo apt-get -qq update
           sudo apt-get -qq install crun debian-archive-keyring debootstrap lintian podman systemd-container
-      # The package is tested on Debian 12, so the server must be linked against that release's C library.
-      - name: Build the server
+      # The package is tested on Debian 12, so its programs must be linked against that release's C library.
+      - name: Build the server and the backup agent
         run: >
           docker run --rm --volume "$PWD:/source:ro" --volume "$RUNNER_TEMP/target:/target" --workdir /source
-          rust:1.95-bookworm cargo build --locked --release -p evenkeel --bin evenkeel --target-dir /target
-      - run: scripts/package-build amd64 "$RUNNER_TEMP/target/release/evenkeel"
+          rust:1.95-bookworm sh -ec 'for name in evenkeel evenkeel-backup; do
+          cargo build --locked --release -p $name --bin $name --target-dir /target; done'
+      - run: scripts/package-build amd64 "$RUNNER_TEMP/target/release/evenkeel" "" "" "$RUNNER_TEMP/target/release/evenkeel-backup"
       - run: scripts/package amd64
       - run: sudo scripts/package-test amd64 deb image
 

@@ -33,6 +33,7 @@ def etcds_mixin():
 def our_rules():
     check = [program("promtool", "apt install prometheus"), "check", "rules", "--lint-fatal", OURS / "alerts.yaml"]
     subprocess.run(check, check=True)
+    subprocess.run([check[0], "test", "rules", OURS / "backup-alerts.test.yaml"], check=True)
     return yaml.safe_load((OURS / "alerts.yaml").read_text())["groups"]
 
 

@@ -24,3 +24,18 @@ groups:
         annotations:
           summary: Objects have disappeared from the archive.
           description: "Earlier points of {{ $labels.job }} may be lost. Run evenkeel-backup verify, and find what deletes them."
+
+      - alert: EvenkeelArchiveHasGap
+        expr: increase(evenkeel_archive_gaps_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: The backup agent has missed changes.
+          description: "Some points of {{ $labels.job }} cannot be restored. evenkeel-backup list shows which."
+
+      - alert: EvenkeelArchiveKeepsFailing
+        expr: increase(evenkeel_archive_failures_total[10m]) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: The backup agent has had failures for an hour.
+          description: "{{ $labels.job }} may be unable to store snapshots or to delete expired objects. Read the agent's log."

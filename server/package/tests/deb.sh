@@ -67,6 +67,8 @@ test_deb() {
     says '*, mine, *' on etcdctl member list
     says evenkeel on stat -c %U "/proc/$(unit MainPID)"
 
+    test_backup_unit
+
     claim "the watchdog is fed, and restarts a member that hangs"
     pid=$(unit MainPID)
     eventually says "!($(unit WatchdogTimestampMonotonic))" unit WatchdogTimestampMonotonic
@@ -85,6 +87,7 @@ test_deb() {
 
     claim "a purge stops it, and leaves its data and all that is etcd's"
     says '*are kept*' apt_get purge "evenkeel:$arch"
+    says inactive unit ActiveState evenkeel-backup
     says inactive unit ActiveState
     says /var/lib/evenkeel on find /etc /usr /var/lib -name '*evenkeel*'
     says "$before" files_of_etcd

@@ -2,7 +2,7 @@
 # There is no kubelet, scheduler or cluster DNS: pod.jq and the functions here stand in for them.
 
 prepare_kubernetes() {
-    need podman crun kubeadm kubectl kube-apiserver kube-controller-manager
+    need podman crun kubeadm kubectl kube-apiserver kube-controller-manager weed
 }
 
 # Starts the pod that the file $1.json describes.
@@ -116,6 +116,8 @@ CONFIG
     for member in 1 2; do start_member $member; done
     for member in 0 1 2; do await_member $member; done
     eventually says '*Success*' evict 0
+
+    test_backup_pod
 
     claim "in a rollout the others serve and cannot be evicted; members come back at new addresses"
     kubectl rollout restart statefulset my-evenkeel >/dev/null
