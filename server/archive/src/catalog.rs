@@ -132,7 +132,7 @@ impl Timeline {
     }
 
     /// Segments and recorded gaps must cover everything from the oldest snapshot to the head.
-    fn find_missing(&mut self, head: Option<Head>) {
+    pub(crate) fn find_missing(&mut self, head: Option<Head>) {
         let mut spans =
             Vec::from_iter(self.all(Kind::Changes).chain(self.all(Kind::Gap)).map(|it| (it.after, it.end.index)));
         spans.extend(head.iter().map(|head| (head.end.index, head.end.index)));
@@ -204,10 +204,17 @@ impl Timeline {
         self.plan(target).is_some()
     }
 
-    /// Whether the agent's clock has passed `time` more than once.
+    /// Whether the agent's clock was set back past `time`.
     pub fn is_ambiguous(&self, time: u64) -> bool {
-        let later = self.all(Kind::Changes).find(|object| time + CLOCK_TOLERANCE_MILLIS < object.end.time);
-        later.is_some_and(|later| self.objects.range(later..).any(|(object, _)| object.end.time <= time))
+        let mut latest = 0;
+        self.objects.keys().any(|object| {
+            // A snapshot or a hash gets its time only when the member has computed it.
+            if object.kind == Kind::Changes {
+                latest = object.end.time.max(latest);
+            }
+            object.end.time < latest.saturating_sub(CLOCK_TOLERANCE_MILLIS)
+                && (object.end.time..=latest).contains(&time)
+        })
     }
 
     /// Whether `target` lies between the first object and the last one.

@@ -56,8 +56,10 @@ impl Spool for Vec<u8> {
 pub trait Host: Send + Sync {
     /// Creates a temporary file.
     fn spool(&self) -> io::Result<Box<dyn Spool>>;
-    /// Returns an empty disk, and the size for its files. The previous one may be erased.
+    /// Returns an empty disk, and the size for its files.
     fn scratch_disk(&self) -> io::Result<(Arc<dyn Disk>, u32)>;
     /// Counts `bytes` of the `total` of an activity.
     fn progress(&self, label: &'static str, bytes: u64, total: u64);
+    /// Begins an activity whose length is unknown. It lasts until the next one.
+    fn busy(&self, label: &'static str);
 }

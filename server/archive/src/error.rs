@@ -57,6 +57,9 @@ impl From<evenkeel_client::Error> for Error {
             Code::OutOfRange if text.contains("next change") => Error::Behind,
             Code::Aborted if text.contains("another history") => Error::OtherHistory,
             _ if needs_root => Error::Refused(format!("{text}; set --user or --cert to a user with the root role")),
+            _ if ["invalid peer certificate", "received fatal alert"].iter().any(|it| text.contains(it)) => {
+                Error::Refused(format!("{text}; check --cacert, --cert and --key"))
+            }
             _ => Error::Unavailable(text.to_owned()),
         }
     }

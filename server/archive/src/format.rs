@@ -170,6 +170,9 @@ pub struct Head {
     /// The public keys to which that snapshot and the later changes are encrypted.
     #[prost(string, tag = "4")]
     pub(crate) recipients: String,
+    /// The retention that an agent has last used. An agent without one of its own must not shorten it.
+    #[prost(uint64, tag = "5")]
+    pub(crate) retention_millis: u64,
 }
 
 impl Head {
@@ -205,6 +208,10 @@ pub struct Segment {
     pub(crate) received: u64,
     #[prost(message, repeated, tag = "3")]
     pub(crate) changes: Vec<Change>,
+    /// A few intervals after the last time at which none of the changes had happened, or 0 if the agent knows no such time.
+    /// A later time of a change rests on the member alone, which may have applied it long after the commit.
+    #[prost(uint64, tag = "4")]
+    pub(crate) exact_until: u64,
 }
 
 impl Segment {

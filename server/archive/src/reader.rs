@@ -24,6 +24,8 @@ const PART_BYTES: u64 = 8 << 20;
 pub struct Reader<'a> {
     /// The timeline, with the problems that were found so far.
     pub timeline: Timeline,
+    /// Whether the last restore was to a time at which the agent was not reading, so that it may lack much earlier writes.
+    pub is_inexact: bool,
     archive: &'a Archive,
     host: &'a dyn Host,
     /// The objects whose checksums were correct.
@@ -52,7 +54,7 @@ fn blame(object: &Object) -> impl Fn(RestoreError) -> Error {
 impl<'a> Reader<'a> {
     /// Creates a reader.
     pub fn new(archive: &'a Archive, host: &'a dyn Host, timeline: Timeline) -> Reader<'a> {
-        Reader { timeline, archive, host, intact: BTreeSet::new() }
+        Reader { timeline, is_inexact: false, archive, host, intact: BTreeSet::new() }
     }
 
     /// Records the problem and returns `None` if an object is corrupt.
@@ -79,12 +81,18 @@ impl<'a> Reader<'a> {
     async fn replay(&mut self, chain: Chain, target: Target) -> Result<(Point, RolledForward)> {
         let (mut state, mut point) = (self.load(&chain.manifest).await?, chain.manifest.end);
         let mut segments = self.segments(chain.segments);
+        self.is_inexact = false;
         'segments: while let Some((object, segment)) = segments.next().await {
             let mut segment = segment?;
             let mut previous = segment.start;
             self.intact.insert(object);
             for change in std::mem::take(&mut segment.changes) {
                 let next = segment.point_of(&change);
+                if let Target::Time(time) = target
+                    && time < next.time
+                {
+                    self.is_inexact = segment.exact_until < time;
+                }
                 if point.index < next.index {
                     if target.is_reached(point) || target.is_before(next) {
                         break 'segments;
@@ -101,6 +109,7 @@ impl<'a> Reader<'a> {
                 previous = next.position();
             }
         }
+        self.host.busy("building the index");
         Ok((point, state.finish(point.position()).await.map_err(blame(&chain.manifest))?))
     }
 
@@ -163,12 +172,15 @@ impl<'a> Reader<'a> {
         let objects = self.timeline.all(Kind::Changes).filter(|it| it.after < it.end.index && since <= it.end.time);
         let mut objects = Vec::from_iter(objects);
         objects.sort_by_key(|object| object.after);
+        // The times are not in order if the agent's clock has jumped.
+        let last = objects.iter().rposition(|object| object.end.time <= until).map_or(0, |place| place + 1);
+        objects.truncate(last + 1);
         let (mut segments, mut shown) = (self.segments(objects), 0);
         while let Some((_, segment)) = segments.next().await {
             let Some(segment) = self.unless_corrupt(segment)? else { continue };
             for change in &segment.changes {
                 let point = segment.point_of(change);
-                if shown < point.index && (until < point.time || since <= point.time && !visit(point, change)) {
+                if shown < point.index && (since..=until).contains(&point.time) && !visit(point, change) {
                     return Ok(());
                 }
                 shown = shown.max(point.index);
@@ -242,6 +254,7 @@ impl<'a> Reader<'a> {
         };
         let target = Target::Index(hash.map_or(*reachable.end(), |hash| hash.end.index));
         let (point, state) = self.replay(self.timeline.chain(manifest, target), target).await?;
+        self.host.busy("hashing the keys");
         Ok(Comparison {
             snapshot: manifest.end,
             point,

@@ -1,35 +1,52 @@
-//! Temporary files and progress bars.
+//! Temporary files and progress bars. The files are not encrypted, so they have no names and end with the process.
 
-use std::fs::{File, Permissions};
-use std::io::{self, Write};
-use std::os::unix::fs::PermissionsExt;
+use std::fs::File;
+use std::io::{self, IsTerminal, Write};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
 
 use evenkeel::cli::progress::{Progress, ProgressFile};
 use evenkeel::config::Config;
 use evenkeel_archive::env::{Host, Spool};
 use evenkeel_storage::Disk;
 use evenkeel_storage::bbolt::Source;
-use evenkeel_storage::real::RealDisk;
-use tempfile::TempDir;
+use evenkeel_storage::real::ScratchDisk;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// This machine. Dropping it deletes the temporary files.
+/// How often the elapsed time is shown on a terminal, and elsewhere.
+const TIMER_INTERVALS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(5));
+
+/// This machine.
 pub struct Machine {
     directory: PathBuf,
-    disk: Mutex<Option<TempDir>>,
-    /// The current activity, its bar, and how much of it is done.
-    activity: Mutex<Option<(&'static str, Progress, u64)>>,
+    activity: Mutex<Activity>,
+}
+
+#[derive(Default)]
+struct Activity {
+    /// The label, the bar, and how much is done.
+    bar: Option<(&'static str, Progress, u64)>,
+    timer: Option<Timer>,
 }
 
 impl Machine {
     pub fn new(directory: PathBuf) -> Machine {
-        Machine { directory, disk: Mutex::default(), activity: Mutex::default() }
+        // Every temporary file stays open.
+        let limit = getrlimit(Resource::Nofile);
+        let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
+        Machine { directory, activity: Mutex::default() }
+    }
+
+    fn activity(&self) -> MutexGuard<'_, Activity> {
+        self.activity.lock().expect("not poisoned")
     }
 
     /// Erases the progress bar, so that something can be printed.
     pub fn end_progress(&self) {
-        *self.activity.lock().expect("not poisoned") = None;
+        *self.activity() = Activity::default();
     }
 }
 
@@ -39,22 +56,50 @@ impl Host for Machine {
     }
 
     fn scratch_disk(&self) -> io::Result<(Arc<dyn Disk>, u32)> {
-        let private = Permissions::from_mode(0o700);
-        let directory =
-            tempfile::Builder::new().prefix("evenkeel-backup-").permissions(private).tempdir_in(&self.directory)?;
-        let disk = RealDisk::open(directory.path().join("values"), true)
-            .map_err(|error| io::Error::other(error.to_string()))?;
-        *self.disk.lock().expect("not poisoned") = Some(directory);
+        let disk = ScratchDisk::open(&self.directory).map_err(|error| io::Error::other(error.to_string()))?;
         Ok((Arc::new(disk), Config::default().wal_segment_bytes))
     }
 
     fn progress(&self, label: &'static str, bytes: u64, total: u64) {
-        let mut activity = self.activity.lock().expect("not poisoned");
-        activity.take_if(|activity| activity.0 != label);
-        let (_, bar, done) = activity.get_or_insert_with(|| (label, Progress::on_terminal(label), 0));
+        let mut activity = self.activity();
+        activity.timer = None;
+        activity.bar.take_if(|bar| bar.0 != label);
+        let (_, bar, done) = activity.bar.get_or_insert_with(|| (label, Progress::on_terminal(label), 0));
         bar.advance(bytes, total);
         *done += bytes;
-        activity.take_if(|activity| total <= activity.2);
+        activity.bar.take_if(|bar| total <= bar.2);
+    }
+
+    fn busy(&self, label: &'static str) {
+        *self.activity() = Activity { bar: None, timer: Some(Timer::start(label)) };
+    }
+}
+
+/// Shows the elapsed time until it is dropped. It has a thread of its own, because the work may never yield.
+struct Timer(mpsc::Sender<()>, Option<JoinHandle<()>>);
+
+impl Timer {
+    fn start(label: &'static str) -> Timer {
+        let ((stop, stopped), began) = (mpsc::channel(), Instant::now());
+        let (interval, erase, end) = if io::stderr().is_terminal() {
+            (TIMER_INTERVALS.0, "\r\x1b[K", "")
+        } else {
+            (TIMER_INTERVALS.1, "", "\n")
+        };
+        let thread = std::thread::spawn(move || {
+            while stopped.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
+                let _ = write!(io::stderr(), "{erase}{label}  {} s{end}", began.elapsed().as_secs());
+            }
+            let _ = write!(io::stderr(), "{erase}");
+        });
+        Timer(stop, Some(thread))
+    }
+}
+
+impl Drop for Timer {
+    fn drop(&mut self) {
+        let _ = self.0.send(());
+        let _ = self.1.take().map(JoinHandle::join);
     }
 }
 

@@ -4,6 +4,7 @@
 mod commands;
 mod encryption;
 mod host;
+mod output;
 mod storage;
 mod time;
 
@@ -54,7 +55,7 @@ async fn execute(command: Command) -> Result<()> {
         // Under nohup, the signal stays ignored.
         Some(()) = hangup, if std::io::stderr().is_terminal() => {}
     }
-    // This deletes the temporary files, which are not encrypted.
+    // This erases the progress bar, and deletes an incomplete file that has a name.
     work.abort();
     let _ = work.await;
     Err(Error::Unavailable("interrupted; the command can be repeated".into()))

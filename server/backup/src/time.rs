@@ -28,7 +28,15 @@ pub fn parse(text: &str) -> Result<u64, String> {
     Ok(time.as_millisecond().max(0) as u64)
 }
 
+/// Parses the start of a period, for which a day alone is not ambiguous.
+pub fn parse_start(text: &str) -> Result<u64, String> {
+    parse(text).or_else(|error| parse(&format!("{text} 00:00")).ok().filter(|_| !text.trim().is_empty()).ok_or(error))
+}
+
 fn parse_at(text: &str, now: &Zoned) -> Result<Timestamp, &'static str> {
+    if text == "now" {
+        return Ok(now.timestamp());
+    }
     if let Some(ago) = text.strip_suffix("ago").or(text.strip_prefix('-')) {
         return duration(ago).ok().and_then(|ago| now.timestamp().checked_sub(ago).ok()).ok_or("that is no duration");
     }
@@ -45,7 +53,7 @@ fn parse_at(text: &str, now: &Zoned) -> Result<Timestamp, &'static str> {
     {
         return Ok(time);
     }
-    let colon = text.find(':').ok_or("it has no time of day")?;
+    let colon = text.find(':').ok_or("it has neither a time of day, nor \"ago\", nor \"@\"")?;
     let (date, rest) = text.split_at(text[..colon].trim_end_matches(|it: char| it.is_ascii_digit()).len());
     let (clock, rest) =
         rest.split_at(rest.find(|it: char| !it.is_ascii_digit() && !":.,".contains(it)).unwrap_or(rest.len()));
@@ -104,6 +112,8 @@ mod tests {
             assert_eq!(parsed(text).as_deref(), Ok("2027-01-02T13:05:00Z"), "{text}");
         }
         assert_eq!(parsed("yesterday 12:30 am").unwrap(), "2026-12-31T23:30:00Z");
+        assert_eq!(parsed("now").unwrap(), "2027-01-02T14:00:00Z");
+        assert_eq!(parse_start("2027-01-02").unwrap(), parse("2027-01-02 0:00").unwrap());
         assert_eq!(parse(&show(1_798_895_100_007)), Ok(1_798_895_100_007));
     }
 

@@ -11,6 +11,8 @@ use crate::format::{Kind, Object, Point, Segment};
 
 /// After this many intervals the head is written, and a segment even if nothing has changed.
 const HEARTBEAT_INTERVALS: u32 = 10;
+/// The time of a change counts as exact if it is certainly less than this many intervals late.
+const EXACT_INTERVALS: u32 = 3;
 
 /// The outcome of one read.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -60,7 +62,8 @@ impl Session<'_> {
     async fn store_changes(&self, even_if_idle: bool) -> Result<Step> {
         let (agent, start, sent) = (self.agent, self.progress().head.end, self.agent.time());
         let response = agent.members.read(&self.cursor()).await?;
-        let segment = Segment { start: start.position(), received: agent.time(), changes: response.changes };
+        let (received, exact_until) = (agent.time(), self.progress().exact_until);
+        let segment = Segment { start: start.position(), received, changes: response.changes, exact_until };
         let mut end =
             segment.changes.last().map_or(Point::new(Some(segment.start), sent), |last| segment.point_of(last));
         let step = match end.index {
@@ -81,6 +84,9 @@ impl Session<'_> {
             if progress.base.is_some_and(|base| base <= end.index) {
                 agent.lock_status().restorable = Some((self.timeline, end));
             }
+        }
+        if step != Step::More {
+            self.progress().exact_until = sent + (EXACT_INTERVALS * agent.settings.interval).as_millis() as u64;
         }
         Ok(step)
     }

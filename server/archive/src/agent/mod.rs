@@ -1,14 +1,15 @@
 //! The agent, which keeps an archive up to date. All of its state is in the archive.
 //!
-//! Three loops run side by side, so that a snapshot does not delay the changes. `follow` stores the changes, or records a gap.
+//! Four loops run side by side, so that a snapshot does not delay the changes. `follow` stores the changes, or records a gap.
 //! `snapshots` takes a snapshot whenever the newest one is old or does not lead to the cursor, and applies the `retention`.
-//! The third records hashes. They all start over when the cluster has another history.
+//! The others record hashes and compare the endpoints. They all start over when the cluster has another history.
 
 mod follow;
 mod members;
 mod retention;
 mod snapshots;
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -29,6 +30,11 @@ use members::Members;
 
 /// At most one failure is logged in this time.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
+const DEFAULT_RETENTION: Duration = Duration::from_secs(3 * 24 * 3_600);
+/// The endpoints are compared after this many intervals.
+const COMPARISON_INTERVALS: u32 = 10;
+/// The recipients of a head between a change of the keys and the next snapshot. They equal no agent's.
+const MIXED_RECIPIENTS: &str = "mixed";
 
 /// How an agent works.
 #[derive(Clone)]
@@ -45,11 +51,11 @@ pub struct Settings {
     pub snapshot_now: bool,
     /// The time between two hashes.
     pub hash_interval: Duration,
-    /// How long a point stays restorable.
-    pub retention: Duration,
+    /// How long a point stays restorable. The default is the archive's last one, or three days.
+    pub retention: Option<Duration>,
     /// Whether the timelines of other cluster IDs expire too.
     pub expires_other_clusters: bool,
-    /// The size of a segment, or 0 for the largest.
+    /// The size of a full segment. Members send at most 4 MiB.
     pub segment_bytes: u32,
     /// A random number.
     pub id: u32,
@@ -101,6 +107,8 @@ struct Progress {
     needs_snapshot: bool,
     /// The time of this agent's last snapshot.
     snapshot_time: Option<u64>,
+    /// The field of that name for the next segment.
+    exact_until: u64,
 }
 
 impl Agent {
@@ -143,6 +151,7 @@ impl Agent {
                             ended = session.follow() => if !matches!(ended, Err(Error::OtherHistory)) { return ended },
                             () = session.keep_snapshots() => {}
                             () = session.keep_hashes() => {}
+                            () = session.until_outvoted() => {}
                         }
                         tracing::warn!(timeline = %session.timeline, "the cluster has another history, so this timeline ends");
                     }
@@ -224,16 +233,22 @@ impl Agent {
             let mut head =
                 Head { incarnation: now.incarnation, end: end.unwrap_or(current), ..head.unwrap_or_default() };
             let needs_snapshot = self.settings.snapshot_now || is_corrupt || head.recipients != recipients;
-            if head.manifest.is_empty() {
-                head.recipients = recipients;
+            let is_unchanged = !head.manifest.is_empty() && head.recipients == recipients;
+            head.recipients =
+                if is_unchanged || head.manifest.is_empty() { recipients } else { MIXED_RECIPIENTS.into() };
+            if head.recipients == MIXED_RECIPIENTS {
+                tracing::warn!("the keys have changed; existing objects stay unencrypted or still need their old key");
             }
+            head.retention_millis = self.retention_millis(&head, &heads).await?;
             match self.archive.write(&timeline.head(), &head).await {
                 // The storage may be full until the retention has been applied.
-                Err(Error::Unavailable(_)) if !head.manifest.is_empty() => {}
+                Err(Error::Unavailable(_)) if is_unchanged => {}
                 written => written?,
             }
-            tracing::info!(%timeline, revision = head.end.revision, "{} a timeline", if end.is_some() { "resuming" } else { "beginning" });
-            let progress = Mutex::new(Progress { head, base: None, needs_snapshot, snapshot_time: None });
+            tracing::info!(%timeline, revision = head.end.revision, retention_seconds = head.retention_millis / 1_000, "{} a timeline", if end.is_some() { "resuming" } else { "beginning" });
+            self.lock_status().restorable = None;
+            let progress =
+                Mutex::new(Progress { head, base: None, needs_snapshot, snapshot_time: None, exact_until: 0 });
             return Ok(Session {
                 agent: self,
                 timeline,
@@ -242,6 +257,21 @@ impl Agent {
                 snapshot_stored: Notify::new(),
             });
         }
+    }
+
+    /// Without a setting, a timeline keeps its retention, and a new one gets the longest of the others.
+    async fn retention_millis(&self, own: &Head, all: &BTreeMap<TimelineId, Option<Head>>) -> Result<u64> {
+        let set = self.settings.retention.map(|retention| retention.as_millis() as u64);
+        let longest = all.values().flatten().map(|head| head.retention_millis).max();
+        let millis = match [set, Some(own.retention_millis), longest].into_iter().flatten().find(|millis| 0 < *millis) {
+            Some(millis) => millis,
+            None if self.archive.snapshots().await?.sizes.is_empty() => DEFAULT_RETENTION.as_millis() as u64,
+            None => u64::MAX,
+        };
+        if millis == u64::MAX {
+            tracing::warn!("the archive has lost its retention, so nothing expires until you set --retention");
+        }
+        Ok(millis)
     }
 
     /// Returns the end of the stored changes, and whether corrupt objects follow it.
@@ -263,6 +293,13 @@ impl Agent {
 impl Session<'_> {
     fn progress(&self) -> MutexGuard<'_, Progress> {
         self.progress.lock().expect("not poisoned")
+    }
+
+    /// Returns if most endpoints have another history, as when the agent has found a member that was started alone by mistake.
+    async fn until_outvoted(&self) {
+        while !self.agent.members.follow_majority(&self.cursor()).await {
+            self.agent.clock.sleep(COMPARISON_INTERVALS * self.agent.settings.interval).await;
+        }
     }
 
     fn cursor(&self) -> Cursor {

@@ -12,20 +12,24 @@ use crate::catalog::Timeline;
 use crate::error::Result;
 use crate::format::{Head, Kind, Object};
 
+/// One listing covers the changes of this many expired snapshots, which bounds its size.
+const SNAPSHOTS_PER_LISTING: usize = 24;
+
 impl Session<'_> {
     pub(super) async fn apply_retention(&self) -> Result<()> {
         let (archive, settings) = (&self.agent.archive, &self.agent.settings);
+        let retention = self.progress().head.retention_millis;
         // The period ends at the newest snapshot, so it stands still while nothing can be stored.
         let snapshots = archive.snapshots().await?.sizes;
         let own = Timeline::of_snapshots(self.timeline, &snapshots);
         let newest = own.all(Kind::Manifest).next_back().map_or(0, |manifest| manifest.end.time);
-        let cutoff = newest.min(self.agent.time()).saturating_sub(settings.retention.as_millis() as u64);
+        let cutoff = newest.min(self.agent.time()).saturating_sub(retention);
         // A jump of the clock must not expire the archive, so a pause between two snapshots counts only up to a limit.
         let (mut age, mut next) = (Duration::ZERO, newest);
         let base = own.all(Kind::Manifest).rfind(|manifest| {
             let pause = std::mem::replace(&mut next, manifest.end.time).saturating_sub(manifest.end.time);
             age += Duration::from_millis(pause).min(2 * settings.snapshot_interval);
-            settings.retention < age && manifest.end.time < cutoff
+            Duration::from_millis(retention) < age && manifest.end.time < cutoff
         });
         mutant!(settings.mutants, RetentionDropsBase, when base.is_some() =>
             let base = own.all(Kind::Manifest).find(|manifest| cutoff <= manifest.end.time));
@@ -57,15 +61,17 @@ impl Session<'_> {
         let is_expired =
             |object: &Object| object.kind <= Kind::Manifest && base.is_none_or(|base| object.end < base.end);
         let expired = Vec::from_iter(timeline.objects.keys().copied().filter(is_expired));
+        if let Some(base) = base.filter(|_| !expired.is_empty()) {
+            tracing::info!(before_revision = base.end.revision, "deleting expired snapshots and changes");
+        }
         archive
             .storage
             .delete(expired.iter().filter(|it| it.kind == Kind::Manifest).map(Object::name).collect())
             .await?;
-        // Each listing covers the changes between two snapshots, which bounds its size.
         let mut ends = Vec::from_iter(expired.iter().map(|object| object.end.index));
         ends.extend(base.map_or(Some(u64::MAX), |base| (!expired.is_empty()).then_some(base.end.index)));
         ends.dedup();
-        for end in ends {
+        for end in ends.chunks(SNAPSHOTS_PER_LISTING).filter_map(<[u64]>::last) {
             let changes = archive.changes(timeline.id, 0..end.saturating_add(1)).await?.sizes;
             let names = changes
                 .keys()

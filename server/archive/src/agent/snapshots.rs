@@ -16,8 +16,11 @@ use crate::format::{Kind, Manifest, Object, Point};
 
 /// The archive is listed after at most this many intervals, which shows lost objects and another agent's snapshots.
 const SURVEY_INTERVALS: u32 = 60;
-/// After a snapshot, the agent waits this many times as long as it took. That limits its load on the cluster.
+/// After a snapshot for a gap, the agent waits this many times as long as it took. That limits its load on the cluster.
 const REST_FACTOR: u32 = 3;
+/// A snapshot is also due once the changes have this many times the size of the last one, and of a full segment. That bounds
+/// the time and the memory of a restore.
+const CHANGES_MAX: (u64, u64) = (2, 64);
 /// A member needs a pass over its index for the first chunk.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -25,14 +28,16 @@ impl Session<'_> {
     pub(super) async fn keep_snapshots(&self) {
         let (agent, settings, mut failures) = (self.agent, &self.agent.settings, 0);
         let longest = settings.snapshot_interval.min(SURVEY_INTERVALS * settings.interval);
+        let mut follows_gap = false;
         loop {
             let began = agent.clock.monotonic();
             match self.maintain(failures).await {
                 Ok(()) => {
                     failures = 0;
-                    let rest = longest.min(REST_FACTOR * (agent.clock.monotonic() - began));
+                    let took = if follows_gap { agent.clock.monotonic() - began } else { Duration::ZERO };
+                    let rest = longest.min(REST_FACTOR * took);
                     agent.clock.sleep(rest).await;
-                    agent.pause(longest - rest, &self.gap_recorded).await;
+                    follows_gap = agent.pause(longest - rest, &self.gap_recorded).await;
                 }
                 Err(error) => {
                     agent.failed("store a snapshot", &error);
@@ -61,30 +66,38 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Returns the newest snapshot, if the stored changes lead from it to the cursor.
+    /// Returns the newest snapshot, if the stored changes lead from it to the cursor and are not too many.
     async fn survey(&self) -> Result<Option<Point>> {
-        let (archive, cursor, gaps) = (&self.agent.archive, self.progress().head.end, self.agent.status().gaps);
-        let mut timeline = Timeline::of_snapshots(self.timeline, &archive.snapshots().await?.sizes);
-        let mut newest = timeline.all(Kind::Manifest).next_back().filter(|_| !self.progress().needs_snapshot);
-        if let Some(manifest) = newest {
-            timeline.objects.extend(archive.changes(self.timeline, manifest.end.index..u64::MAX).await?.sizes);
-            let is_complete = self.is_complete(&timeline, &manifest).await?;
-            let end = timeline.newest().filter(|_| is_complete);
-            self.agent.lock_status().restorable = end.map(|end| (self.timeline, end));
-            newest.take_if(|_| end.is_none_or(|end| end.index < cursor.index));
-        } else {
-            self.agent.lock_status().restorable = None;
+        let (agent, head, gaps) = (self.agent, self.progress().head.clone(), self.agent.status().gaps);
+        if self.progress().needs_snapshot {
+            return Ok(None);
         }
+        let mut timeline = Timeline::of_snapshots(self.timeline, &agent.archive.snapshots().await?.sizes);
+        let (mut newest, mut end) = (timeline.all(Kind::Manifest).next_back(), None);
+        if let Some(manifest) = newest {
+            timeline.objects.retain(|object, _| manifest.end <= object.end);
+            timeline.objects.extend(agent.archive.changes(self.timeline, manifest.end.index..u64::MAX).await?.sizes);
+            end = self.is_complete(&timeline, &manifest).await?.then(|| timeline.newest()).flatten();
+        }
+        agent.lock_status().restorable = end.map(|end| (self.timeline, end));
+        let is_corrupt = newest.is_some() && end.is_none();
+        newest.take_if(|_| end.is_none_or(|end| end.index < head.end.index));
+        timeline.problems.clear();
+        timeline.find_missing(Some(head));
         let mut progress = self.progress();
-        if newest.is_none() && progress.base.is_some() {
+        if is_corrupt || !timeline.problems.is_empty() {
             tracing::error!(
                 "objects of the archive have been lost, so a new snapshot is needed; run `evenkeel-backup verify`"
             );
-            self.agent.lock_status().losses += 1;
+            agent.lock_status().losses += 1;
+            (progress.needs_snapshot, newest) = (true, None);
         }
-        progress.base = newest.map(|manifest| manifest.end.index).filter(|_| gaps == self.agent.status().gaps);
+        progress.base = newest.map(|manifest| manifest.end.index).filter(|_| gaps == agent.status().gaps);
         newest.inspect(|manifest| progress.head.manifest = manifest.name());
-        Ok(newest.map(|manifest| manifest.end))
+        let bytes = |kind| timeline.all(kind).map(|object| timeline.objects[&object]).sum::<u64>();
+        let limit = CHANGES_MAX.0 * (bytes(Kind::Snapshot) + bytes(Kind::EncryptedSnapshot));
+        let is_small = bytes(Kind::Changes) <= limit.max(CHANGES_MAX.1 * u64::from(agent.settings.segment_bytes));
+        Ok(newest.filter(|_| is_small).map(|manifest| manifest.end))
     }
 
     /// Whether a manifest is intact, and its file has the right size.
@@ -135,7 +148,6 @@ impl Session<'_> {
         }
     }
 
-    /// Returns if most endpoints have another history, as when the agent has found a member that was started alone by mistake.
     pub(super) async fn keep_hashes(&self) {
         let agent = self.agent;
         loop {
@@ -148,9 +160,6 @@ impl Session<'_> {
             };
             if let Err(error) = stored.await {
                 agent.failed("record a hash", &error);
-            }
-            if agent.members.follow_majority(&self.cursor()).await {
-                return;
             }
         }
     }

@@ -26,7 +26,7 @@ pub struct Log {
     #[arg(long)]
     prefix: Option<OsString>,
     /// Begin at this time, such as "1h ago". Without it, the whole archive is read.
-    #[arg(long, value_name = "TIME", value_parser = time::parse, allow_hyphen_values = true)]
+    #[arg(long, value_name = "TIME", value_parser = time::parse_start, allow_hyphen_values = true)]
     since: Option<u64>,
     /// End at this time.
     #[arg(long, value_name = "TIME", value_parser = time::parse, allow_hyphen_values = true)]
@@ -81,7 +81,11 @@ impl List {
 
 impl Log {
     pub async fn run(self) -> Result<()> {
-        let (opened, period) = (self.source.open().await?, (self.since.unwrap_or(0), self.until.unwrap_or(u64::MAX)));
+        let period = (self.since.unwrap_or(0), self.until.unwrap_or(u64::MAX));
+        if period.1 < period.0 {
+            return Err(Error::Refused("--since is later than --until".into()));
+        }
+        let opened = self.source.open().await?;
         let (prefix, mut is_intact, mut is_empty) = (self.prefix.unwrap_or_default().into_encoded_bytes(), true, true);
         for timeline in &opened.timelines {
             let mut heading =
@@ -117,7 +121,9 @@ impl Log {
             }
         }
         if is_empty {
-            eprintln!("The archive has no such changes.");
+            eprintln!("The archive has no such changes. It covers only these ranges:\n{}", ranges(&opened.timelines));
+        } else if let Some(end) = opened.timelines.last().and_then(Timeline::written).filter(|end| *end < period.1) {
+            eprintln!("The archive ends at {}.", time::show(end));
         }
         verdict(is_intact)
     }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use evenkeel::cli::connection::Connection;
 use evenkeel::restore::forward::RolledForward;
 use evenkeel_archive::catalog::{Catalog, Target, Timeline};
+use evenkeel_archive::env::Host;
 use evenkeel_archive::format::Point;
 use evenkeel_archive::reader::Reader;
 use evenkeel_archive::{Archive, Error, Result};
@@ -85,7 +86,13 @@ fn describe_newest(timeline: &Timeline, newest: Option<Point>) -> String {
 impl Source {
     async fn open(&self) -> Result<Opened> {
         let archive = Archive { storage: storage::open(&self.from)?, cipher: Arc::new(Keys::private(&self.identity)?) };
+        // The usual /tmp is often in memory.
+        let directory = self.temp_dir.clone().or(std::env::var_os("TMPDIR").map(PathBuf::from));
+        let directory = directory.or(Some("/var/tmp".into()).filter(|it: &PathBuf| it.is_dir()));
+        let machine = Machine::new(directory.unwrap_or_else(std::env::temp_dir));
+        machine.busy("listing the archive");
         let Catalog { mut timelines, ignored } = Catalog::load(&archive).await?;
+        machine.end_progress();
         if timelines.is_empty() {
             return Err(Error::Refused(format!(
                 "there is no archive at {}; use the location that `run` has as --to",
@@ -98,10 +105,7 @@ impl Source {
         if timelines.is_empty() {
             return Err(Error::Refused(format!("the archive has no such timeline:\n{all}")));
         }
-        // The usual /tmp is often in memory.
-        let directory = self.temp_dir.clone().or(std::env::var_os("TMPDIR").map(PathBuf::from));
-        let directory = directory.or(Some("/var/tmp".into()).filter(|it: &PathBuf| it.is_dir()));
-        Ok(Opened { archive, machine: Machine::new(directory.unwrap_or_else(std::env::temp_dir)), timelines })
+        Ok(Opened { archive, machine, timelines })
     }
 }
 
@@ -124,18 +128,18 @@ impl Opened {
             [only] => Ok(only),
             _ => Err(Error::Refused(format!(
                 "several timelines fit; choose one with --timeline:\n{}",
-                inspect::ranges(&self.timelines)
+                inspect::ranges(self.timelines.iter().filter(fits))
             ))),
         }
     }
 
-    async fn restore(&self, when: &When) -> Result<(&Timeline, Point, RolledForward)> {
+    /// With `must_be_exact`, a time at which the agent was not reading gives an error instead of a warning.
+    async fn restore(&self, when: &When, must_be_exact: bool) -> Result<(&Timeline, Point, RolledForward)> {
         let target = when.revision.map(Target::Revision).or(when.time.map(Target::Time));
         let timeline = self.choose(target)?;
         if when.time.is_some_and(|time| timeline.is_ambiguous(time)) {
             return Err(Error::Refused(
-                "the agent's clock passed that time more than once; find the point with `log`, and set --revision"
-                    .into(),
+                "the agent's clock was set back past that time; find the point with `log`, and set --revision".into(),
             ));
         }
         if target.is_none() && 1 < self.timelines.len() {
@@ -162,6 +166,17 @@ impl Opened {
         };
         self.machine.end_progress();
         warn_of_problems(&reader.timeline);
+        if let (Ok((_, point, _)), true) = (&result, reader.is_inexact) {
+            let text = format!(
+                "the agent was not reading at that time. If its member restarted or lagged too, the next changes in `log` \
+                 are older than their times say. Check them, and set --revision {} or a later one",
+                point.revision
+            );
+            if must_be_exact {
+                return Err(Error::Refused(text));
+            }
+            eprintln!("Warning: {text}.");
+        }
         if let (Ok((_, point, _)), None, Some(last)) = (&result, target, timeline.objects.keys().next_back())
             && point.revision < last.end.revision
         {

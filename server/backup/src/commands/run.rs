@@ -17,6 +17,7 @@ use crate::{storage, time};
 
 /// How long the agent may take to store the last changes after a signal.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+const SEGMENT_BYTES: u32 = 4 << 20;
 
 #[derive(clap::Args)]
 pub struct Run {
@@ -26,9 +27,9 @@ pub struct Run {
     /// Encrypt the archive to this public key of age. Repeat the flag for several keys.
     #[arg(long, value_name = "KEY")]
     encrypt_to: Vec<String>,
-    /// How long a point stays restorable.
-    #[arg(long, value_name = "DURATION", value_parser = time::duration, default_value = "3d")]
-    retention: Duration,
+    /// How long a point stays restorable [default: what the archive was last given, or 3d]
+    #[arg(long, value_name = "DURATION", value_parser = time::duration)]
+    retention: Option<Duration>,
     /// Let the timelines of other cluster IDs expire too, such as that from before a restore.
     #[arg(long)]
     expire_other_clusters: bool,
@@ -55,6 +56,11 @@ pub struct Run {
 
 impl Run {
     pub async fn run(self, mut signals: Signals) -> Result<()> {
+        if self.retention.is_some_and(|retention| retention < self.snapshot_interval) {
+            return Err(Error::Refused(
+                "--retention is shorter than --snapshot-interval; m means minutes, and d days".into(),
+            ));
+        }
         // The messages of libraries may have signed URLs.
         let log = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_ansi(false).with_target(false);
         tracing_subscriber::registry()
@@ -76,7 +82,7 @@ impl Run {
             hash_interval: self.hash_interval,
             retention: self.retention,
             expires_other_clusters: self.expire_other_clusters,
-            segment_bytes: 0,
+            segment_bytes: SEGMENT_BYTES,
             id: getrandom::u32().map_err(|error| Error::Refused(error.to_string()))?,
             mutants: Default::default(),
         };

@@ -64,6 +64,17 @@ fn preview(steps: &[Step]) {
     }
 }
 
+/// Says how to repeat the undo, if an error or a signal ends it.
+struct Unfinished<'a>(Option<&'a str>);
+
+impl Drop for Unfinished<'_> {
+    fn drop(&mut self) {
+        self.0.inspect(|again| {
+            eprintln!("\nThe undo is incomplete, and may have changed some keys. Repeat it with {again}.")
+        });
+    }
+}
+
 async fn is_confirmed() -> bool {
     eprint!("Make these changes? [y/N] ");
     let answer = tokio::task::spawn_blocking(|| std::io::stdin().lines().next()).await;
@@ -79,7 +90,7 @@ impl Undo {
         super::check_endpoints(&self.connection)?;
         let client = self.login.connect(&self.connection, REQUEST_TIMEOUT).await.map_err(Error::Refused)?;
         let opened = self.source.open().await?;
-        let (timeline, point, earlier) = opened.restore(&self.when).await?;
+        let (timeline, point, earlier) = opened.restore(&self.when, self.yes && !self.dry_run).await?;
         let undo = undo::Undo {
             channel: client.channel(),
             earlier: &earlier,
@@ -100,7 +111,8 @@ impl Undo {
         let (count, prefix) = (steps.iter().filter(|step| step.action != Action::Skip).count(), printable(prefix));
         if count == 0 {
             print(&format!(
-                "There is nothing to undo under {prefix} since {}. If you expected changes, check the prefix with `log`.",
+                "There is nothing to undo under {prefix} since {}. That point includes the write of its own revision. \
+                 If you expected changes, check the point and the prefix with `log`.",
                 describe(point)
             ));
             return Ok(());
@@ -114,11 +126,12 @@ impl Undo {
             return Err(Error::Refused("nothing was changed; answer y, or add --yes".into()));
         }
         let mut left = Vec::new();
+        let mut unfinished = Unfinished(Some(&again));
         let applied = undo.apply(&steps, &mut left).await;
         opened.machine.end_progress();
         left.iter().for_each(|(key, reason)| _ = print(&format!("Not changed, because {reason}: {}", printable(key))));
-        applied
-            .map_err(|error| Error::Unavailable(format!("{error}. The undo is incomplete; repeat it with {again}")))?;
+        applied?;
+        unfinished.0.take();
         print(&format!("Keys changed: {} of {count}.", count - left.len()));
         if left.is_empty() {
             Ok(())

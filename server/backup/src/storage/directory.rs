@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -73,7 +73,12 @@ fn begin_file(directory: &Path) -> io::Result<NamedTempFile> {
             if_found(fs::remove_file(entry.path()))?;
         }
     }
-    NamedTempFile::with_prefix_in(INCOMPLETE.1, directory)
+    let (file, owner) = (NamedTempFile::with_prefix_in(INCOMPLETE.1, directory)?, directory.metadata()?.uid());
+    if owner != 0 && file.as_file().metadata()?.uid() == 0 {
+        let text = format!("user {owner} owns the archive and could not read root's files; run the agent as that user");
+        return Err(io::Error::new(ErrorKind::PermissionDenied, text));
+    }
+    Ok(file)
 }
 
 #[tonic::async_trait]

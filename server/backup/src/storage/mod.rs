@@ -14,6 +14,7 @@ pub fn open(url: &str) -> Result<Arc<dyn Storage>> {
     match url.split_once("://") {
         Some(("s3" | "S3", place)) if !place.contains(['@', '?']) => Ok(Arc::new(s3::Bucket::open(place)?)),
         Some(("file", path)) if path.starts_with('/') => Ok(Arc::new(directory::Directory(path.into()))),
+        None if url.starts_with('~') => Err(Error::Refused("the shell has not expanded ~; write the full path of the archive".into())),
         None if !url.is_empty() && !url.starts_with("s3:") && !url.starts_with("s3//") => Ok(Arc::new(directory::Directory(url.into()))),
         _ => Err(Error::Refused(
             "the archive must be a directory or s3://BUCKET/PREFIX. For S3, put the server into AWS_ENDPOINT_URL, and the \

@@ -31,6 +31,8 @@ pub struct Environment {
     pub outage_until: Mutex<Duration>,
     pub objects: Mutex<BTreeMap<String, Bytes>>,
     pub is_encrypted: bool,
+    /// From each of these times on, the wall clock is ahead by this many jumps.
+    pub jumps: Vec<(Duration, u32)>,
 }
 
 impl Environment {
@@ -135,4 +137,6 @@ impl Host for Environment {
     }
 
     fn progress(&self, _: &'static str, _: u64, _: u64) {}
+
+    fn busy(&self, _: &'static str) {}
 }

@@ -3,6 +3,7 @@
 //! Every point that an agent has reported must be restorable until it expires. A restore to a random point must equal the state
 //! that the members had there, even after an object was corrupted. `undo` continues with a cluster made from such a restore.
 
+mod clock;
 mod env;
 mod undo;
 
@@ -24,8 +25,8 @@ use futures_util::future::join_all;
 use super::steps::Nemesis;
 use crate::cluster::Cluster;
 use crate::cluster::connection::ROOT;
-use crate::env::clock::RunClock;
 use crate::observe::copies::{Contents, States};
+use clock::true_time;
 use env::Environment;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -35,6 +36,10 @@ const CRASH_ODDS: u64 = 30;
 const HEAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long an agent may take to catch up with a healthy cluster.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(40);
+/// The shortest snapshot interval, which all agents use if their clock jumps.
+const SNAPSHOT_INTERVAL: Duration = Duration::from_millis(300);
+/// A restore to a time must have all writes that are older than this, or warn. It is three of the longest intervals.
+const LATENESS_MAX: Duration = Duration::from_millis(540);
 
 type Verdict<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
@@ -44,6 +49,7 @@ struct Trial<'a> {
     archive: Archive,
     retention: Duration,
     began: Duration,
+    agents: u32,
     states: Arc<Mutex<States>>,
     /// The points that the agents have reported as restorable.
     reported: Mutex<BTreeSet<(TimelineId, Point)>>,
@@ -53,17 +59,22 @@ impl Nemesis {
     pub(super) async fn archive(&self, step: &verb::Archive, id: &str) {
         let (began, states) = (self.run_log.now(), self.run_log.lock().states.upgrade().unwrap_or_default());
         self.run_log.lock().states = Arc::downgrade(&states);
-        let env = Arc::new(Environment {
+        let mut env = Environment {
             draws: self.draws.clone(),
             time: self.run_log.time().clone(),
             faults_until: began + step.hold.to_std(),
             outage_until: Mutex::default(),
             objects: Mutex::default(),
             is_encrypted: self.chance("archive", 0.5),
-        });
+            jumps: Vec::new(),
+        };
+        if self.chance("archive clock", 0.3) {
+            env.jumps = clock::draw_jumps(&env);
+        }
+        let (agents, env) = (1 + env.below(2) as u32, Arc::new(env));
         let (archive, retention) = (Archive { storage: env.clone(), cipher: env.clone() }, step.retention.to_std());
-        let trial = Trial { nemesis: self, env, archive, retention, began, states, reported: Mutex::default() };
-        let agents = join_all((0..=trial.env.below(2)).map(|_| trial.run_agent())).await;
+        let trial = Trial { nemesis: self, env, archive, retention, began, agents, states, reported: Mutex::default() };
+        let agents = join_all((0..agents).map(|_| trial.run_agent())).await;
         let verdict = match agents.into_iter().find_map(Result::err) {
             None => trial.check(id).await,
             Some(error) => Err(error),
@@ -85,16 +96,16 @@ impl Trial<'_> {
             endpoints,
             options: cluster.client_options(Some(ROOT)),
             interval: Duration::from_millis(30 + env.below(150)),
-            snapshot_interval: Duration::from_millis(300 << env.below(5)),
+            snapshot_interval: SNAPSHOT_INTERVAL * if env.jumps.is_empty() { 1 << env.below(5) } else { 1 },
             snapshot_now: false,
             hash_interval: Duration::from_millis(400),
-            retention: self.retention,
+            retention: Some(self.retention),
             expires_other_clusters: true,
             segment_bytes: 4_096 << env.below(6),
             id: env.below(1 << 32) as u32,
             mutants: cluster.machine(1).config.mutants,
         };
-        Agent::new(self.archive.clone(), settings, Arc::new(RunClock(env.time.clone())))
+        Agent::new(self.archive.clone(), settings, env.clone())
     }
 
     /// Runs an agent, and restarts it after each crash, until it has caught up after the faults.
@@ -110,8 +121,12 @@ impl Trial<'_> {
                     () = env.time.sleep(POLL_INTERVAL) => {}
                 }
                 let (status, now) = (agent.status(), env.time.now());
+                // After a rollback, another agent may have deleted this one's timeline.
+                if 0 < status.losses && !nemesis.run_log.was_rolled_back_since(self.began) {
+                    return Err("an agent reports lost objects, but the storage has lost none".into());
+                }
                 self.reported.lock().expect("one thread").extend(status.restorable);
-                if status.restorable.is_some_and(|it| env.faults_until <= Duration::from_millis(it.1.time)) {
+                if status.restorable.is_some_and(|it| env.faults_until <= true_time(it.1.time)) {
                     return Ok(());
                 }
                 let leader = nemesis.cluster.leader().filter(|_| nemesis.is_healed());
@@ -147,15 +162,18 @@ impl Trial<'_> {
         if let Some(problem) = self.verify(&timeline).await?.first() {
             return Err(problem.clone().into());
         }
-        let (one, other) = (self.restore_any(&timeline).await?, self.restore_any(&timeline).await?);
+        self.check_log(&timeline).await?;
+        let (one, other) = (self.restore_any(&timeline, true).await?, self.restore_any(&timeline, true).await?);
         self.corrupt_one(&timeline).await?;
-        let (one, other) = one.zip(other).ok_or("a point within a listed range cannot be restored")?;
+        let (one, other) = one.zip(other).expect("an intact timeline restores");
         self.undo(id, &one, &other).await
     }
 
     fn check_reported(&self, timelines: &[Timeline]) -> Verdict {
-        let cutoff = self.env.time.now().saturating_sub(self.retention).as_millis() as u64;
-        let is_expired = |base: Object| base.end.time <= cutoff;
+        // A jump of an agent's clock may shorten the retention by two snapshot intervals.
+        let shortened = if self.env.jumps.is_empty() { Duration::ZERO } else { 2 * self.agents * SNAPSHOT_INTERVAL };
+        let cutoff = (self.env.time.now() + shortened).saturating_sub(self.retention);
+        let is_expired = |base: Object| true_time(base.end.time) <= cutoff;
         let has_base = |timeline: &Timeline| timeline.all(Kind::Manifest).any(is_expired);
         for (id, point) in self.reported.lock().expect("one thread").iter() {
             let own = timelines.iter().find(|it| it.id == *id && it.newest().is_some());
@@ -163,7 +181,7 @@ impl Trial<'_> {
                 own.has(Target::Index(point.index))
                     || own.all(Kind::Manifest).any(|it| is_expired(it) && point.index < it.end.index)
             });
-            if !is_kept_or_expired && cutoff < point.time {
+            if !is_kept_or_expired && cutoff < true_time(point.time) {
                 return Err(format!(
                     "an agent has reported r{} (i{}), but that is not restorable",
                     point.revision, point.index
@@ -190,15 +208,44 @@ impl Trial<'_> {
         }
     }
 
+    /// The log of a period must have every change that the whole log shows in that period.
+    async fn check_log(&self, timeline: &Timeline) -> Verdict {
+        let (mut reader, mut all, mut some) = (self.reader(timeline), BTreeSet::new(), BTreeSet::new());
+        reader.log((0, u64::MAX), &mut |point, _| all.insert(point)).await?;
+        let until = self.env.pick(&Vec::from_iter(timeline.all(Kind::Changes))).map_or(0, |it| it.end.time);
+        reader.log((0, until), &mut |point, _| some.insert(point)).await?;
+        // Overlapping segments may give a change two times, so only those that have ended count.
+        let ended = timeline.all(Kind::Changes).rfind(|it| it.after < it.end.index && it.end.time <= until);
+        let is_due = |point: &&Point| point.time <= until && ended.is_some_and(|it| point.index <= it.end.index);
+        match all.difference(&some).find(is_due) {
+            Some(point) => Err(format!("the log until {until} lacks {point:?}").into()),
+            None => Ok(()),
+        }
+    }
+
     /// Restores a random point of a listed range, and compares it with the members' state. Returns `None` if that is refused.
-    async fn restore_any(&self, timeline: &Timeline) -> Verdict<Option<RolledForward>> {
+    async fn restore_any(&self, timeline: &Timeline, is_intact: bool) -> Verdict<Option<RolledForward>> {
         let Some((first, last)) = self.env.pick(&timeline.ranges()) else { return Ok(None) };
         let between = |low: u64, high: u64| low + self.env.below(high.saturating_sub(low) + 1);
         let revision = Some(Target::Revision(between(first.revision as u64, last.revision as u64) as i64));
-        let target =
-            self.env.pick(&[revision, revision, Some(Target::Time(between(first.time, last.time))), None]).flatten();
+        let time = match self.env.jumps.is_empty() {
+            // A slow snapshot may arrive after the last change. Its range then has revisions, but no times yet.
+            true => Some(between(first.time, last.time)).filter(|time| *time <= last.time),
+            false => self
+                .env
+                .pick(&Vec::from_iter(timeline.all(Kind::Changes)))
+                .map(|segment| segment.end.time)
+                .filter(|time| !timeline.is_ambiguous(*time) && timeline.has(Target::Time(*time))),
+        };
+        let target = self.env.pick(&[revision, revision, time.map(Target::Time), None]).flatten();
         let mut reader = self.reader(timeline);
         let (point, restored) = match reader.restore(target).await {
+            Err(Error::NotRestorable) if is_intact => {
+                return Err(format!(
+                    "{target:?} is not restorable, but the range from {first:?} to {last:?} is listed"
+                )
+                .into());
+            }
             Err(Error::NotRestorable) => return Ok(None),
             restored => restored?,
         };
@@ -207,7 +254,8 @@ impl Trial<'_> {
         let all_at =
             |index, is: &dyn Fn(&(Contents, Duration)) -> bool| !at(index).is_empty() && at(index).into_iter().all(is);
         // States from before the step are unknown, and after a rollback their indexes are used again.
-        let is_known = !self.nemesis.run_log.was_rolled_back_since(self.began) || first.index < point.index;
+        let was_rolled_back = self.nemesis.run_log.was_rolled_back_since(self.began);
+        let is_known = !was_rolled_back || first.index < point.index;
         if is_known && all_at(point.index, &|state| contents.difference(&state.0, false).is_some()) {
             let difference = contents.difference(&at(point.index)[0].0, false).unwrap_or_default();
             return Err(format!("the restore of r{} {difference}", point.revision).into());
@@ -220,7 +268,10 @@ impl Trial<'_> {
                     || !is_first && all_at(point.index - 1, &|it| it.0.store.revision().0 == revision)
             }
             Some(Target::Time(time)) => {
-                !has_drifted && !is_first && all_at(point.index, &|it| Duration::from_millis(time) < it.1)
+                let is_last = reader.timeline.ranges().iter().any(|range| range.1.index == point.index);
+                let is_exact = !reader.is_inexact && !is_last && !was_rolled_back && self.env.jumps.is_empty();
+                is_exact && all_at(point.index + 1, &|it| it.1 + LATENESS_MAX < true_time(time))
+                    || !has_drifted && !is_first && all_at(point.index, &|it| true_time(time) < it.1)
             }
             _ => false,
         };
@@ -246,7 +297,7 @@ impl Trial<'_> {
             if must_be_named && !self.verify(timeline).await?.iter().any(|problem| problem.contains(&name)) {
                 return Err(format!("{name} is corrupt, but `verify` does not say so").into());
             }
-            self.restore_any(timeline).await?;
+            self.restore_any(timeline, false).await?;
         }
         Ok(())
     }

@@ -5,12 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use evenkeel::config::Config;
+use evenkeel::env::NoopObserver;
 use evenkeel::restore::forward::RolledForward;
 use evenkeel::restore::{Options, restore};
 use evenkeel_archive::undo::Undo;
 use evenkeel_check::{MemberId, Observation};
 use evenkeel_client::raw::Channel;
 use evenkeel_client::{Client, GetOptions};
+use evenkeel_disk_model::{Crash, Keep};
 use evenkeel_mvcc::Store;
 use evenkeel_raft::NodeId;
 use evenkeel_storage::value_crc;
@@ -18,12 +21,21 @@ use evenkeel_storage::value_crc;
 use super::{Trial, Verdict};
 use crate::cluster::connection::ROOT;
 use crate::env::disk::SimDisk;
+use crate::env::net::ClientFault;
 use crate::nemesis::backup::Comparison;
 use crate::nemesis::side_cluster::{MACHINES, QUICK_DISK, SideCluster, client_url};
 use crate::observe::copies::Contents;
 
 /// The value that another client writes between the preview and the undo.
 const CONCURRENT: &[u8] = b"written after the preview";
+/// The first attempt is interrupted within this time.
+const INTERRUPTION_MAX: Duration = Duration::from_millis(4);
+
+struct Member {
+    id: NodeId,
+    config: Config,
+    disk: SimDisk,
+}
 
 /// The checksum of each key's value, or `None` if the key has a lease, which may end at any time.
 fn keys(store: &Store) -> BTreeMap<Vec<u8>, Option<u32>> {
@@ -35,15 +47,15 @@ impl Trial<'_> {
     pub(super) async fn undo(&self, id: &str, live: &RolledForward, earlier: &RolledForward) -> Verdict {
         let side = SideCluster::new(self.nemesis, id).await;
         let verdict = async {
-            self.start(&side, live).await?;
-            self.undo_prefix(&side, &live.state.store, earlier).await
+            let member = self.start(&side, live).await?;
+            self.undo_prefix(&side, &member, &live.state.store, earlier).await
         };
         let verdict = verdict.await;
         side.kill_all();
         verdict
     }
 
-    async fn start(&self, side: &SideCluster<'_>, live: &RolledForward) -> Verdict {
+    async fn start(&self, side: &SideCluster<'_>, live: &RolledForward) -> Verdict<Member> {
         let (mut snapshot, mut file, run_log) = (live.snapshot_file().await?, Vec::new(), &self.nemesis.run_log);
         while let Some(bytes) = snapshot.next_bytes().await? {
             file.extend_from_slice(&bytes);
@@ -53,32 +65,69 @@ impl Trial<'_> {
         let made = restore(&config, &disk.mount(), &Bytes::from(file), Options::default()).await?;
         let observer = Arc::new(Comparison { source: Contents::of_state(&live.state), run_log: run_log.clone() });
         side.add(MACHINES[0], NodeId(made.ids.member));
-        side.start((MACHINES[0], NodeId(made.ids.member)), config, &disk, observer).await?;
+        side.start((MACHINES[0], NodeId(made.ids.member)), config.clone(), &disk, observer).await?;
         let (connection, hash) = side.serving(MACHINES[0]).await?;
         let found = side.read(&connection, hash.compact_revision.clamp(1, made.revision), made.revision).await;
         if run_log.is_checked(self.began) {
             run_log.observe(Observation::Restored { member: MemberId::ANY, found });
         }
+        Ok(Member { id: NodeId(made.ids.member), config, disk })
+    }
+
+    /// Lets the member lose its power or its connections, or does nothing.
+    async fn disturb(&self, side: &SideCluster<'_>, member: &Member) -> Verdict {
+        match self.env.below(3) {
+            0 => {}
+            1 => {
+                side.net.streams().start_fault(member.id, ClientFault::Lost);
+                self.env.time.sleep(INTERRUPTION_MAX).await;
+                side.net.streams().end_faults(member.id, |_| true);
+                self.env.time.sleep(INTERRUPTION_MAX).await;
+            }
+            _ => {
+                member.disk.crash(Crash::PowerLoss(Keep::Drawn));
+                side.kill(member.id);
+                side.start((MACHINES[0], member.id), member.config.clone(), &member.disk, Arc::new(NoopObserver))
+                    .await?;
+                side.serving(MACHINES[0]).await?;
+            }
+        }
         Ok(())
     }
 
-    async fn undo_prefix(&self, side: &SideCluster<'_>, live: &Store, earlier: &RolledForward) -> Verdict {
+    async fn undo_prefix(
+        &self,
+        side: &SideCluster<'_>,
+        member: &Member,
+        live: &Store,
+        earlier: &RolledForward,
+    ) -> Verdict {
         let (env, then, mut expected) = (&*self.env, keys(&earlier.state.store), keys(live));
         let key = env.pick(&Vec::from_iter(then.keys().chain(expected.keys()))).cloned().unwrap_or(vec![b'k']);
         let prefix = &key[..=env.below(key.len() as u64) as usize];
-        let channel = &Channel::pinned(&client_url(MACHINES[0]), side.client_options(Some(ROOT)));
-        let (client, mutants) = (Client::from(channel.clone()), side.config(MACHINES[0]).mutants);
+        let [channel, second] =
+            &[(); 2].map(|()| Channel::pinned(&client_url(MACHINES[0]), side.client_options(Some(ROOT))));
+        let (client, mutants) = (Client::from(second.clone()), member.config.mutants);
         let undo = Undo { channel, earlier, host: env, only_deleted: false, detaches: env.below(2) == 1, mutants };
         expected.retain(|key, _| !key.starts_with(prefix));
         expected.extend(then.into_iter().filter(|(key, _)| key.starts_with(prefix)));
 
-        // The first attempt is interrupted.
         let (steps, mut left) = (undo.plan(prefix).await?.0, Vec::new());
+        let first_attempt = async {
+            // Its result is unknown after a fault, and the second attempt must succeed in any case.
+            let _ = undo.apply(&steps[..env.below(steps.len() as u64 + 1) as usize], &mut left).await;
+            std::future::pending().await
+        };
+        let interruption = async {
+            env.time.sleep(Duration::from_micros(env.below(INTERRUPTION_MAX.as_micros() as u64))).await;
+            self.disturb(side, member).await
+        };
         tokio::select! {
             biased;
-            applied = undo.apply(&steps[..env.below(steps.len() as u64 + 1) as usize], &mut left) => applied?,
-            () = env.time.sleep(Duration::from_micros(env.below(4_000))) => {}
+            () = first_attempt => {}
+            disturbed = interruption => disturbed?,
         }
+        let undo = Undo { channel: second, ..undo };
         let steps = undo.plan(prefix).await?.0;
         if let Some(step) = env.pick(&Vec::from_iter(&steps)) {
             client.put(step.key.to_vec(), CONCURRENT, None).await?;
