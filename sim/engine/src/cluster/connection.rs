@@ -199,6 +199,16 @@ impl Connection {
         Ok(chunks.message::<pb::SnapshotResponse>().await.map(drop)?)
     }
 
+    /// Calls one of the RPCs for the backup agent with an empty cursor, and cancels the call after the first response.
+    pub async fn first_backup_response(&self, rpc: &str) -> Result<(), Status> {
+        let path = format!("/evenkeel.changes.{rpc}");
+        let (channel, call) = self.shown(Call::write(&path));
+        let (requests, mut responses) = channel.stream(&call).await?;
+        requests.send(&())?;
+        requests.finish();
+        Ok(responses.message::<()>().await.map(drop)?)
+    }
+
     /// Reads a range with `RangeStream`, and joins the chunks.
     async fn range_stream(&self, request: pb::RangeRequest, timeout: Duration) -> Result<pb::RangeResponse, Error> {
         let path = path!("KV/RangeStream");

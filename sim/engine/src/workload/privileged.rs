@@ -30,7 +30,7 @@ const FOR_USERS: [&str; 2] = ["Status", "MemberList"];
 /// The RPCs that require the root role, and that a member authorizes with its own copy of the users.
 const LOCAL: [&str; 4] = ["Defragment", "Hash", "HashKV", "Snapshot"];
 /// The RPCs that require the root role according to the newest users.
-const LINEARIZABLE: [&str; 18] = [
+const LINEARIZABLE: [&str; 21] = [
     "MemberAdd",
     "MemberRemove",
     "MemberUpdate",
@@ -49,6 +49,9 @@ const LINEARIZABLE: [&str; 18] = [
     "RoleDelete",
     "RoleGrantPermission",
     "RoleRevokePermission",
+    "Changes/Read",
+    "Changes/Hash",
+    "Changes/Snapshot",
 ];
 
 impl Client {
@@ -58,6 +61,7 @@ impl Client {
         // It is harmless to add a member only if its URL is certainly in use.
         let peer_url = self.shared.permanent_peer_url.as_ref();
         all.retain(|rpc| *rpc != "MemberAdd" || peer_url.is_some());
+        all.retain(|rpc| !rpc.starts_with("Changes/") || self.group.knobs.gateway.is_none());
         let (rpc, sent) = (all[self.below("privileged", all.len() as u64) as usize], self.shared.run_log.now());
         let (connection, login) = match FOR_USERS.contains(&rpc) || self.chance("privileged", 0.3) {
             true => (self.pinned_for_group(member).with(Credentials::Token(None)), None),
@@ -91,6 +95,7 @@ async fn send(connection: &Connection, rpc: &str, peer_url: Option<&String>) -> 
         "Hash" => connection.hash(pb::HashRequest {}).await.map(drop),
         "HashKV" => connection.hash_kv_at(pb::HashKvRequest::default()).await.map(drop),
         "Snapshot" => connection.first_snapshot_chunk().await,
+        "Changes/Read" | "Changes/Hash" | "Changes/Snapshot" => connection.first_backup_response(rpc).await,
         "MemberAdd" => {
             let peer_urls = Vec::from_iter(peer_url.cloned());
             connection.member_add(pb::MemberAddRequest { peer_urls, is_learner: true }).await.map(drop)
