@@ -36,8 +36,10 @@ const WHOLE_WAIT_MAX: Duration = Duration::from_millis(20);
 /// Metadata exists this many times besides the copy that the connection counts.
 const METADATA_COPIES: usize = 2;
 
-/// The unary methods that are safe to repeat.
-const READS: [&str; 11] = [
+/// The unary methods that are safe to repeat, and therefore leave a member that has gone silent.
+const REPEATABLE: [&str; 12] = [
+    // All of a client's other calls wait for it.
+    "Authenticate",
     "Range",
     "LeaseTimeToLive",
     "LeaseLeases",
@@ -162,7 +164,7 @@ impl Forwarded {
     async fn unary(self, request: Bytes) -> Result<Piece, Status> {
         let (proxy, method) = (&self.proxy, self.method());
         proxy.metrics.cache_misses.inc_by(u64::from(method == "Range"));
-        let (request, is_repeatable) = (proxy.namespace.request(method, request)?, READS.contains(&method));
+        let (request, is_repeatable) = (proxy.namespace.request(method, request)?, REPEATABLE.contains(&method));
         // Field 7 of a range request is `serializable`.
         mutant!(proxy.config.mutants, ProxyReadsLocally, when method == "Range" =>
             let request = Bytes::from([&request[..], &[7 << 3, 1]].concat()));
