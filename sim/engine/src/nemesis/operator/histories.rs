@@ -50,6 +50,8 @@ pub struct Lineage {
     pub revision: i64,
     /// The operator has told it to keep serving beside all recoveries with a lower number than this.
     pub overrules_below: usize,
+    /// An interrupted start has already written the entry of `--force-new-cluster`.
+    pub is_forced: bool,
 }
 
 #[derive(Default)]

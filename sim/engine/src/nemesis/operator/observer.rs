@@ -33,7 +33,7 @@ impl ProcessObserver {
         match event {
             Event::Booted { revision, .. } => {
                 lineage.revision = lineage.revision.max(revision);
-                if std::mem::take(&mut machine.is_forced) || machine.config.force_new_cluster {
+                if lineage.is_forced || machine.config.force_new_cluster {
                     *lineage = histories.begin(Origin::Forced, Some(*lineage), is_spare);
                 }
             }

@@ -95,8 +95,6 @@ pub struct Machine {
     pub earlier: Vec<Directory>,
     /// The flags of the next start.
     pub config: Config,
-    /// An interrupted start has already written the entry of `--force-new-cluster`.
-    pub is_forced: bool,
     pub process: Option<Process>,
     /// Since when its links and its disk have had no fault.
     pub healthy_since: Option<Duration>,
@@ -165,14 +163,7 @@ impl<'a> Site<'a> {
             site.net.listens(station(machine), &peer_url(machine));
             let (directory, config) = (site.empty_directory(), site.config(machine, &site.machines()));
             let (earlier, healthy_since) = (Vec::new(), Some(Duration::ZERO));
-            site.state().machines.push(Machine {
-                directory,
-                earlier,
-                config,
-                is_forced: false,
-                process: None,
-                healthy_since,
-            });
+            site.state().machines.push(Machine { directory, earlier, config, process: None, healthy_since });
         }
         site
     }
@@ -374,7 +365,7 @@ impl<'a> Site<'a> {
         self.crash(machine, Crash::PowerLoss(Keep::Drawn));
         self.log(&format!("{} loses power while it starts", name(machine)));
         if before < last().await && history == self.lineage(machine).history {
-            self.with(machine, |it| it.is_forced = std::mem::take(&mut it.config.force_new_cluster));
+            self.with(machine, |it| it.directory.lineage.is_forced = std::mem::take(&mut it.config.force_new_cluster));
         }
     }
 
