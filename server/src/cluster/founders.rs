@@ -20,7 +20,7 @@ pub fn is_blank(record: &Record, last_index: u64) -> bool {
 }
 
 /// Whether the responder's history shows that `member` has served.
-pub fn is_named(answer: &QueryAnswer, member: u64) -> bool {
+fn is_named(answer: &QueryAnswer, member: u64) -> bool {
     answer.members.iter().any(|it| it.id == member && !it.name.is_empty())
 }
 
@@ -49,6 +49,13 @@ impl Founder<'_> {
                     && (!is_named(answer, self.id) || self.record.has_left(&theirs))
             }
         })
+    }
+
+    /// Whether this member has left the responder's incarnation `theirs` for a history that has adopted it since.
+    pub fn may_return(&self, answer: &QueryAnswer, theirs: &Record) -> bool {
+        self.record.has_left(theirs)
+            && theirs.has_founder(self.id)
+            && (theirs.has_founder(self.record.followed()) || is_named(answer, self.id))
     }
 
     /// The record with which this member changes sides, if it should. It has recorded the start of the members `started`.
@@ -122,5 +129,20 @@ mod tests {
         assert_eq!(choose(&founded_by(&[1 << 32 | 1]).moved_to(old, 3), 0, &[(new, 5, "")], &[]), None);
         let returned = choose(&own.moved_to(old, 3), 0, &[(&founded_by(&[2 << 32]), 5, "")], &[]);
         assert_eq!(returned.unwrap().id(), new.id(), "it keeps its nonce");
+    }
+
+    #[test]
+    fn a_founder_with_entries_returns_only_after_their_history() {
+        let record = &founded_by(&[1 << 32]).moved_to(&Record::unknown(7), 3);
+        let may_return = |nonces: &[u64], name: &str| {
+            let members = vec![Member { id: 1, name: name.into(), ..Member::default() }];
+            let answer = QueryAnswer { members, ..Default::default() };
+            Founder { id: 1, record, last_index: 5 }.may_return(&answer, &founded_by(nonces))
+        };
+        assert!(may_return(&[1 << 32, 3 << 32], ""), "the peer that it followed has adopted the incarnation");
+        assert!(may_return(&[1 << 32, 2 << 32], "a"), "it has served in that history");
+        assert!(!may_return(&[1 << 32, 2 << 32], ""), "that side may have entries of its own");
+        assert!(!may_return(&[1 << 32 | 1, 3 << 32], "a"), "that side knows another directory");
+        assert!(!may_return(&[2 << 32, 3 << 32], "a"), "that side has never seen this directory");
     }
 }

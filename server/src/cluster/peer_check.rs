@@ -23,7 +23,7 @@ use evenkeel_raft::{NodeId, Raft, mutant};
 use futures_util::future::join_all;
 
 use super::first_start::FirstStart;
-use super::founders::{self, Founder};
+use super::founders::Founder;
 use super::roster::Roster;
 use super::{join, query, removal, started};
 use crate::env::QUERY_TIMEOUT;
@@ -221,10 +221,7 @@ impl Round {
         if own.matches(member, (answer.from, theirs.id())) {
             return;
         }
-        // This member has left that incarnation for a history that has adopted it since.
-        let may_return = own.has_left(&theirs)
-            && theirs.has_founder(member)
-            && (theirs.has_founder(own.followed()) || founders::is_named(answer, member));
+        let may_return = self.founder(own).may_return(answer, &theirs);
         if own.is_unknown() && is_same_cluster && (answer.may_adopt || may_return || is_expected && self.is_joining) {
             return self.adopt(|own| own.moved_to(&theirs, answer.from)).await;
         }
