@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use evenkeel_check::history::WatchRequest;
 use evenkeel_check::{MemberId, Observation, Revision, StreamId, WatchKey};
-use evenkeel_client::raw::Channel;
+use evenkeel_client::raw::{Call, Channel};
 use evenkeel_client::{ConnectOptions, Error};
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_types::error::RequestError;
@@ -72,6 +72,14 @@ impl Client {
             2 => options.with_health_check(second, second),
             _ => options.with_max_decoding_message_size(1 << 30),
         }
+    }
+
+    /// Makes the library replace an expired token. It does that for a unary call, but does not read the messages of a raw stream.
+    pub(super) async fn renew_library_token(&self) {
+        let call = Call::read("/etcdserverpb.KV/Range").with_timeout(self.group.knobs.timeout.to_std());
+        let request = pb::RangeRequest { key: "token".into(), serializable: true, ..Default::default() };
+        // After a failure, the next stream is rejected too, and this is repeated.
+        let _ = self.balancer().unary::<pb::RangeResponse>(&call, &request).await;
     }
 
     /// Returns the password of the current balanced channel.

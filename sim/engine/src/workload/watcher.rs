@@ -173,8 +173,10 @@ pub async fn follow(
             client.watch_ended(line.key, "");
             client.shared.run_log.observe(Observation::WatchClosed { watch: line.key });
         }
-        if let End::NotLoggedIn = end {
-            Box::pin(client.log_in()).await;
+        match end {
+            End::NotLoggedIn if member == MemberId::ANY => Box::pin(client.renew_library_token()).await,
+            End::NotLoggedIn => Box::pin(client.log_in()).await,
+            _ => {}
         }
         match end {
             End::Closed | End::Cancelled => break,
