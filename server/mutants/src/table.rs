@@ -663,6 +663,8 @@ mutant_table! {
         "the backup agent deletes the snapshot from which the oldest retained points are restored";
     UndoWithoutGuard = 222, "undo-without-guard", Own,
         "an undo overwrites a key that has changed since its preview";
+    ProxyLoginNotRepeated = 223, "proxy-login-not-repeated", Own,
+        "the gRPC proxy leaves a login on a member that has gone silent";
     BenignSmallBatches = 54, "benign-small-batches", Benign,
         "a group commit omits the one pending write that is queued behind it";
     BenignExtraHeartbeat = 55, "benign-extra-heartbeat", Benign,

@@ -168,6 +168,7 @@ impl Forwarded {
         // Field 7 of a range request is `serializable`.
         mutant!(proxy.config.mutants, ProxyReadsLocally, when method == "Range" =>
             let request = Bytes::from([&request[..], &[7 << 3, 1]].concat()));
+        mutant!(proxy.config.mutants, ProxyLoginNotRepeated, when method == "Authenticate" => let is_repeatable = false);
         let _turn = if method == "Authenticate" { self.client.quota.logins.acquire().await.ok() } else { None };
         let mut attempts = 0;
         loop {
