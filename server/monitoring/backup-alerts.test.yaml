@@ -39,3 +39,12 @@ tests:
     interval: 1m
     promql_expr_test:
       - {expr: *firing, eval_time: 6m, exp_samples: [{labels: '{alertname="EvenkeelArchiveAgentDown"}', value: 1}]}
+
+  - name: Mixed endpoints count if they last.
+    interval: 1m
+    input_series:
+      - {series: 'up{job="evenkeel-backup"}', values: 1x20}
+      - {series: 'evenkeel_archive_mixed_endpoints{job="evenkeel-backup"}', values: 1 0x8 1x10}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 8m, exp_samples: []}
+      - {expr: *firing, eval_time: 16m, exp_samples: [{labels: '{alertname="EvenkeelArchiveMixedEndpoints"}', value: 1}]}

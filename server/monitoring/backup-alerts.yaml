@@ -18,6 +18,14 @@ groups:
           summary: No backup agent is running.
           description: Prometheus cannot scrape evenkeel-backup, so new writes may not be archived. Start the agent.
 
+      - alert: EvenkeelArchiveMixedEndpoints
+        expr: evenkeel_archive_mixed_endpoints > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: The backup agent may be archiving the wrong cluster.
+          description: "The endpoints of {{ $labels.job }} belong to different clusters. Check --endpoints and the members' data directories."
+
       - alert: EvenkeelArchiveLosesObjects
         expr: increase(evenkeel_archive_losses_total[1h]) > 0
         labels: {severity: warning}

@@ -29,7 +29,8 @@ const MAGIC: &[u8] = b"evenkeel-backup\n";
 const VERSION: u8 = 1;
 const HEADER_BYTES: usize = MAGIC.len() + 2;
 const CHECKSUM_BYTES: usize = 32;
-pub(crate) const HEADS: &str = "timelines";
+/// The directory with the head of each timeline.
+pub const HEADS: &str = "timelines";
 pub(crate) const SNAPSHOTS: &str = "snapshots";
 
 /// The ID of a timeline.

@@ -163,11 +163,12 @@ impl<'a> Reader<'a> {
         stream::iter(sized).map(read).buffered(DOWNLOADS_MAX.0).boxed()
     }
 
-    /// Shows each archived change between two times once, in order, until `visit` returns false.
+    /// Shows each archived change between two times once, in order, until `visit` returns false. Its second argument says
+    /// whether the time is exact.
     pub async fn log(
         &mut self,
         (since, until): (u64, u64),
-        visit: &mut (dyn FnMut(Point, &Change) -> bool + Send),
+        visit: &mut (dyn FnMut(Point, bool, &Change) -> bool + Send),
     ) -> Result<()> {
         let objects = self.timeline.all(Kind::Changes).filter(|it| it.after < it.end.index && since <= it.end.time);
         let mut objects = Vec::from_iter(objects);
@@ -180,7 +181,8 @@ impl<'a> Reader<'a> {
             let Some(segment) = self.unless_corrupt(segment)? else { continue };
             for change in &segment.changes {
                 let point = segment.point_of(change);
-                if shown < point.index && (since..=until).contains(&point.time) && !visit(point, change) {
+                let is_exact = point.time <= segment.exact_until;
+                if shown < point.index && (since..=until).contains(&point.time) && !visit(point, is_exact, change) {
                     return Ok(());
                 }
                 shown = shown.max(point.index);

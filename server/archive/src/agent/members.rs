@@ -17,6 +17,14 @@ const READ_TIMEOUT: Duration = Duration::from_secs(2);
 const DOUBLINGS_MAX: u32 = 4;
 const HASH_TIMEOUT: Duration = Duration::from_secs(300);
 
+/// How many of the responding endpoints have the cursor's incarnation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Agreement {
+    Full,
+    Partial,
+    Outvoted,
+}
+
 pub(super) struct Members {
     channels: Vec<(String, Channel)>,
     current: AtomicUsize,
@@ -75,8 +83,8 @@ impl Members {
         })
     }
 
-    /// Moves to another member if more endpoints have its incarnation than the cursor's. Returns whether it did.
-    pub async fn follow_majority(&self, cursor: &Cursor) -> bool {
+    /// Moves to another member if more endpoints have its incarnation than the cursor's.
+    pub async fn follow_majority(&self, cursor: &Cursor) -> Agreement {
         let (call, any) = (Call::read(READ).with_timeout(READ_TIMEOUT), Cursor::default());
         let responses = join_all(self.channels.iter().map(|it| it.1.unary::<ReadResponse>(&call, &any))).await;
         let records =
@@ -85,16 +93,14 @@ impl Members {
             records.iter().flatten().filter(|it| record.iter().any(|own| own.agrees_with(it))).count()
         };
         let ours = count(&cursor.incarnation.clone().map(Record::from));
-        if (1..records.iter().flatten().count()).contains(&ours) {
-            tracing::error!(
-                "the endpoints belong to different clusters; check --endpoints and the members' data directories"
-            );
+        if let Some(place) = records.iter().position(|record| ours < count(record)) {
+            self.current.store(place, Relaxed);
+            Agreement::Outvoted
+        } else if ours < records.iter().flatten().count() {
+            Agreement::Partial
+        } else {
+            Agreement::Full
         }
-        records
-            .iter()
-            .position(|record| ours < count(record))
-            .inspect(|place| self.current.store(*place, Relaxed))
-            .is_some()
     }
 
     pub async fn hash(&self, cursor: &Cursor) -> Result<HashResponse> {

@@ -26,7 +26,7 @@ use tokio::sync::Notify;
 use crate::archive::{Archive, if_intact};
 use crate::error::{Error, Result};
 use crate::format::{Head, Kind, Object, Point, TimelineId};
-use members::Members;
+use members::{Agreement, Members};
 
 /// At most one failure is logged in this time.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -76,6 +76,8 @@ pub struct Status {
     pub losses: u64,
     /// The attempts that have failed.
     pub failures: u64,
+    /// Whether the endpoints belonged to different clusters when they were last compared.
+    pub has_mixed_endpoints: bool,
     next_log: Duration,
 }
 
@@ -109,6 +111,8 @@ struct Progress {
     snapshot_time: Option<u64>,
     /// The field of that name for the next segment.
     exact_until: u64,
+    /// Whether no comparison of the endpoints has found another cluster, or `None` before the first one.
+    has_always_agreed: Option<bool>,
 }
 
 impl Agent {
@@ -247,8 +251,14 @@ impl Agent {
             }
             tracing::info!(%timeline, revision = head.end.revision, retention_seconds = head.retention_millis / 1_000, "{} a timeline", if end.is_some() { "resuming" } else { "beginning" });
             self.lock_status().restorable = None;
-            let progress =
-                Mutex::new(Progress { head, base: None, needs_snapshot, snapshot_time: None, exact_until: 0 });
+            let progress = Mutex::new(Progress {
+                head,
+                base: None,
+                needs_snapshot,
+                snapshot_time: None,
+                exact_until: 0,
+                has_always_agreed: None,
+            });
             return Ok(Session {
                 agent: self,
                 timeline,
@@ -297,7 +307,17 @@ impl Session<'_> {
 
     /// Returns if most endpoints have another history, as when the agent has found a member that was started alone by mistake.
     async fn until_outvoted(&self) {
-        while !self.agent.members.follow_majority(&self.cursor()).await {
+        loop {
+            let agreement = self.agent.members.follow_majority(&self.cursor()).await;
+            self.agent.lock_status().has_mixed_endpoints = agreement != Agreement::Full;
+            *self.progress().has_always_agreed.get_or_insert(true) &= agreement == Agreement::Full;
+            match agreement {
+                Agreement::Full => {}
+                Agreement::Partial => tracing::error!(
+                    "the endpoints belong to different clusters; check --endpoints and the members' data directories"
+                ),
+                Agreement::Outvoted => return,
+            }
             self.agent.clock.sleep(COMPARISON_INTERVALS * self.agent.settings.interval).await;
         }
     }

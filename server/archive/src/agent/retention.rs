@@ -38,6 +38,10 @@ impl Session<'_> {
             return Ok(());
         }
         self.delete(&own, Some(base)).await?;
+        // This may be the timeline of a stray member, and another one that of the real cluster, even if that is down now.
+        if self.progress().has_always_agreed != Some(true) {
+            return Ok(());
+        }
         for (id, head) in archive.heads().await? {
             let Some(head) = head.filter(|head| id != self.timeline && head.end.time < cutoff) else { continue };
             if head.cluster_id() != self.progress().head.cluster_id() && !settings.expires_other_clusters {

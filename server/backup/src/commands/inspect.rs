@@ -87,10 +87,11 @@ impl Log {
         }
         let opened = self.source.open().await?;
         let (prefix, mut is_intact, mut is_empty) = (self.prefix.unwrap_or_default().into_encoded_bytes(), true, true);
+        let mut has_inexact = false;
         for timeline in &opened.timelines {
             let mut heading =
                 Some(format!("{:29}  {:>10}  CHANGE  KEY (timeline {})", "TIME", "REVISION", timeline.id));
-            let mut show = |point: Point, change: &Change| {
+            let mut show = |point: Point, is_exact: bool, change: &Change| {
                 change.versions.iter().filter(|kv| kv.key.starts_with(&prefix)).all(|kv| {
                     let what = match (kv.version, &change.other) {
                         (0, Some(Other::Revoked(_))) => "expire",
@@ -100,10 +101,12 @@ impl Log {
                     };
                     opened.machine.end_progress();
                     is_empty = false;
+                    has_inexact |= !is_exact;
                     heading.take().is_none_or(|heading| print(&heading))
                         && print(&format!(
-                            "{}  {:>10}  {what}  {}",
+                            "{}{} {:>10}  {what}  {}",
                             time::show(point.time),
+                            if is_exact { ' ' } else { '*' },
                             point.revision,
                             printable(&kv.key)
                         ))
@@ -119,6 +122,9 @@ impl Log {
                 eprintln!("{}", describe_newest(timeline, newest));
                 is_intact = false;
             }
+        }
+        if has_inexact {
+            eprintln!("* The agent was not reading at that time, so the change may be older.");
         }
         if is_empty {
             eprintln!("The archive has no such changes. It covers only these ranges:\n{}", ranges(&opened.timelines));

@@ -19,6 +19,11 @@ fn page(status: Status) -> String {
     let metrics = [
         ("age_seconds", age, "The age of the newest restorable point. It is infinite if the agent knows none."),
         ("revision", point.unwrap_or_default().revision.to_string(), "The revision of that point."),
+        (
+            "mixed_endpoints",
+            u8::from(status.has_mixed_endpoints).to_string(),
+            "1 if the endpoints belong to different clusters.",
+        ),
         ("snapshots_total", status.snapshots.to_string(), "The full snapshots that were stored."),
         ("losses_total", status.losses.to_string(), "The times that objects have disappeared from the storage."),
         ("gaps_total", status.gaps.to_string(), "The times that no member had the next change."),

@@ -9,6 +9,7 @@ use evenkeel_archive::{Error, Result};
 
 use super::{Source, When, describe, describe_newest, print};
 use crate::output::Output;
+use crate::storage::location;
 
 #[derive(clap::Args)]
 pub struct Restore {
@@ -39,6 +40,7 @@ impl Restore {
         if self.out.symlink_metadata().is_ok() {
             return Err(Error::Refused(format!("{} exists; choose another --out", self.out.display())));
         }
+        location::check_output(&self.source.from, &self.out)?;
         let mut output = Output::create(&self.out).map_err(unwritten)?;
         let opened = self.source.open().await?;
         let (timeline, point, restored) = opened.restore(&self.when, false).await?;

@@ -67,6 +67,7 @@ impl Run {
             .with(log)
             .with(Targets::new().with_target("evenkeel", tracing::Level::INFO))
             .init();
+        storage::location::check_archive(&self.to)?;
         let archive = Archive { storage: storage::open(&self.to)?, cipher: Arc::new(Keys::public(&self.encrypt_to)?) };
         super::check_endpoints(&self.connection)?;
         let identity = self.connection.identity().map_err(Error::Refused)?;

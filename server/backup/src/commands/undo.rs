@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::io::IsTerminal;
 use std::time::Duration;
 
 use evenkeel::cli::connection::{Connection, Login};
@@ -12,6 +13,8 @@ use evenkeel_archive::{Error, Result};
 use super::{Source, When, describe, print};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// The keys of each action that a terminal shows. A longer list would push the few keys of another action out of view.
+const PREVIEW_KEYS_MAX: usize = 20;
 
 #[derive(clap::Args)]
 pub struct Undo {
@@ -53,11 +56,20 @@ fn words(action: Action) -> (&'static str, &'static str) {
     }
 }
 
-fn preview(steps: &[Step]) {
+fn preview(steps: &[Step], keys_max: usize) {
     let mut counts = BTreeMap::new();
     for step in steps {
-        print(&format!("{:6}  {}", words(step.action).0, printable(&step.key)));
-        *counts.entry(step.action).or_insert(0) += 1;
+        let count = counts.entry(step.action).or_insert(0);
+        *count += 1;
+        if *count <= keys_max {
+            print(&format!("{:6}  {}", words(step.action).0, printable(&step.key)));
+        }
+    }
+    if counts.values().any(|count| keys_max < *count) {
+        print(&format!(
+            "These are only the first {keys_max} keys of each action; --dry-run lists all {}.",
+            steps.len()
+        ));
     }
     for ((verb, reason), count) in counts.into_iter().map(|(action, count)| (words(action), count)) {
         print(&format!("Keys to {verb}: {count} ({reason})"));
@@ -107,7 +119,8 @@ impl Undo {
                 "this is cluster {cluster:x}, but the timeline is of cluster {archived:x}; {advice}"
             )));
         }
-        preview(&steps);
+        let is_asking = !self.dry_run && !self.yes && std::io::stdout().is_terminal();
+        preview(&steps, if is_asking { PREVIEW_KEYS_MAX } else { usize::MAX });
         let (count, prefix) = (steps.iter().filter(|step| step.action != Action::Skip).count(), printable(prefix));
         if count == 0 {
             print(&format!(

@@ -211,9 +211,9 @@ impl Trial<'_> {
     /// The log of a period must have every change that the whole log shows in that period.
     async fn check_log(&self, timeline: &Timeline) -> Verdict {
         let (mut reader, mut all, mut some) = (self.reader(timeline), BTreeSet::new(), BTreeSet::new());
-        reader.log((0, u64::MAX), &mut |point, _| all.insert(point)).await?;
+        reader.log((0, u64::MAX), &mut |point, _, _| all.insert(point)).await?;
         let until = self.env.pick(&Vec::from_iter(timeline.all(Kind::Changes))).map_or(0, |it| it.end.time);
-        reader.log((0, until), &mut |point, _| some.insert(point)).await?;
+        reader.log((0, until), &mut |point, _, _| some.insert(point)).await?;
         // Overlapping segments may give a change two times, so only those that have ended count.
         let ended = timeline.all(Kind::Changes).rfind(|it| it.after < it.end.index && it.end.time <= until);
         let is_due = |point: &&Point| point.time <= until && ended.is_some_and(|it| point.index <= it.end.index);
