@@ -3,10 +3,12 @@
 //! Healing every fault hides a cluster that is stuck until one particular member returns. No fault ends during this check.
 //!
 //! A leader outside the quorum rightly stays as long as it commits, and a link that still delivers its heartbeats is not bypassed. If such a
-//! link keeps a member from serving, the quorum is disconnected from all others and must then serve alone.
+//! link keeps a member from serving, the quorum is disconnected from all others and must then serve alone. The same
+//! applies if only the expiry of leases is late, and that leader's clock, on which they count, is slow.
 
 use std::time::Duration;
 
+use evenkeel::env::Clock;
 use evenkeel_check::history::{Body, KeyRange, Outcome, Put, Range, Request};
 use evenkeel_check::{ClientId, LeaseId, MemberId, availability, locks};
 use evenkeel_proto::mvccpb::event::EventType;
@@ -16,7 +18,7 @@ use evenkeel_scenario::verb::{Liveness, RestartKind};
 use evenkeel_sim_base::record::trace::Value;
 use futures_util::future::join_all;
 
-use super::steps::{Nemesis, REQUEST_TIMEOUT};
+use super::steps::{DRIFT_TOLERATED, Nemesis, REQUEST_TIMEOUT};
 use crate::cluster::simulated::resources::inspector;
 use crate::cluster::{Cluster, Host};
 use crate::env::net::{Effect, Kinds, Rule};
@@ -29,6 +31,7 @@ const SERVED_WITHIN: Duration = RECOVERED_WITHIN;
 /// A round starts again after this long, as a client's call would. It is also the TTL of the second lock holder.
 const ROUND_MAX: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const AWAITS_EXPIRY: &str = "the call for a lock whose holder's lease has expired";
 
 impl Nemesis {
     /// Runs the check. The caller must end all faults afterwards.
@@ -67,7 +70,9 @@ impl Nemesis {
             self.remember(&[(one, other), (other, one)].map(cut));
         }
         let mut failures = self.unserved(&quorum, SERVED_WITHIN).await;
-        if liveness == Liveness::LastingFaults && self.follow_over_degraded_links(&failures).await {
+        if liveness == Liveness::LastingFaults
+            && (self.follow_over_degraded_links(&failures).await || self.wait_for_slow_clock(&failures, &others).await)
+        {
             others.iter().for_each(|number| _ = self.isolate(*number));
             failures = self.unserved(&quorum, SERVED_WITHIN - REQUEST_TIMEOUT).await;
         }
@@ -97,6 +102,17 @@ impl Nemesis {
         let (before, write) = (committed(), Request::LeaseGrant { lease: LeaseId::NONE, ttl: 1 });
         join_all(self.cluster.numbers().map(|number| self.recorded_call(number, write.clone()))).await;
         before < committed()
+    }
+
+    /// Whether these members only wait for a lease to expire, under a leader among `others` whose clock is slow.
+    async fn wait_for_slow_clock(&self, members: &[(u64, String)], others: &[u64]) -> bool {
+        let Some(leader) = self.cluster.leader().filter(|leader| others.contains(leader)) else { return false };
+        if members.is_empty() || !members.iter().all(|(_, why)| why.contains(AWAITS_EXPIRY)) {
+            return false;
+        }
+        let before = self.cluster.machine(leader).clock.monotonic();
+        self.run_log.time().sleep(POLL_INTERVAL).await;
+        self.cluster.machine(leader).clock.monotonic() - before < POLL_INTERVAL.mul_f64(1.0 - DRIFT_TOLERATED)
     }
 
     /// The members that a message passes, including both ends.
@@ -185,7 +201,7 @@ impl Nemesis {
         next().await?;
         *service = "the call for a free lock";
         lock(first).await?;
-        *service = "the call for a lock whose holder's lease has expired";
+        *service = AWAITS_EXPIRY;
         lock(second).await?;
         *service = "the delivery of a watch event";
         while !next().await?.iter().any(|event| event.r#type() == EventType::Delete) {}
