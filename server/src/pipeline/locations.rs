@@ -40,6 +40,11 @@ impl PayloadLocations {
         self.known().retain(|(known, _)| index < *known);
     }
 
+    /// Drops the entries beyond a snapshot at `index` that has replaced the log.
+    pub fn forget_after(&self, index: Index) {
+        self.known().retain(|(known, _)| *known <= index);
+    }
+
     /// Removes and returns an entry's location. It is always present, because entries are applied only when durable.
     /// The exception is a mutant that releases entries early, in which case the caller waits for
     /// [`PayloadLocations::filled`].

@@ -274,6 +274,7 @@ impl LogTask {
             Err(error) => return Err(Halt::Failed(format!("a received snapshot could not be stored: {error}"))),
         };
         failpoint!(self.context, "snapshot.installed");
+        self.places.forget_after(marker.0);
         if self.apply.send(ApplyWork::Install { received, start }).await.is_err() {
             return Err(Halt::Failed("a received snapshot could not be applied".into()));
         }
