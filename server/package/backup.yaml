@@ -18,7 +18,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: agent
-          image: localhost/evenkeel:0.4.0
+          image: localhost/evenkeel:0.5.0
           envFrom:
             - secretRef: {name: evenkeel-backup}
           command:

@@ -13,7 +13,7 @@ spec:
   enableServiceLinks: false
   containers:
     - name: etcd
-      image: localhost/evenkeel:0.4.0
+      image: localhost/evenkeel:0.5.0
       env:
         - {name: NODE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
       # Before other nodes join, put this node's address in the place of 127.0.0.1 (docs/membership.md).

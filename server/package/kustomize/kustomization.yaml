@@ -4,4 +4,4 @@ kind: Kustomization
 resources: [members.yaml, network.yaml]
 configurations: [names.yaml]
 images:
-  - {name: localhost/evenkeel, newTag: 0.4.0}
+  - {name: localhost/evenkeel, newTag: 0.5.0}
