@@ -12,7 +12,7 @@ use std::process::Command;
 
 use evenkeel_sim::os::rotation::is_due;
 
-const RELEASES: [&str; 3] = ["db28b96", "f348a43", "aabe6eb"];
+const RELEASES: [&str; 4] = ["db28b96", "f348a43", "aabe6eb", "ccd8270"];
 
 /// Release 0.2.0 has the language version of 0.1.0, whose files all run. Its own files are all read, but only these run.
 const SAMPLE_OF_0_2: [&str; 2] = ["scenarios/rolling-restart.toml", "scenarios/state-is-replaced.toml"];
