@@ -22,8 +22,15 @@ pub fn adapt(config: &Config, limits: &Limits) -> old::config::Config {
         capacity.watchers capacity.watchers_per_stream capacity.watch_streams capacity.leases capacity.long_reads
         capacity.calls_in_flight capacity.calls_per_connection capacity.bytes_in_flight capacity.bytes_per_connection
     }
-    // The names that `set` does not know are among the fields above, or are new.
-    limits.iter().for_each(|(name, value)| _ = adapted.limits.set(name, value));
+    #[cfg(feature = "since-0-4")]
+    copy! { read_cache_bytes }
+    // The names that neither `set` knows are among the fields above, or are new.
+    for (name, value) in limits.iter() {
+        adapted.limits.set(name, value);
+        // Without lower thresholds, a small store would have no incremental checkpoints, for example.
+        #[cfg(feature = "since-0-4")]
+        old_types::thresholds::set(name, value);
+    }
     if config.initial_cluster_state == ClusterState::Existing {
         adapted.initial_cluster_state = old::config::ClusterState::Existing;
     }

@@ -73,6 +73,11 @@ impl old_storage::File for Old<dyn File> {
         sync() -> Pending;
         write_at_and_sync(offset: u64, data: Bytes) -> Pending;
     }
+    #[cfg(feature = "since-0-4")]
+    forward! {
+        write_both_and_sync(first: (u64, Bytes), second: (u64, Bytes)) -> Pending;
+        reserve_and_sync(offset: u64, zeros: Bytes) -> Pending;
+    }
 
     fn read(&self, ranges: Vec<Range<u64>>, priority: old_storage::ReadPriority) -> Reading {
         self.0.read(
@@ -112,6 +117,11 @@ impl old::env::Network for Old<dyn Network> {
     forward! {
         active_peers() -> usize;
         query(url: String, bytes: Bytes) -> BoxFuture<'static, Result<Bytes, String>>;
+    }
+    #[cfg(feature = "since-0-4")]
+    forward! {
+        members_page(url: String) -> BoxFuture<'static, Option<String>>;
+        is_contacted() -> BoxFuture<'static, bool>;
     }
 
     fn start(&self, me: old_raft::NodeId, cluster: u64, inbox: old::env::queue::Sender<old::env::Inbound>) {
