@@ -16,7 +16,7 @@ use crate::registry::Function;
 use crate::scenario::Scenario;
 use crate::stats::{Proportion, RISK, UNKNOWN, aggregate, aggregate_interval};
 use crate::value::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 /// The results of one run that are needed to evaluate expectations over many runs.
@@ -279,9 +279,9 @@ fn judge_across(
     let judge_group = |(cell, mut members): (Cell, Vec<&RunSummary>)| {
         let cells: Vec<Cell> = cells(members.iter().copied()).into_iter().cloned().collect();
         // Some cells may have run more seeds for another expectation. The comparison uses the seeds that all have.
-        let last_seed = |cell: &Cell| members.iter().filter(|run| run.cell == *cell).map(|run| run.seed).max();
-        let last_common = cells.iter().map(last_seed).min().flatten();
-        members.retain(|run| Some(run.seed) <= last_common);
+        let seeds_of = |cell: &Cell| members.iter().filter(|run| run.cell == *cell).map(|run| run.seed).collect();
+        let seeds: Vec<BTreeSet<u64>> = cells.iter().map(seeds_of).collect();
+        members.retain(|run| seeds.iter().all(|seeds| seeds.contains(&run.seed)));
         let filled = compare.rewrite(&|part| {
             let (function, values) = aggregated(part, &comparison.param, &members)?;
             Some(Expr::literal(aggregate(function, &values)))
@@ -296,7 +296,14 @@ fn judge_across(
             })
         };
         let (effects, filled) = (effects(comparison, &members).join("; "), with_rounded_durations(&filled));
-        let detail = format!("{effects} ({filled}) in {} runs", members.len());
+        let mut detail = format!("{effects} ({filled}) in {} runs", members.len());
+        if holds == Some(false) {
+            compare.walk(&mut |part| {
+                if let Some((function, values)) = aggregated(part, &comparison.param, &members) {
+                    detail += &format!("\n    {part} = {}", aggregate(function, &values).rounded());
+                }
+            });
+        }
         Assessment { cells, ..Assessment::new(id, Some(&cell), holds, met, detail) }
     };
     groups.into_iter().map(judge_group).collect()
@@ -333,8 +340,10 @@ fn effects(comparison: &Comparison, runs: &[&RunSummary]) -> Vec<String> {
         };
         let mean = |values: &BTreeMap<u64, f64>| values.values().sum::<f64>() / values.len() as f64;
         let cells: Vec<BTreeMap<u64, f64>> = labels.iter().map(by_seed).collect();
+        let is_duration = runs.iter().any(|run| matches!(run.metrics.get(&name), Some(Value::Duration(_))));
+        let unit = if is_duration { "s" } else { "" };
         let shown: Vec<String> =
-            labels.iter().zip(&cells).map(|(label, values)| format!("{label}: {:.3}", mean(values))).collect();
+            labels.iter().zip(&cells).map(|(label, values)| format!("{label}: {:.3}{unit}", mean(values))).collect();
         let mut text = format!("{name}: {}", shown.join(", "));
         if let [a, b] = cells.as_slice() {
             let pairs: Vec<(f64, f64)> = a.iter().filter_map(|(seed, a)| Some((*a, *b.get(seed)?))).collect();

@@ -261,8 +261,8 @@ section! {
         /// Fraction of requests that use a rare option: `RangeStream`, `ignore_value`, `ignore_lease`, `physical`,
         /// `hashedPassword`, or a watch ID that the client chooses.
         rare_options: Share = Some(Share(0.0)),
-        /// The etcd release whose API the clients use; by default, the cluster's release. It currently has no effect,
-        /// because every operation in `mix` exists in 3.5.
+        /// The etcd release whose API the clients use; by default, the cluster's release. It has no effect and causes a
+        /// warning, because every operation in `mix` exists in 3.5.
         api: Option<Release> = unset(),
         /// An explicit list of operations that replaces the random workload. Each operation is sent by a separate
         /// client. The reference describes the syntax under "Operations".

@@ -192,7 +192,7 @@ fn read_bound(cx: &mut Cx<'_>, reader: &mut Reader<'_>) -> Option<Bound> {
 }
 
 fn read_across(cx: &mut Cx<'_>, reader: &mut Reader<'_>, node: &Node) -> Option<Comparison> {
-    let param = cx.text(node, "the name of a matrix parameter")?.to_owned();
+    let param = crate::flags::with_underscores(cx.text(node, "the name of a matrix parameter")?);
     let only = match reader.get("where") {
         Some(node) => read_expr(cx, node, Mode::Cell).map(Some),
         None => Some(None),
@@ -219,15 +219,21 @@ impl ExpectSpec {
     }
 }
 
-impl Expect {
-    /// Returns all expressions of the expectation.
-    pub fn expressions(&self) -> Vec<&Expr> {
-        match &self.kind {
+impl ExpectKind {
+    pub(crate) fn expressions(&self) -> Vec<&Expr> {
+        match self {
             ExpectKind::Always(expr) | ExpectKind::Never(expr) | ExpectKind::AtEnd(expr) => vec![expr],
             ExpectKind::Within { that, .. } => vec![that],
             ExpectKind::Sometimes(conditions) => conditions.iter().collect(),
             ExpectKind::Ratio { of, .. } => vec![of],
         }
+    }
+}
+
+impl Expect {
+    /// Returns all expressions of the expectation.
+    pub fn expressions(&self) -> Vec<&Expr> {
+        self.kind.expressions()
     }
 
     /// Returns the `after` event of a `within` expectation.

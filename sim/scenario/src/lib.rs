@@ -7,9 +7,10 @@
 //! valid scenario of exactly that run. Expressions are checked against a registry of probes and events, and are
 //! evaluated through the `Probes` trait, which the simulator implements.
 //!
-//! `tree` parses the TOML text. `read`, `field` and `section` check its keys and types and produce a `Scenario`, and
-//! `resolve` turns that into a `Resolved` run. The simulator executes the run, uses a `Monitor` to check each
-//! expectation as the run proceeds, and uses `campaign` to evaluate expectations over all runs.
+//! `tree` parses the TOML text, and `flags` translates the server's flag names. `read`, `field` and `section` check the
+//! keys and types and produce a `Scenario`. `unread` finds its inputs that have no effect, and `resolve` turns it into
+//! a `Resolved` run. The simulator executes the run, uses a `Monitor` to check each expectation as the run proceeds,
+//! and uses `campaign` to evaluate expectations over all runs.
 //!
 //! The crate does not use an async runtime, a clock, a source of entropy or the file system. The caller supplies the
 //! text and the seed.
@@ -23,6 +24,7 @@ pub mod defaults;
 pub mod expect;
 pub mod expr;
 mod field;
+mod flags;
 pub mod limits;
 pub mod matrix;
 pub mod monitor;
@@ -44,6 +46,7 @@ pub mod step;
 pub mod swarm;
 mod time;
 mod tree;
+mod unread;
 mod value;
 pub mod verb;
 

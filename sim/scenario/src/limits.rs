@@ -35,6 +35,11 @@ impl Limits {
         self.0.iter().map(|limit| (limit.name.as_str(), limit.value))
     }
 
+    /// Adds the limits of `other`.
+    pub(crate) fn extend(&mut self, other: &Limits) {
+        self.0.extend_from_slice(&other.0);
+    }
+
     /// Returns every variant of this set that has exactly one limit removed.
     pub fn each_without_one(&self) -> Vec<Limits> {
         let without = |place| {

@@ -4,6 +4,9 @@ use crate::cluster::{self, Cluster, ClusterSpec};
 use crate::decision::Decisions;
 use crate::expr::CONSTANTS;
 use crate::field::{Field, ResolveContext, Scalar, quote};
+use crate::flags::table::Target;
+use crate::flags::timing::{self, Timing};
+use crate::flags::{self, LIMITS_KEY, Section};
 use crate::read::{Cx, Reader, is_ident};
 use crate::registry::{Kind, find_function, find_probe};
 use crate::renamed::KEYS;
@@ -13,6 +16,8 @@ use crate::tree::{Entry, Node, Tree};
 use crate::value::Value;
 use std::collections::BTreeMap;
 use std::fmt;
+
+pub use crate::flags::with_underscores;
 
 /// The maximum number of cells in a matrix.
 pub const CELLS_MAX: usize = 1_000;
@@ -36,7 +41,7 @@ impl ParamValue {
     }
 }
 
-/// A matrix parameter. A parameter that has the name of a `[cluster]` key also sets that key.
+/// A matrix parameter. A parameter that has the name of a `[cluster]` key or of a server flag also sets it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Param {
     /// The parameter's name.
@@ -85,79 +90,191 @@ pub fn cells(params: &[Param]) -> Vec<Cell> {
     })
 }
 
-/// The parsed section. For each parameter that sets a `[cluster]` key, `overlays` has one spec per value, with that key
-/// set.
+/// The effect of a parameter that is a setting.
+#[derive(Clone, Debug)]
+struct Overlay {
+    /// The key of `[cluster]` that the parameter sets.
+    key: String,
+    /// One spec for each value, with that key set. The flags that [`Timing`] reads have none.
+    specs: Vec<ClusterSpec>,
+}
+
+/// The parsed section.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Matrix {
     pub params: Vec<Param>,
-    pub overlays: BTreeMap<String, Vec<ClusterSpec>>,
+    /// The parameters that are settings, by name.
+    overlays: BTreeMap<String, Overlay>,
+    /// Why the parameters that have the names of flags do not set them, if they do not.
+    pub flag_problem: Option<String>,
+    /// The timing flags of `[cluster]`.
+    timing: Timing,
 }
 
-pub(crate) fn read(cx: &mut Cx<'_>, node: &Node, cluster_node: &Node, base: &ClusterSpec) -> Option<Matrix> {
-    let mut reader = Reader::new(cx, node, "[matrix]")?;
-    let cluster_keys: Vec<&str> = Cluster::keys().iter().map(|key| key.key).collect();
-    let mut matrix = Matrix::default();
-    let mut complete = true;
-    for entry in reader.rest() {
-        let name = entry.key.as_str();
-        if !is_ident(name)
-            || is_reserved(name)
-            || find_probe(name).is_some_and(|_| !cluster_keys.contains(&name))
-            || find_function(name).is_some()
-        {
-            cx.problem(
-                entry.key_span.clone(),
-                format!("\"{name}\" cannot be a matrix parameter: use a name that expressions do not already use"),
-            );
-            complete = false;
-            continue;
-        }
-        let is_setting = cluster_keys.contains(&KEYS.old(name));
-        if is_setting && matrix.overlays.keys().any(|other| KEYS.old(other) == KEYS.old(name)) {
-            cx.problem(entry.key_span.clone(), KEYS.given_twice(name));
-        }
-        if let Tree::Table(entries) = &cluster_node.tree
-            && entries.iter().any(|entry| KEYS.old(&entry.key) == KEYS.old(name))
-        {
-            cx.problem(entry.key_span.clone(), format!("{name} is also set in [cluster]: remove one of the two"));
-        }
-        match read_param(cx, entry, is_setting.then_some(base)) {
-            Some((param, overlays)) => {
-                if is_setting {
-                    matrix.overlays.insert(param.name.clone(), overlays);
-                }
-                matrix.params.push(param);
+impl Matrix {
+    /// Returns whether the parameter with this name is a setting.
+    pub fn is_setting(&self, name: &str) -> bool {
+        self.overlays.contains_key(name)
+    }
+
+    /// Returns whether a parameter sets this key of `[cluster]`.
+    pub fn varies(&self, key: &str) -> bool {
+        self.overlays.values().any(|it| it.key == key || it.specs.is_empty() && timing::KEYS.contains(&key))
+    }
+
+    /// Returns one spec for each value of the parameter that sets `key`.
+    pub fn specs(&self, key: &str) -> impl Iterator<Item = &ClusterSpec> {
+        self.overlays.values().filter(move |overlay| overlay.key == key).flat_map(|overlay| &overlay.specs)
+    }
+
+    /// Returns the values of the timing flags in a cell.
+    pub fn timing_in(&self, cell: &Cell) -> Timing {
+        self.timing.in_cell(cell, |name| self.is_setting(name))
+    }
+
+    /// Changes the settings that the parameters of `cell` set.
+    pub fn apply(&self, cell: &Cell, spec: &mut ClusterSpec) {
+        for (name, value) in &cell.0 {
+            let Some(overlay) = self.overlays.get(name) else { continue };
+            let param = self.params.iter().find(|param| param.name == *name).expect("the cell is of this matrix");
+            let index = param.values.iter().position(|known| known == value).expect("the cell is of this matrix");
+            match overlay.specs.get(index) {
+                Some(own) if overlay.key == LIMITS_KEY => spec.limits.extend(&own.limits),
+                Some(own) => _ = spec.copy_key(&overlay.key, own),
+                None => self.timing_in(cell).apply(spec),
             }
-            None => complete = false,
         }
     }
-    let cells: usize = matrix.params.iter().map(|param| param.values.len()).product();
-    if cells > CELLS_MAX {
-        cx.problem(node.span.clone(), format!("the matrix has {cells} cells, more than {CELLS_MAX}"));
+
+    /// Adds a parameter that is a key of `[cluster]` or a flag.
+    fn add_setting(&mut self, cx: &mut Cx<'_>, entry: &Entry, base: Base<'_>) -> Option<()> {
+        let (name, cluster) = (entry.key.as_str(), base.section);
+        if let Some(rival) = cluster.rival(cluster.names(), name) {
+            let alias = if KEYS.old(rival) == KEYS.old(name) { String::new() } else { format!(", by `{rival}`") };
+            cx.problem(
+                entry.key_span.clone(),
+                format!("{name} is also set in [cluster]{alias}: remove one of the two"),
+            );
+        }
+        let mut specs = Vec::new();
+        let param = read_param(cx, entry, |cx, item| match flags::find(name).map(|flag| flag.target) {
+            Some(Target::Timing) => timing::read_milliseconds(cx, item).and(plain_value(item)),
+            Some(Target::CompactionMode) => {
+                cx.problem(item.span.clone(), format!("a matrix cannot vary `{name}`: set it in [cluster]"));
+                None
+            }
+            _ => {
+                let (value, spec) = read_setting_value(cx, &Entry { value: item.clone(), ..entry.clone() }, base)?;
+                specs.push(spec);
+                Some(value)
+            }
+        })?;
+        self.overlays.insert(param.name.clone(), Overlay { key: cluster.key_of(name).to_owned(), specs });
+        self.params.push(param);
+        Some(())
+    }
+
+    /// Adds a parameter that only steps and expectations read.
+    fn add_free(&mut self, cx: &mut Cx<'_>, entry: &Entry) -> Option<()> {
+        self.params.push(read_param(cx, entry, |_, item| plain_value(item))?);
+        Some(())
+    }
+}
+
+/// The rest of the file, as far as the matrix depends on it.
+#[derive(Clone, Copy)]
+pub(crate) struct Base<'a> {
+    pub section: Section<'a>,
+    pub spec: &'a ClusterSpec,
+    pub timing: Timing,
+}
+
+/// Reads the section. Earlier releases accepted any values for a name such as `election_timeout`, so such parameters are
+/// free ones if they cannot set their flags.
+pub(crate) fn read(cx: &mut Cx<'_>, node: &Node, base: Base<'_>) -> Option<Matrix> {
+    let before = cx.problems.len();
+    let matrix = read_with(cx, node, base, |name| flags::is_key(name) || flags::find(name).is_some());
+    let problems = cx.problems.split_off(before);
+    let Some(first) = problems.first() else { return matrix };
+    let fallback =
+        read_with(cx, node, base, |name| flags::is_key(name) || flags::find(name).is_some() && !is_ident(name));
+    if cx.problems.len() == before {
+        return fallback.map(|matrix| Matrix { flag_problem: Some(first.message.clone()), ..matrix });
+    }
+    cx.problems.truncate(before);
+    cx.problems.extend(problems);
+    matrix
+}
+
+fn read_with(cx: &mut Cx<'_>, node: &Node, base: Base<'_>, is_setting: fn(&str) -> bool) -> Option<Matrix> {
+    let mut reader = Reader::new(cx, node, "[matrix]")?;
+    let mut matrix = Matrix { timing: base.timing, ..Matrix::default() };
+    let mut complete = true;
+    for entry in reader.rest() {
+        let added = match objection(entry, Section(node), base.section, is_setting) {
+            Some(message) => {
+                cx.problem(entry.key_span.clone(), message);
+                None
+            }
+            None if is_setting(&entry.key) => matrix.add_setting(cx, entry, base),
+            None => matrix.add_free(cx, entry),
+        };
+        complete &= added.is_some();
+    }
+    let count: usize = matrix.params.iter().map(|param| param.values.len()).product();
+    if count > CELLS_MAX {
+        cx.problem(node.span.clone(), format!("the matrix has {count} cells, more than {CELLS_MAX}"));
+    } else if let Some(span) = Timing::span(Section(node)).or(Timing::span(base.section))
+        && let Some(message) = cells(&matrix.params).iter().find_map(|cell| matrix.timing_in(cell).objection())
+    {
+        cx.problem(span, message);
     }
     complete.then_some(matrix)
 }
 
-fn read_param(cx: &mut Cx<'_>, entry: &Entry, setting_of: Option<&ClusterSpec>) -> Option<(Param, Vec<ClusterSpec>)> {
+/// Returns why a parameter cannot have its name.
+fn objection(entry: &Entry, matrix: Section<'_>, cluster: Section<'_>, is_setting: fn(&str) -> bool) -> Option<String> {
+    let name = entry.key.as_str();
+    let clashes = |other: &str| match is_setting(name) && is_setting(other) {
+        true => cluster.overlap(other, name),
+        false => flags::with_underscores(other) == flags::with_underscores(name),
+    };
+    match matrix.names_before(entry).find(|other| clashes(other)) {
+        Some(other) if flags::find(name).or(flags::find(other)).is_some() => Some(flags::given_twice(other, name)),
+        Some(_) if is_setting(name) => Some(KEYS.given_twice(name)),
+        _ if is_setting(name) => None,
+        _ => objection_to_free(name),
+    }
+}
+
+/// Returns why a name that is not a setting cannot be a free parameter either.
+fn objection_to_free(name: &str) -> Option<String> {
+    let taken = || format!("\"{name}\" cannot be a matrix parameter: use a name that expressions do not already use");
+    if is_ident(name) {
+        return (is_reserved(name) || find_probe(name).is_some() || find_function(name).is_some()).then(taken);
+    }
+    let advice = match flags::nearest_setting(name) {
+        Some(near) => format!("did you mean \"{near}\"?"),
+        None => "use a setting, or a name of letters, digits and _".to_owned(),
+    };
+    flags::not_simulated(name).or(Some(format!("\"{name}\" cannot be a matrix parameter: {advice}")))
+}
+
+fn read_param(
+    cx: &mut Cx<'_>,
+    entry: &Entry,
+    mut read_value: impl FnMut(&mut Cx<'_>, &Node) -> Option<ParamValue>,
+) -> Option<Param> {
     let Tree::List(items) = &entry.value.tree else { return cx.wrong_type(&entry.value, "a list of values") };
     if items.is_empty() {
         cx.problem(entry.value.span.clone(), "a matrix parameter needs at least one value");
         return None;
     }
     let mut values: Vec<ParamValue> = Vec::new();
-    let mut overlays = Vec::new();
     for item in items {
-        let value = match (&item.tree, setting_of) {
-            (Tree::List(_) | Tree::Table(_) | Tree::Other, _) => cx.wrong_type(item, "a string, number or boolean")?,
-            (_, Some(base)) => {
-                let (value, overlay) = read_setting_value(cx, entry, item, base)?;
-                overlays.push(overlay);
-                value
-            }
-            (Tree::Text(text), _) => ParamValue { value: Value::Text(text.clone()), literal: quote(text) },
-            (Tree::Bool(value), _) => ParamValue { value: Value::Bool(*value), literal: value.to_string() },
-            (Tree::Integer(value), _) => ParamValue { value: Value::Number(*value as f64), literal: value.to_string() },
-            (Tree::Float(value), _) => ParamValue { value: Value::Number(*value), literal: value.toml() },
+        let value = match &item.tree {
+            Tree::List(_) | Tree::Table(_) | Tree::Other => cx.wrong_type(item, "a string, number or boolean")?,
+            _ => read_value(cx, item)?,
         };
         if values.contains(&value) {
             cx.problem(item.span.clone(), format!("the value {} is given twice", value.plain()));
@@ -170,21 +287,26 @@ fn read_param(cx: &mut Cx<'_>, entry: &Entry, setting_of: Option<&ClusterSpec>) 
         }
         values.push(value);
     }
-    Some((Param { name: entry.key.clone(), values }, overlays))
+    Some(Param { name: flags::with_underscores(&entry.key), values })
+}
+
+/// Returns a string, a number or a boolean as it is written.
+fn plain_value(item: &Node) -> Option<ParamValue> {
+    Some(match &item.tree {
+        Tree::Text(text) => ParamValue { value: Value::Text(text.clone()), literal: quote(text) },
+        Tree::Bool(value) => ParamValue { value: Value::Bool(*value), literal: value.to_string() },
+        Tree::Integer(value) => ParamValue { value: Value::Number(*value as f64), literal: value.to_string() },
+        Tree::Float(value) => ParamValue { value: Value::Number(*value), literal: value.toml() },
+        Tree::List(_) | Tree::Table(_) | Tree::Other => return None,
+    })
 }
 
 /// Parses one value of a parameter that sets a `[cluster]` key, using the type of that key.
-fn read_setting_value(
-    cx: &mut Cx<'_>,
-    entry: &Entry,
-    item: &Node,
-    base: &ClusterSpec,
-) -> Option<(ParamValue, ClusterSpec)> {
-    let table =
-        Tree::Table(vec![Entry { key: entry.key.clone(), key_span: entry.key_span.clone(), value: item.clone() }]);
-    let node = Node { span: item.span.clone(), tree: table };
+fn read_setting_value(cx: &mut Cx<'_>, written: &Entry, base: Base<'_>) -> Option<(ParamValue, ClusterSpec)> {
+    let (entry, item) = (base.section.translate(cx, written)?, &written.value);
+    let node = Node { span: item.span.clone(), tree: Tree::Table(vec![entry.clone()]) };
     let overlay = <Cluster as Field>::read(cx, &node)?;
-    let mut spec = base.clone();
+    let mut spec = base.spec.clone();
     spec.copy_key(&entry.key, &overlay);
     let mut reader = Reader::new(cx, &node, "[cluster]")?;
     cluster::check_limits(cx, &mut reader, &spec);
@@ -197,15 +319,10 @@ fn read_setting_value(
     }
     let literal =
         drawn.literals().into_iter().find(|(key, _)| *key == KEYS.old(&entry.key)).and_then(|(_, literal)| literal)?;
+    let is_duration = CONSTANTS.contains(&(&entry.key, Kind::Duration));
     let value = match &item.tree {
-        Tree::Bool(value) => Value::Bool(*value),
-        Tree::Integer(value) => Value::Number(*value as f64),
-        Tree::Float(value) => Value::Number(*value),
-        Tree::Text(text) => match CONSTANTS.iter().find(|(name, _)| *name == entry.key) {
-            Some((_, Kind::Duration)) => Value::Duration(Nanos::parse(text).ok()?),
-            _ => Value::Text(text.clone()),
-        },
-        _ => return None,
+        Tree::Text(text) if is_duration => Value::Duration(Nanos::parse(text).ok()?),
+        _ => plain_value(item)?.value,
     };
     Some((ParamValue { value, literal }, overlay))
 }

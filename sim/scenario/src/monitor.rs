@@ -3,8 +3,10 @@
 //! The simulator calls `observe` whenever the state may have changed (after each event, or at a fixed interval), and
 //! calls `finish` once at the end. A monitor reports at most one violation.
 
+mod terms;
 mod vacuity;
 
+use self::terms::Terms;
 use self::vacuity::VacuityTracker;
 use crate::expect::{Expect, ExpectKind};
 use crate::expr::eval::{self, EvalError, Memory, Probes, Quantifier};
@@ -72,6 +74,8 @@ pub struct Monitor {
     /// For `always`, `never` and `at_end`: tracks whether the run exercised the expectation.
     tested: Option<VacuityTracker>,
     violated: Option<Violation>,
+    /// For `within`: the time of the event whose deadline was missed.
+    missed: Option<Nanos>,
 }
 
 impl Monitor {
@@ -92,7 +96,7 @@ impl Monitor {
             State::Never(expr) => Some(VacuityTracker::new(expr, true)),
             State::Within { .. } | State::Sometimes { .. } | State::Ratio(_) => None,
         };
-        Monitor { id: expect.id.clone(), state, memory: Memory::default(), tested, violated: None }
+        Monitor { id: expect.id.clone(), state, memory: Memory::default(), tested, violated: None, missed: None }
     }
 
     /// The expectation's name.
@@ -132,6 +136,7 @@ impl Monitor {
                 waiting.truncate(WAITING_MAX);
                 *seen = events.len().max(*seen);
                 overdue(probes, &mut self.memory, waiting, *within, that)?.map(|since| {
+                    self.missed = Some(since);
                     format!("{within} after {after} (at {}) this is still not so: {that}", since.in_seconds())
                 })
             }
@@ -153,6 +158,25 @@ impl Monitor {
         };
         self.violated = message.map(|message| Violation { expect: self.id.clone(), at: probes.now(), message });
         Ok(self.violated.clone())
+    }
+
+    /// Returns the current value of each term of the condition, as lines such as `disk_bytes(n3) = 2.4 MB`. `groups` are
+    /// the IDs of the client groups.
+    pub fn terms(&self, probes: &dyn Probes, groups: &[String]) -> Vec<String> {
+        let mut terms = Terms { probes, memory: &self.memory, groups, lines: Vec::new() };
+        match &self.state {
+            State::Always(expr) | State::AtEnd(expr) | State::Ratio(expr) => terms.add(expr, false, None),
+            State::Never(expr) => terms.add(expr, true, None),
+            State::Within { within, that, waiting, .. } => {
+                let since = self.missed.or(waiting.front().copied());
+                terms.add(that, false, since.map(|from| Window { from, to: probes.now().min(from + *within) }));
+            }
+            State::Sometimes { conditions, seen } => {
+                let unseen = conditions.iter().zip(seen).filter(|(_, seen)| !**seen);
+                unseen.for_each(|(condition, _)| terms.add(condition, false, None));
+            }
+        }
+        terms.lines
     }
 
     /// Returns whether this is a `within` expectation that is still waiting for its first event or for its condition.

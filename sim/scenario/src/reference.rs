@@ -4,6 +4,7 @@ use crate::client::{ClientKnobs, Operation};
 use crate::cluster::{Clock, Cluster, Disk, Net};
 use crate::defaults::{DEFAULTS, RESOURCES, WHITE_BOX};
 use crate::field::Word;
+use crate::flags::table::FLAGS;
 use crate::registry::{ArgKind, EVENTS, FUNCTIONS, PROBES};
 use crate::renamed;
 use crate::section::KeyDoc;
@@ -34,9 +35,9 @@ that its failure prints. A file with `scn = 1` differs only in that `indirect_pa
 | `[[step]]` | Any number of faults and operations, each with a trigger |
 | `[[expect]]` | Any number of expectations |
 
-A matrix parameter that has the name of a `[cluster]` key also sets that key. With `settle`, a run ends that long after
-`quiesce` and the last start of a member. It continues while an expectation is still waiting for its condition, or a voter
-has not yet served a write or a read that clients have tried since `quiesce`.
+A matrix parameter that has the name of a `[cluster]` key or of a [server flag](#server-flags) also sets it. With `settle`, a
+run ends that long after `quiesce` and the last start of a member. It continues while an expectation is still waiting
+for its condition, or a voter has not yet served a write or a read that clients have tried since `quiesce`.
 
 ## Random values
 
@@ -104,6 +105,17 @@ comparison between cells, a label in each function selects the cells by their va
 `mark` step with `for`.
 ";
 
+/// The introduction to the table of the server's flags.
+const SERVER_FLAGS: &str = "
+## Server flags
+
+`[cluster]` and `[matrix]` accept these flags of the server, with hyphens or underscores. A file must not have both a flag
+and a key that it sets. Cells and expressions spell a matrix parameter with underscores. The simulator does not model the
+server's other flags.
+
+| Flag | Sets | Values, if they differ from those of the key |
+|---|---|---|";
+
 /// The introduction to the table of renamed names.
 const OLD_NAMES: &str = "
 ## Old names
@@ -139,6 +151,10 @@ pub fn markdown() -> String {
             }
             put(&mut out, &format!("\n### Operations\n\n{}", crate::ops::GRAMMAR));
         }
+    }
+    put(&mut out, SERVER_FLAGS);
+    for flag in FLAGS {
+        put(&mut out, &format!("| `{}` | {} | {} |", flag.name, flag.keys(), flag.values));
     }
     put(&mut out, "\n## Step actions");
     for verb in verb::docs() {

@@ -11,6 +11,7 @@ use crate::defaults;
 use crate::expect::{Expect, ExpectKindSpec};
 use crate::expr::{EventFilter, Expr, ExprNode, STEP_EVENT};
 use crate::field::{Field, ResolveContext, Scalar, quote};
+use crate::flags;
 use crate::matrix::Cell;
 use crate::renamed::{KEYS, PROBES, current_line};
 use crate::scenario::{Scenario, VERSION, constants};
@@ -92,7 +93,7 @@ impl Scenario {
     pub fn resolve(&self, cell: &Cell, decisions: &mut Decisions) -> Resolved {
         let seed = decisions.seed();
         let mut dice = ResolveContext { decisions, cell };
-        let cluster = self.draw_cluster(&mut dice);
+        let cluster = self.cluster_in(cell).draw(&mut dice, "cluster");
         let clients: Vec<Client> = self
             .clients
             .iter()
@@ -292,9 +293,12 @@ impl Resolved {
                 line(&current_line(key, &value));
             }
         }
-        if !self.cell.0.is_empty() {
+        // A parameter with the name of a flag is omitted, because `[cluster]` has the keys that it has set.
+        let params =
+            Vec::from_iter(self.cell.0.iter().filter(|(name, _)| flags::find(name).is_none() || flags::is_key(name)));
+        if !params.is_empty() {
             line("\n[matrix]");
-            for (name, value) in &self.cell.0 {
+            for (name, value) in params {
                 line(&format!("{name} = [{}]", value.literal));
             }
         }

@@ -7,7 +7,9 @@ use crate::defaults::check_names;
 use crate::expect::{self, ExpectSpec};
 use crate::expr::{CONSTANTS, eval};
 use crate::field::{Field, ResolveContext, Scalar, Setting};
-use crate::matrix::{self, Cell, Matrix, Param};
+use crate::flags::timing::Timing;
+use crate::flags::{LIMITS_KEY, Section};
+use crate::matrix::{self, Base, Cell, Matrix, Param};
 use crate::problem::{Problem, Source, unknown};
 use crate::read::{Cx, Names, Reader};
 use crate::renamed::{FAILPOINTS, PROBES};
@@ -67,8 +69,8 @@ pub struct Scenario {
     points: Vec<(String, Range<usize>)>,
     /// Settings with a fixed value, for comparisons between cells.
     pub(crate) constants: BTreeMap<String, Value>,
-    /// For each matrix parameter that sets a `[cluster]` key, one spec per value, with that key set.
-    overlays: BTreeMap<String, Vec<ClusterSpec>>,
+    /// The settings that the matrix parameters change.
+    pub(crate) matrix: Matrix,
 }
 
 impl Scenario {
@@ -120,7 +122,8 @@ impl Scenario {
 
     /// Returns an error for each limit that is unknown or below its minimum. `known` lists the names and minimums.
     pub fn check_limits(&self, known: &[(&str, u64)]) -> Vec<Problem> {
-        self.cluster.limits.check(&self.source, known)
+        let specs = [&self.cluster].into_iter().chain(self.matrix.specs(LIMITS_KEY));
+        specs.flat_map(|spec| spec.limits.check(&self.source, known)).collect()
     }
 
     /// Returns an error for each failpoint name or pattern that matches none of the `known` failpoints.
@@ -173,17 +176,11 @@ impl Scenario {
         self.check_unreachable_steps()
     }
 
-    /// Resolves the cluster's settings for one cell and seed.
-    pub(crate) fn draw_cluster(&self, dice: &mut ResolveContext<'_>) -> Cluster {
+    /// Returns the cluster's settings in one cell.
+    pub(crate) fn cluster_in(&self, cell: &Cell) -> ClusterSpec {
         let mut spec = self.cluster.clone();
-        for (name, value) in &dice.cell.0 {
-            if let Some(overlays) = self.overlays.get(name) {
-                let param = self.params.iter().find(|param| param.name == *name).expect("the cell is of this matrix");
-                let index = param.values.iter().position(|known| known == value).expect("the cell is of this matrix");
-                spec.copy_key(name, &overlays[index]);
-            }
-        }
-        spec.draw(dice, "cluster")
+        self.matrix.apply(cell, &mut spec);
+        spec
     }
 
     /// Returns whether a step or expectation with this `only` condition applies in `cell`.
@@ -234,20 +231,27 @@ fn read(cx: &mut Cx<'_>, node: &Node) -> Option<Scenario> {
     let opt_out = root.get("opt_out").map_or(Some(Vec::new()), |node| read_opt_out(cx, node));
 
     let empty = Node { span: 0..0, tree: Tree::Table(Vec::new()) };
-    let cluster_node = root.get("cluster").unwrap_or(&empty);
-    let cluster = read_cluster(cx, cluster_node, version);
+    let written = Section(root.get("cluster").unwrap_or(&empty));
+    let cluster_node = &written.translated(cx);
+    let timing = Timing::read(cx, written);
+    let mut cluster = read_cluster(cx, cluster_node, version);
+    cluster.iter_mut().for_each(|cluster| timing.apply(cluster));
     let fallback = Cluster::defaults().expect("every key of the cluster has a default").open();
     let base = cluster.clone().unwrap_or(fallback);
-    let matrix = root.get("matrix").map_or(Some(Matrix::default()), |node| matrix::read(cx, node, cluster_node, &base));
-    let Matrix { params, overlays } = matrix.clone().unwrap_or_default();
+    let matrix_node = root.get("matrix");
+    let matrix = matrix::read(cx, matrix_node.unwrap_or(&empty), Base { section: written, spec: &base, timing });
+    let is_matrix_valid = matrix.is_some();
+    let matrix = matrix.unwrap_or_default();
+    let params = matrix.params.clone();
+    written.check_compaction_mode(cx, matrix_node);
 
     // Collect the names that later sections can refer to.
     let clients = tables(cx, &mut root, "client");
     let steps = tables(cx, &mut root, "step");
     let expects = tables(cx, &mut root, "expect");
     let step_ids = step::step_ids(steps);
-    let constants = fixed_constants(&base, &params);
-    let specs = overlays.get("nodes").map_or(std::slice::from_ref(&base), Vec::as_slice);
+    let constants = fixed_constants(&base, &matrix);
+    let specs = if matrix.varies("nodes") { matrix.specs("nodes").collect() } else { vec![&base] };
     let sizes = || specs.iter().flat_map(|spec| spec.nodes.extremes()).copied();
     let added = steps.iter().map(|step| members_added(cx.source, step)).fold(0, u64::saturating_add);
     cx.names = Names {
@@ -274,7 +278,7 @@ fn read(cx: &mut Cx<'_>, node: &Node) -> Option<Scenario> {
     crate::permissions::check_ranges(cx, &with_tables(tables.0, &clients), &with_tables(tables.1, &steps));
     let expects: Vec<_> = expects.iter().map(|node| expect::read(cx, node)).collect();
     root.finish(cx);
-    matrix?;
+    is_matrix_valid.then_some(())?;
     let (run_for, settle) = run?;
     Some(Scenario {
         name: name?,
@@ -292,7 +296,7 @@ fn read(cx: &mut Cx<'_>, node: &Node) -> Option<Scenario> {
         source: cx.source.clone(),
         points: cx.points.clone(),
         constants,
-        overlays,
+        matrix,
     })
 }
 
@@ -359,14 +363,14 @@ fn check_mutant_selectors(cx: &mut Cx<'_>, cluster: &Node) {
 }
 
 /// Returns the constants that have the same value in every run, because they are neither random nor matrix parameters.
-fn fixed_constants(base: &ClusterSpec, params: &[Param]) -> BTreeMap<String, Value> {
+fn fixed_constants(base: &ClusterSpec, matrix: &Matrix) -> BTreeMap<String, Value> {
     let cell = Cell::default();
     let mut decisions = Decisions::new(0);
     let drawn = base.draw(&mut ResolveContext { decisions: &mut decisions, cell: &cell }, "cluster");
     let mut constants = constants(&drawn);
     constants.retain(|name, _| {
         let label = format!("cluster.{name}");
-        !params.iter().any(|param| param.name == *name) && !decisions.drawn().any(|(drawn, _)| drawn == label)
+        !matrix.varies(name) && !decisions.drawn().any(|(drawn, _)| drawn == label)
     });
     constants
 }

@@ -13,6 +13,8 @@ use crate::cluster::Cluster;
 use crate::defaults::check_names;
 use crate::expect::KINDS;
 use crate::field::{Bytes, Field, Share, Spread};
+use crate::flags::table::FLAGS;
+use crate::flags::with_underscores;
 use crate::problem::Source;
 use crate::renamed::{KEYS, PROBES, current_entry};
 use crate::scenario::VERSION;
@@ -84,7 +86,7 @@ fn root() -> Value {
             let word = json!({ "enum": check_names().map(|name| PROBES.current(name)).chain(old).collect::<Vec<_>>() });
             json!({ "anyOf": [word, { "type": "array", "items": word }] })
         }),
-        ("cluster", "The members' configuration and their simulated network, disks and clocks.", Cluster::schema()),
+        ("cluster", "The members' configuration and their simulated network, disks and clocks.", cluster()),
         ("matrix", "Parameters with lists of values. Each combination of values is a cell.", matrix()),
         ("seeds", "The seeds to run in each cell.", seeds()),
         ("run", "The duration of a run.", run()),
@@ -97,6 +99,22 @@ fn root() -> Value {
     root["title"] = json!("Evenkeel simulator scenario");
     root["required"] = json!(["scn", "name"]);
     root
+}
+
+/// Returns the schema of the keys of `[cluster]`, and of the server's flags in both spellings.
+fn cluster() -> Value {
+    let mut cluster = Cluster::schema();
+    for flag in FLAGS {
+        let own = flag.schema();
+        let doc = format!("The server's flag --{}. It sets {}.", flag.name, flag.keys());
+        cluster["properties"][flag.name] = described(&doc, own.clone());
+        let key = &mut cluster["properties"][with_underscores(flag.name)];
+        match key.get_mut("allOf") {
+            Some(values) => *values = json!([own]),
+            None => *key = described(&doc, own),
+        }
+    }
+    cluster
 }
 
 fn matrix() -> Value {

@@ -297,7 +297,7 @@ impl Field for Link {
             );
             return None;
         };
-        let name = cx.text(&by.value, "the name of a matrix parameter")?;
+        let name = &*crate::flags::with_underscores(cx.text(&by.value, "the name of a matrix parameter")?);
         let Some(param) = cx.names.params.iter().find(|param| param.name == name).cloned() else {
             let names: Vec<String> = cx.names.params.iter().map(|param| param.name.clone()).collect();
             cx.problem(by.value.span.clone(), unknown("matrix parameter", name, names.iter().map(String::as_str)));

@@ -3,6 +3,7 @@
 //! Tables preserve the file's order, because the order of matrix parameters and links is significant.
 
 use crate::problem::{Problem, Source};
+use crate::renamed::KEYS;
 use std::ops::Range;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
@@ -34,6 +35,16 @@ pub struct Entry {
 }
 
 impl Node {
+    /// Returns the entries of a table. Any other value has none.
+    pub fn entries(&self) -> &[Entry] {
+        if let Tree::Table(entries) = &self.tree { entries } else { &[] }
+    }
+
+    /// Returns the entry of `key`, in either of its spellings.
+    pub fn entry(&self, key: &str) -> Option<&Entry> {
+        self.entries().iter().find(|entry| KEYS.current(&entry.key) == KEYS.current(key))
+    }
+
     /// Returns a description of the value's type, for error messages.
     pub fn found(&self) -> &'static str {
         match &self.tree {

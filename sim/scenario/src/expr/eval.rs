@@ -4,8 +4,9 @@
 //! condition that is not applicable violates neither `always` nor `never`. `&&`, `||` and `!` use three-valued logic to
 //! preserve this.
 
-use super::{EventFilter, Expr, ExprNode, Op, ProbeCall, Window};
+use super::{Arg, EventFilter, Expr, ExprNode, Op, ProbeCall, Window};
 use crate::registry::Function;
+use crate::select::Selector;
 use crate::stats;
 use crate::time::Nanos;
 use crate::value::Value;
@@ -157,6 +158,17 @@ pub fn periods(what: &Expr, probes: &dyn Probes, memory: &mut Memory) -> Result<
 /// Evaluates `expr` at the current moment.
 pub fn value(expr: &Expr, probes: &dyn Probes, memory: &mut Memory) -> Result<Value, EvalError> {
     Eval { probes, memory, window: None, quantity: Quantifier::Each }.value(expr)
+}
+
+/// Returns the numbers of the members that a selector matches, as expressions see them.
+pub fn members(selector: &Selector, probes: &dyn Probes) -> Vec<u64> {
+    let who = ProbeCall { name: "who", args: vec![Arg::Nodes(selector.clone())], tests: Vec::new(), window: None };
+    let number = |name: &Value| if let Value::Text(name) = name { name.get(1..)?.parse().ok() } else { None };
+    match probes.value(&who) {
+        Ok(Value::List(names)) => names.iter().filter_map(number).collect(),
+        Ok(name) => number(&name).into_iter().collect(),
+        Err(_) => Vec::new(),
+    }
 }
 
 /// Evaluates a condition that uses only matrix parameters, such as `only`.

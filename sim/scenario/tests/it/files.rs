@@ -61,6 +61,12 @@ fn every_resolved_run_is_a_file_that_resolves_to_itself() {
 }
 
 #[test]
+fn no_committed_scenario_has_a_warning() {
+    let warnings = Vec::from_iter(committed().iter().flat_map(Scenario::warnings).map(|warning| warning.to_string()));
+    assert!(warnings.is_empty(), "{}", warnings.join("\n"));
+}
+
+#[test]
 fn the_first_cell_of_the_first_example_reads_well() {
     let scenario = example(0);
     let run = scenario.resolve(&scenario.cells()[0], &mut Decisions::new(7));
