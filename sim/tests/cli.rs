@@ -7,8 +7,12 @@
 
 #[path = "cli/generated.rs"]
 mod generated;
+#[path = "cli/inputs.rs"]
+mod inputs;
 #[path = "cli/options.rs"]
 mod options;
+#[path = "cli/output.rs"]
+mod output;
 #[path = "cli/sampling.rs"]
 mod sampling;
 
@@ -96,7 +100,8 @@ fn toy(input: RunInput) -> RunEnd {
         simulated: Duration::from_secs(3),
         outcomes: resolved.expects.iter().map(|expect| (expect.id.clone(), outcome(&expect.kind))).collect(),
         metrics: metrics.into_iter().map(|(name, _)| (name, Value::Number(if pre_vote { 1.0 } else { 5.0 }))).collect(),
-        counters: [("toys".to_owned(), 1)].into(),
+        terms: resolved.expects.iter().map(|it| (it.id.clone(), vec![format!("seed = {}", resolved.seed)])).collect(),
+        counters: output::counters(&resolved),
         coverage: vec![resolved.steps.len() as u32, 100 + (resolved.seed % 64) as u32],
     }
 }
@@ -175,7 +180,7 @@ fn a_green_suite_ends_with_a_table_and_exit_code_0() {
     assert_eq!(table[2][6..], ["18.0k", "ok"]);
     assert_eq!(table[1][..4], ["b", "2", "10", "1m00s"]);
     assert_eq!(table[0][..4], ["total", "3", "16", "1m18s"]);
-    assert!(out.contains("pre_vote=false     10"), "{out}");
+    assert!(out.contains("b, worst of 10 seeds"), "{out}");
     assert!(out.contains("b: holds half [pre_vote=true]: 0.500 of 10 runs"), "{out}");
     assert!(out.contains("b: holds seen: "), "{out}");
     assert!(out.contains("b: holds fewer: "), "{out}");
@@ -629,6 +634,14 @@ fn main() -> ExitCode {
         sampling::too_few_seeds_leave_an_expectation_undecided,
         sampling::sampling_stops_at_the_verdict_with_any_number_of_jobs,
         sampling::decide_adds_seeds_only_for_expectations_in_doubt,
+        sampling::rotate_takes_consecutive_seeds_of_the_file,
+        output::measurements_have_units_and_a_row_for_each_cell,
+        output::client_groups_have_their_own_rows,
+        output::a_large_selection_has_one_row_for_each_file,
+        output::a_failed_expectation_prints_its_terms_instead_of_events,
+        inputs::a_warning_fails_only_lint_and_strict,
+        inputs::a_cell_is_corrected_and_does_not_skip_a_file_silently,
+        inputs::lint_rejects_what_cannot_run,
         options::seeds_are_a_number_or_a_range,
         options::times_have_units_and_cells_are_read_as_printed,
         options::every_command_that_runs_a_scenario_takes_a_mutant,
@@ -647,7 +660,8 @@ fn main() -> ExitCode {
         what_a_guided_campaign_finds_is_named_by_a_file_that_plays_it,
         a_guided_campaign_is_the_same_with_any_number_of_jobs_and_goes_on_from_its_corpus,
     ];
-    for (name, claim) in claims {
+    let filter = std::env::args().skip(1).find(|arg| !arg.starts_with('-')).unwrap_or_default();
+    for (name, claim) in claims.iter().filter(|(name, _)| name.contains(&filter)) {
         claim();
         println!("test {name} ... ok");
     }

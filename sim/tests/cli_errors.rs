@@ -56,6 +56,7 @@ fn toy(input: RunInput) -> RunEnd {
         simulated: Duration::from_secs(1),
         outcomes: Vec::new(),
         metrics: Default::default(),
+        terms: Default::default(),
         counters: Default::default(),
         coverage: Vec::new(),
     }

@@ -286,6 +286,17 @@ fn recording_the_evidence_does_not_change_the_run() {
 }
 
 #[test]
+fn a_failed_run_prints_its_terms_and_what_the_partition_cost() {
+    let text = sim("run", &expecting("at_end = 'all(disk_bytes < 1) || writes(far) in 4s..7s > 0'"), &[]);
+    for part in ["\n    disk_bytes(n3) = ", "B\n", "\n    writes(far) in 4s..7s = 0\n  replay: "] {
+        assert!(text.contains(part), "no {part:?} in:\n{text}");
+    }
+    let row = text.lines().find_map(|line| line.strip_prefix("  far ")).unwrap_or_else(|| panic!("{text}"));
+    let row: Vec<&str> = row.split_whitespace().collect();
+    assert!(5.0 <= row[2].parse::<f64>().expect("a time") && row[3] == "s" && row[4] != "0", "{text}");
+}
+
+#[test]
 fn an_unexpected_warning_is_quoted_with_its_member() {
     let scenario = format!("{CLUSTER}expect = [{{ id = 'quiet', never = 'log.warning in 3s..8s' }}]");
     assert_explains(&scenario, &["`log.warning` occurs", "on n3 at", "with the message \""], &[]);

@@ -81,7 +81,9 @@ fn written(
     env: &ProcessEnv,
 ) -> Result<Vec<Job>, Error> {
     let mut jobs = Vec::new();
-    for file in Plan::of_cells(paths, seeds.clone(), cell, &WORLD)?.files {
+    let planned = Plan::of_cells(paths, seeds.clone(), cell, &WORLD)?;
+    planned.warn();
+    for file in planned.files {
         let (text, seeds) =
             (plan::read(&file.path)?.0, seeds.clone().unwrap_or(file.seeds.start..file.seeds.start + 1));
         if RUNS_MAX

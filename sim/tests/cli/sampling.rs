@@ -48,3 +48,21 @@ pub fn decide_adds_seeds_only_for_expectations_in_doubt() {
     assert_eq!(sampled(&compare, "--seeds 3"), (0, 6, 1));
     assert_eq!(sampled(&compare, "--seeds 3 --decide"), (1, 18, 0));
 }
+
+pub fn rotate_takes_consecutive_seeds_of_the_file() {
+    let seeds = |expect: &str, options: &str| {
+        let files = Files::new(&[("a", &format!("seeds = {{ first = 10, count = 5 }}\n{expect}"))]);
+        let (_, out) = files.sim(&format!("run @/a.toml --jobs 1 --format json {options}"));
+        Vec::from_iter(out.lines().filter_map(|line| serde_json::from_str::<Value>(line).unwrap()["seed"].as_u64()))
+    };
+    assert_eq!(seeds("", "--seeds 2 --rotate 0"), [10, 11]);
+    assert_eq!(seeds("", "--seeds 3 --rotate 18"), [13, 14, 10]);
+    assert_eq!(seeds("", "--seeds 9 --rotate 1"), [11, 12, 13, 14, 10]);
+    let untested = "expect = [{ id = 'e', within = '1s', after = 'elected', that = 'converged' }]";
+    assert_eq!(seeds(untested, "--seeds 1 --rotate 3 --decide"), [13, 14, 10, 11, 12]);
+
+    let files = Files::new(&[("a", "seeds = { first = 10, count = 5 }")]);
+    assert_eq!(files.sim("run @/a.toml --seeds 1..3 --rotate 1").0, 2);
+    let (code, out) = files.sim("check-determinism @/a.toml --seeds 2 --rotate 4 --mutant toy-salt");
+    assert!(code == 1 && out.contains("a.toml seed 14\n") && out.contains("a.toml seed 10\n"), "{out}");
+}

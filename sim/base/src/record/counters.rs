@@ -2,8 +2,12 @@
 
 /// The number of acknowledged operations.
 pub const OPERATIONS: &str = "operations";
-/// The number of elections won.
+/// The number of elections won, including the first one.
 pub const ELECTIONS: &str = "figure elections";
+/// The number of terms that began after that of the first leader, whether or not they got a leader.
+pub const NEW_TERMS: &str = "figure new terms";
+/// The number of calls that timed out or failed with an error, after the cluster's first successful response.
+pub const FAILED_CALLS: &str = "figure failed calls";
 /// The number of graceful leader changes, and their mean duration in microseconds.
 pub const HANDOVERS: (&str, &str) = ("figure hand-overs", "figure hand-over us");
 /// The number of leader failures, and the mean time until a new leader was elected, in microseconds.
@@ -17,3 +21,9 @@ pub const UNWRITTEN: &str = "figure unwritten us";
 pub const UNAVAILABLE: &str = "figure unavailable us";
 /// Latencies of acknowledged operations, in microseconds: the median, and the 99th percentile.
 pub const LATENCIES: (&str, &str) = ("figure latency p50 us", "figure latency p99 us");
+
+/// Returns the name of a counter for one client group. A run with several groups has these counters for [`UNWRITTEN`],
+/// [`FAILED_CALLS`] and [`LATENCIES`].
+pub fn of_group(counter: &str, group: &str) -> String {
+    format!("{counter} of {group}")
+}

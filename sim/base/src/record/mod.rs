@@ -31,6 +31,10 @@ pub mod wire;
 /// The event log of a run. The world writes it, and the runner reads it, even after a panic.
 pub type SharedRecorder = Arc<Mutex<Recorder>>;
 
+/// The values of the terms of expectations, as lines such as `disk_bytes(n3) = 2.4 MB`. Those of the expectation that failed
+/// the run are stored under the failure's name, and those of a `sometimes` or `ratio` under its ID.
+pub type Terms = BTreeMap<String, Vec<String>>;
+
 /// The failure name used when a checker cannot reach a verdict. It indicates a limit of the checker, not a server bug.
 pub const INCONCLUSIVE: &str = "inconclusive";
 /// The failure name of a run that ended too early to decide an expectation.
@@ -124,6 +128,8 @@ pub struct RunEnd {
     pub outcomes: Vec<(String, Outcome)>,
     /// The values of [`RunInput::metrics`].
     pub metrics: BTreeMap<String, Value>,
+    /// See [`Terms`].
+    pub terms: Terms,
     /// Counters of events, failpoint visits, fsyncs and operations.
     pub counters: BTreeMap<String, u64>,
     /// The coverage points that the run reached, which guide fuzzing.
@@ -177,6 +183,9 @@ pub struct RunReport {
     pub outcomes: Vec<(String, wire::Outcome)>,
     /// See [`RunEnd::metrics`].
     pub metrics: BTreeMap<String, wire::Value>,
+    /// See [`Terms`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub terms: Terms,
     /// See [`RunEnd::counters`].
     pub counters: BTreeMap<String, u64>,
     /// See [`RunEnd::coverage`].

@@ -1,6 +1,7 @@
 //! Statistics of the client groups: responses, gaps, latencies and errors. Probes such as `progress(c)` and `stall(c)`
 //! read them.
 
+mod totals;
 mod watch_stall;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,6 +11,7 @@ use bytes::Bytes;
 use evenkeel_check::history::{Body, Outcome, QuorumRequest, Rejection, Request, TxnOpReply, TxnReply, UnknownReason};
 use evenkeel_check::{Observation, OpId, Revision, WatchKey};
 
+pub use self::totals::Totals;
 use self::watch_stall::{Changes, Watches};
 
 /// The number of recent responses kept individually per group: about two minutes at 1,000 responses per second.
@@ -103,6 +105,8 @@ pub struct Group {
     /// The number of requests in flight.
     open: usize,
     watches: Watches,
+    /// The totals of this group.
+    pub totals: Totals,
 }
 
 impl Group {
@@ -232,6 +236,10 @@ pub struct Stats {
     /// The openings of the watches on the newest stream, which its group has yet to claim with `watched`.
     opened: Vec<Observation>,
     authentication: Authentication,
+    /// The time of the first successful response.
+    started: Option<Duration>,
+    /// The totals of all groups together.
+    pub totals: Totals,
 }
 
 /// How far the first `users` step has got.
@@ -365,6 +373,36 @@ impl Stats {
         let figures = &mut self.groups[group];
         figures.open += 1;
         figures.last_request = figures.last_request.map(|last| last.max(now));
+        if wrote {
+            self.update_totals(group, |totals| totals.write_sent(now));
+        }
+    }
+
+    fn update_totals(&mut self, group: usize, update: impl Fn(&mut Totals)) {
+        update(&mut self.totals);
+        update(&mut self.groups[group].totals);
+    }
+
+    fn count_success(&mut self, group: usize, call: &Ack, now: Duration) {
+        if self.started.is_none() {
+            self.started = Some(now);
+            self.totals.startup_ended(now);
+            self.groups.iter_mut().for_each(|group| group.totals.startup_ended(now));
+        }
+        if call.wrote {
+            let at = self.groups[group].load_time(now);
+            self.update_totals(group, |totals| totals.write_succeeded(at));
+        }
+    }
+
+    fn count_failure(&mut self, group: usize, call: &Ack, now: Duration, kind: &'static str) {
+        self.groups[group].failed(now, kind);
+        if self.started.is_none_or(|started| started <= call.at) {
+            self.update_totals(group, |totals| totals.failed_calls += 1);
+        }
+        if call.wrote {
+            self.update_totals(group, Totals::write_failed);
+        }
     }
 
     pub(crate) fn returned(&mut self, op: OpId, now: Duration, outcome: &Outcome) {
@@ -383,8 +421,9 @@ impl Stats {
                 if ACKS_KEPT < figures.acks.len() {
                     figures.forget(ACKS_KEPT / 4);
                 }
+                self.count_success(group, &called, now);
             }
-            Outcome::Unknown(cause) => figures.failed(now, unknown_error_kind(*cause)),
+            Outcome::Unknown(cause) => self.count_failure(group, &called, now, unknown_error_kind(*cause)),
             Outcome::DefinitelyNot(Rejection::Denied) => {
                 figures.denials.push(Ack { at: now, ..called });
                 if ACKS_KEPT < figures.denials.len() {
@@ -393,7 +432,7 @@ impl Stats {
             }
             Outcome::DefinitelyNot(refusal) => {
                 if let Some(kind) = rejection_error_kind(refusal) {
-                    figures.failed(now, kind);
+                    self.count_failure(group, &called, now, kind);
                 }
             }
         }

@@ -14,7 +14,7 @@ use evenkeel_scenario::step::Step;
 use evenkeel_scenario::verb::Corruption;
 use evenkeel_scenario::{Action, Decisions, Monitor, Resolved, RunLength, Value, monitor};
 pub use evenkeel_sim_base::record::{CLIENT_OUTCOME, STEP_CLAIM, UNDECIDED};
-use evenkeel_sim_base::record::{INCONCLUSIVE, STEP_MISSED, STEP_NEVER_FIRED, SharedRecorder};
+use evenkeel_sim_base::record::{INCONCLUSIVE, STEP_MISSED, STEP_NEVER_FIRED, SharedRecorder, Terms};
 use serde_json::json;
 
 use self::setup::{not_simulated, oracle_config};
@@ -99,6 +99,8 @@ pub struct Ended {
     pub outcomes: Vec<(String, monitor::Outcome)>,
     /// Values for comparisons between cells.
     pub metrics: BTreeMap<String, Value>,
+    /// The values of the terms of expectations.
+    pub terms: Terms,
     /// Counters of events, failpoint visits, fsyncs and operations.
     pub counters: BTreeMap<String, u64>,
     /// The coverage points that the run reached.
@@ -109,8 +111,8 @@ impl Ended {
     /// Returns the result for a scenario that cannot be run.
     fn rejected(message: String) -> Ended {
         let broken = Some(RunFailure { what: "not simulated yet".into(), at: Duration::ZERO, message });
-        let (failed_in_drill, simulated, outcomes, metrics, counters, coverage) = Default::default();
-        Ended { broken, failed_in_drill, simulated, outcomes, metrics, counters, coverage }
+        let (failed_in_drill, simulated, outcomes, metrics, terms, counters, coverage) = Default::default();
+        Ended { broken, failed_in_drill, simulated, outcomes, metrics, terms, counters, coverage }
     }
 }
 
@@ -534,10 +536,11 @@ impl Run {
         let simulated = self.run_log.now();
         let counters = self.counters();
         let coverage = self.run_log.coverage().places();
+        let terms = self.terms(broken.as_ref(), &outcomes);
         self.record_ending(broken.as_ref(), &outcomes);
         let is_recovery = broken.as_ref().is_some_and(|failure| failure.what == evenkeel_check::suite::RECOVERY);
         let failed_in_drill = is_recovery && self.run_log.lock().failed_in_drill;
-        Ended { broken, failed_in_drill, simulated, outcomes, metrics, counters, coverage }
+        Ended { broken, failed_in_drill, simulated, outcomes, metrics, terms, counters, coverage }
     }
 
     /// Returns, for each step, whether it fired and affected a member. If not, the expectations about it were not
@@ -608,9 +611,12 @@ impl Run {
         counters
             .extend(self.run_log.points().visits().into_iter().map(|(name, count)| (format!("point {name}"), count)));
         counters.extend(self.run_log.api().names().into_iter().map(|name| (name, 1)));
+        let terms = self.cluster.machines().iter().map(|machine| machine.observer.standing().term.0);
+        let highest_term = terms.max().unwrap_or(0);
         let inner = self.run_log.lock();
+        counters.insert(summary::NEW_TERMS.to_owned(), summary::new_terms(&inner.happenings, highest_term));
         let until = self.loaded.unwrap_or_else(|| self.run_log.now());
-        counters.extend(summary::figures(&inner.happenings, &inner.stats, self.resolved.clients.len(), until));
+        counters.extend(summary::figures(&inner.happenings, &inner.stats, &self.view.groups, until));
         for event in inner.happenings.iter() {
             *counters.entry(format!("event {}", event.name)).or_default() += 1;
         }

@@ -40,6 +40,7 @@ fn refuse(_: RunInput) -> RunEnd {
         simulated: Duration::ZERO,
         outcomes: Vec::new(),
         metrics: BTreeMap::new(),
+        terms: BTreeMap::new(),
         counters: BTreeMap::new(),
         coverage: Vec::new(),
     }
@@ -101,6 +102,7 @@ pub fn run_in(input: RunInput, mut env: ProcessEnv, programs: Option<Spec>) -> (
         simulated: ended.simulated,
         outcomes: ended.outcomes,
         metrics: ended.metrics,
+        terms: ended.terms,
         counters: ended.counters,
         coverage: ended.coverage,
     };

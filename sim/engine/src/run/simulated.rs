@@ -52,8 +52,8 @@ fn relevant(line: &str) -> bool {
 pub fn run(input: RunInput, drills: Drills) -> RunEnd {
     let RunInput { resolved, metrics, decisions, recorder, time_limit } = input;
     if let Some(message) = builds::unsupported(&resolved) {
-        let (simulated, outcomes, metrics, counters, coverage) = Default::default();
-        return RunEnd { verdict: Verdict::Error { message }, simulated, outcomes, metrics, counters, coverage };
+        let (simulated, outcomes, metrics, terms, counters, coverage) = Default::default();
+        return RunEnd { verdict: Verdict::Error { message }, simulated, outcomes, metrics, terms, counters, coverage };
     }
     let limit = time_limit.unwrap_or(resolved.run.at_most().saturating_add(OVERTIME_MAX));
     let options = RuntimeOptions { seed: resolved.seed, limit };
@@ -88,6 +88,7 @@ pub fn run(input: RunInput, drills: Drills) -> RunEnd {
         simulated: ended.simulated,
         outcomes: ended.outcomes,
         metrics: ended.metrics,
+        terms: ended.terms,
         counters: ended.counters,
         coverage: ended.coverage,
     }

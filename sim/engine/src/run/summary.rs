@@ -9,7 +9,7 @@ use evenkeel_scenario::{Event, Nanos, Value, Word};
 pub use evenkeel_sim_base::record::counters::*;
 
 use crate::nemesis::steps::KIND;
-use crate::observe::stats::Stats;
+use crate::observe::stats::{Group, Stats, Totals};
 
 /// How a member lost its leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,7 +60,7 @@ fn changes(happenings: &[Event]) -> Vec<Change> {
 }
 
 /// Returns the statistics of a run as counters.
-pub fn figures(happenings: &[Event], stats: &Stats, groups: usize, until: Duration) -> BTreeMap<String, u64> {
+pub fn figures(happenings: &[Event], stats: &Stats, groups: &[String], until: Duration) -> BTreeMap<String, u64> {
     let mut figures = BTreeMap::new();
     let mut note = |name: &str, value: u64| _ = figures.insert(name.to_owned(), value);
     note(OPERATIONS, stats.acks());
@@ -83,26 +83,46 @@ pub fn figures(happenings: &[Event], stats: &Stats, groups: usize, until: Durati
             note(names.1, took.iter().sum::<u64>() / took.len() as u64);
         }
     }
-    let silences = writes.windows(2).map(|pair| pair[1] - pair[0]);
-    if let Some(longest) = silences.chain(writes.last().map(|last| until.saturating_sub(*last))).max() {
-        note(UNWRITTEN, longest.as_micros() as u64);
-    }
-    // Ignore the time before a group's first response, when the cluster is still bootstrapping.
-    let served = (0..groups).filter_map(|index| {
-        let group = stats.group(index);
-        Some((group, group.acks(Duration::ZERO, until).first()?.at))
-    });
-    let gaps = served.clone().map(|(group, first)| group.longest_gap(first, until));
+    let all: Vec<&Group> = (0..groups.len()).map(|index| stats.group(index)).collect();
+    let gaps = all.iter().filter_map(|group| Some(group.longest_gap(first_response(group, until)?, until)));
     note(UNAVAILABLE, gaps.max().unwrap_or_default().as_micros() as u64);
+    for (name, value) in client_figures(&stats.totals, &all, until) {
+        note(name, value);
+    }
+    for (id, group) in groups.iter().zip(&all).filter(|_| 1 < groups.len()) {
+        for (name, value) in client_figures(&group.totals, &[group], until) {
+            note(&of_group(name, id), value);
+        }
+    }
+    figures
+}
+
+/// Returns the number of terms after that of the first leader. `highest_term` is the members' highest term at the end.
+pub fn new_terms(happenings: &[Event], highest_term: u64) -> u64 {
+    let elections = happenings.iter().filter(|event| event.name == "elected");
+    let terms: Vec<u64> = elections.filter_map(|event| Some(event.fields.get("term")?.as_f64()? as u64)).collect();
+    terms.iter().copied().fold(highest_term, u64::max) - terms.first().unwrap_or(&0)
+}
+
+/// Returns the time of a group's first response. Before that, the cluster is still bootstrapping.
+fn first_response(group: &Group, until: Duration) -> Option<Duration> {
+    group.acks(Duration::ZERO, until).first().map(|ack| ack.at)
+}
+
+/// Returns the failed calls, the longest time without writes and the latencies of these client groups together.
+fn client_figures(totals: &Totals, groups: &[&Group], until: Duration) -> Vec<(&'static str, u64)> {
+    let mut figures = vec![(FAILED_CALLS, totals.failed_calls)];
+    figures.extend(totals.longest_unwritten(until).map(|longest| (UNWRITTEN, longest.as_micros() as u64)));
     let mut latencies = Vec::new();
-    for (group, first) in served {
+    for group in groups {
+        let Some(first) = first_response(group, until) else { continue };
         let asked_then = group.acks(first, until).iter().filter(|ack| first <= ack.at.saturating_sub(ack.latency));
         latencies.extend(asked_then.map(|ack| ack.latency));
     }
     latencies.sort_unstable();
     if let Some(last) = latencies.len().checked_sub(1) {
-        note(LATENCIES.0, latencies[last / 2].as_micros() as u64);
-        note(LATENCIES.1, latencies[last * 99 / 100].as_micros() as u64);
+        figures.push((LATENCIES.0, latencies[last / 2].as_micros() as u64));
+        figures.push((LATENCIES.1, latencies[last * 99 / 100].as_micros() as u64));
     }
     figures
 }
@@ -111,7 +131,7 @@ pub fn figures(happenings: &[Event], stats: &Stats, groups: usize, until: Durati
 mod tests {
     use super::*;
     use evenkeel_check::OpId;
-    use evenkeel_check::history::{Body, Header, Outcome, Put, PutReply, Range, Request};
+    use evenkeel_check::history::{Body, Header, Outcome, Put, PutReply, Range, Request, UnknownReason};
 
     fn at(ms: i64, name: &str, node: u64) -> Event {
         Event {
@@ -122,6 +142,10 @@ mod tests {
             step: None,
             fields: BTreeMap::new(),
         }
+    }
+
+    fn ids() -> [String; 2] {
+        ["a", "b"].map(str::to_owned)
     }
 
     fn clean(ms: i64, node: u64) -> Event {
@@ -161,6 +185,31 @@ mod tests {
     }
 
     #[test]
+    fn terms_count_from_the_first_leader_and_include_those_without_one() {
+        let term = |term| Event { fields: [("term".to_owned(), Value::Number(term))].into(), ..at(0, "elected", 1) };
+        assert_eq!(new_terms(&[term(2.0)], 2), 0);
+        assert_eq!(new_terms(&[term(2.0), term(5.0)], 9), 7);
+        assert_eq!(new_terms(&[term(2.0), term(5.0)], 0), 3, "all members are down");
+    }
+
+    #[test]
+    fn a_group_that_cannot_write_is_not_hidden_by_one_that_can() {
+        let (mut stats, ms) = (Stats::new(2), Duration::from_millis);
+        let ok = Outcome::Ok(Header::default(), Body::Put(PutReply::default()));
+        let timeout = Outcome::Unknown(UnknownReason::Timeout);
+        // The first call fails during the startup. Group `a` stops writing at 1.5 s.
+        let calls = [(1, 0, &timeout), (0, 1000, &ok), (1, 1100, &timeout), (0, 1500, &ok), (1, 2000, &timeout)];
+        for (op, (group, sent, outcome)) in (1..).zip(calls) {
+            stats.called(group, OpId(op), ms(sent), &Request::Put(Put::default()));
+            stats.returned(OpId(op), ms(sent), outcome);
+        }
+        let figures = figures(&[], &stats, &ids(), ms(3000));
+        let of_each = |counter: &str| ids().map(|id| figures[&of_group(counter, &id)]);
+        assert_eq!((figures[UNWRITTEN], of_each(UNWRITTEN)), (1_500_000, [500_000, 2_000_000]));
+        assert_eq!((figures[FAILED_CALLS], of_each(FAILED_CALLS)), (2, [0, 2]));
+    }
+
+    #[test]
     fn a_failover_ends_with_the_first_write_that_the_next_leader_answers() {
         let told = [at(100, "elected", 1), at(1000, "fault.kill", 1), at(1400, "elected", 2)];
         let mut stats = Stats::new(2);
@@ -176,7 +225,7 @@ mod tests {
             let answer = Outcome::Ok(Header::default(), Body::Put(PutReply::default()));
             stats.returned(OpId(op), Duration::from_millis(ms), &answer);
         }
-        let figures = figures(&told, &stats, 2, Duration::from_millis(2000));
+        let figures = figures(&told, &stats, &ids(), Duration::from_millis(2000));
         let expected = [(FAILOVERS.0, 1), (FAILOVERS.1, 400_000), (FAILOVERS_WRITE.0, 1), (FAILOVERS_WRITE.1, 460_000)];
         for (name, value) in expected.into_iter().chain([(UNWRITTEN, 760_000)]) {
             assert_eq!(figures.get(name), Some(&value), "{name}");

@@ -7,7 +7,10 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use evenkeel_scenario::Nanos;
+use evenkeel_scenario::matrix::with_underscores;
+use evenkeel_sim_base::error::Error;
 use evenkeel_sim_base::os::program::SIM;
+use evenkeel_sim_base::record::World;
 use evenkeel_types::release::EVENKEEL;
 
 use super::commands::bench::BenchArgs;
@@ -20,7 +23,7 @@ use super::commands::mutants::MutantsArgs;
 use super::commands::replay::{OneRun, ReplayArgs};
 use super::commands::run::RunArgs;
 use super::commands::shrink::ShrinkArgs;
-use crate::runner::plan::CellChoice;
+use crate::runner::plan::{CellChoice, Plan};
 
 const EXIT_CODES: &str =
     "Exit codes: 0 success; 1 a check failed; 2 usage error, invalid file, or the simulator could not run.";
@@ -128,6 +131,10 @@ pub struct Selection {
     /// Run only this seed
     #[arg(long, value_name = "N", conflicts_with = "seeds", value_parser = clap::value_parser!(u64).range(..u64::MAX))]
     pub seed: Option<u64>,
+    /// With --seeds COUNT, take the seeds from each file's own: COUNT consecutive ones, starting at position N and
+    /// wrapping around
+    #[arg(long, value_name = "N", requires = "seeds", conflicts_with = "seed")]
+    pub rotate: Option<u64>,
     /// The mutants to enable.
     #[command(flatten)]
     pub mutants: Mutants,
@@ -151,6 +158,19 @@ impl Selection {
     pub fn seeds(&self) -> Option<Range<u64>> {
         self.seed.map(|seed| seed..seed + 1).or_else(|| self.seeds.clone())
     }
+
+    /// Applies `--rotate` and `--mutant` to a plan of these files and seeds.
+    pub fn apply(&self, plan: &mut Plan, world: &World) -> Result<(), Error> {
+        if let Some((position, seeds)) = self.rotate.zip(self.seeds.as_ref()) {
+            if seeds.start != 0 {
+                return Err(Error::Usage(
+                    "--rotate needs a number of seeds, such as --seeds 3, not a range".to_owned(),
+                ));
+            }
+            plan.files.iter_mut().for_each(|file| file.rotate(position, seeds.end));
+        }
+        plan.enable(&self.mutants.names, world)
+    }
 }
 
 /// The `--jobs` option.
@@ -162,6 +182,11 @@ pub struct Parallel {
 }
 
 impl Parallel {
+    /// Whether the option was given.
+    pub fn is_given(self) -> bool {
+        self.jobs.is_some()
+    }
+
     /// The number of child processes to run in parallel.
     pub fn jobs(self) -> usize {
         self.jobs.map_or_else(crate::runner::pool::default_parallel, usize::from)
@@ -210,7 +235,7 @@ pub fn minutes(text: &str) -> Result<Duration, String> {
 pub fn cell(text: &str) -> Result<CellChoice, String> {
     let has_spaces_between = !text.contains(',') && 1 < text.matches('=').count() && text.contains(' ');
     let pairs = text.split(if has_spaces_between { ' ' } else { ',' }).map(|pair| match pair.split_once('=') {
-        Some((name, value)) if !name.is_empty() => Ok((name.trim().to_owned(), value.to_owned())),
+        Some((name, value)) if !name.is_empty() => Ok((with_underscores(name.trim()), value.to_owned())),
         _ => Err("expected NAME=VALUE,…".to_owned()),
     });
     pairs.collect::<Result<_, _>>().map(CellChoice)
@@ -277,6 +302,7 @@ mod tests {
             ("run --seeds 5..5", "this selects no seed"),
             ("run --mutant canary --real server", "cannot be used with"),
             ("run --seed 1 --seeds 1..2", "cannot be used with"),
+            ("run --rotate 3", "--seeds <N|A..B>"),
             ("run --jobs 0", "non-zero"),
             ("run --format jsn", "a similar value exists: 'json'"),
             ("run --cell a", "expected NAME=VALUE,…"),

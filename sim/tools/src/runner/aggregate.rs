@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use evenkeel_scenario::campaign::{Assessment, SampleSize, assess};
 use evenkeel_scenario::expect::{ExpectKind, ExpectKindSpec};
-use evenkeel_scenario::{Cell, Outcome, RunSummary, Value};
+use evenkeel_scenario::registry::Function;
+use evenkeel_scenario::{Cell, Outcome, RunSummary, Value, stats};
 use evenkeel_sim_base::record::RunReport;
 use evenkeel_sim_base::record::{CLIENT_OUTCOME, STEP_CLAIM};
 
@@ -79,17 +80,13 @@ pub fn summary(report: &RunReport, cell: &Cell) -> RunSummary {
     }
 }
 
-/// Returns the mean of each metric that all runs of `cell` have, for comparing cells. Durations are in seconds.
-pub fn means(runs: &[RunSummary], cell: &Cell) -> BTreeMap<String, f64> {
+/// Returns the mean of each metric that all runs of `cell` have, for comparing cells.
+pub fn means(runs: &[RunSummary], cell: &Cell) -> BTreeMap<String, Value> {
     let runs: Vec<&RunSummary> = runs.iter().filter(|run| run.cell == *cell).collect();
-    let value = |value: &Value| match value {
-        Value::Number(number) => Some(*number),
-        Value::Duration(length) => Some(length.0 as f64 / 1e9),
-        _ => None,
-    };
     let mean = |name: &String| {
-        let values: Option<Vec<f64>> = runs.iter().map(|run| run.metrics.get(name).and_then(value)).collect();
-        values.map(|values| (name.clone(), values.iter().sum::<f64>() / values.len() as f64))
+        let measured = |run: &&RunSummary| run.metrics.get(name).filter(|value| value.as_f64().is_some()).cloned();
+        let values: Option<Vec<Value>> = runs.iter().map(measured).collect();
+        values.map(|values| (name.clone(), stats::aggregate(Function::Mean, &values)))
     };
     runs.first().map_or_else(BTreeMap::new, |first| first.metrics.keys().filter_map(mean).collect())
 }

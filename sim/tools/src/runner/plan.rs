@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use evenkeel_scenario::{Cell, Decisions, MutantList, MutantSelection, Problem, Scenario, Selector, nearest};
 use evenkeel_sim_base::error::Error;
+use evenkeel_sim_base::os::output::note;
 use evenkeel_sim_base::os::program::SIM;
 use evenkeel_sim_base::record::World;
 
@@ -38,13 +39,38 @@ pub struct PlannedFile {
     pub cells: Vec<Cell>,
     /// The indexes of the selected cells.
     pub chosen: Vec<usize>,
-    /// The seeds to run.
+    /// The seeds to run, before [`PlannedFile::seed`] has rotated them.
     pub seeds: Range<u64>,
+    /// The position among the file's own seeds at which the runs start.
+    rotation: u64,
     /// For a repro file, the recorded seed and overridden random choices.
     pub recorded: Option<Decisions>,
 }
 
 impl PlannedFile {
+    /// Returns the seeds that the file specifies.
+    fn own_seeds(&self) -> Range<u64> {
+        self.recorded.as_ref().map_or_else(|| self.scenario.seed_range(), |it| it.seed()..it.seed() + 1)
+    }
+
+    /// Selects `count` consecutive seeds of the file's own, starting at `position` and wrapping around.
+    pub fn rotate(&mut self, position: u64, count: u64) {
+        let own = self.own_seeds();
+        self.rotation = position % (own.end - own.start);
+        self.seeds = own.start..own.end.min(own.start.saturating_add(count));
+    }
+
+    /// Returns the seed that runs in the place of `planned`. The rotation permutes the file's own seeds, and leaves those
+    /// unchanged that sampling adds beyond them.
+    pub fn seed(&self, planned: u64) -> u64 {
+        let own = self.own_seeds();
+        if own.contains(&planned) {
+            own.start + (planned - own.start + self.rotation) % (own.end - own.start)
+        } else {
+            planned
+        }
+    }
+
     /// Returns the source of random choices for `seed`. A repro file's overrides apply only to its recorded seed.
     pub fn decisions(&self, seed: u64) -> Decisions {
         let recorded = self.recorded.as_ref().filter(|recorded| recorded.seed() == seed);
@@ -58,9 +84,23 @@ pub struct Plan {
     pub files: Vec<PlannedFile>,
     /// The mutants that the command line enables in every file.
     pub mutants: Vec<String>,
+    /// The files that were named on the command line, but have none of the selected cells.
+    skipped: Vec<String>,
 }
 
 impl Plan {
+    /// Prints a warning for each input that has no effect. Returns whether there is any.
+    pub fn warn(&self) -> bool {
+        for path in &self.skipped {
+            note(format_args!("{path}: warning: this file is not run, because it has no cell that --cell selects\n"));
+        }
+        let mut has_warnings = !self.skipped.is_empty();
+        for file in &self.files {
+            has_warnings |= warn(&file.scenario, file.recorded.as_ref());
+        }
+        has_warnings
+    }
+
     /// Rejects scenarios with steps that act on a program under test.
     pub fn require_no_program(&self) -> Result<(), Error> {
         for file in &self.files {
@@ -104,7 +144,7 @@ impl Plan {
                     if let Some(conflict) = chosen.iter().find_map(|at| resolve(at).build_conflict()) {
                         return Err(Error::Usage(format!("{path}: {conflict}")));
                     }
-                    files.push(PlannedFile { path, scenario, cells, chosen, seeds, recorded });
+                    files.push(PlannedFile { path, scenario, cells, chosen, seeds, rotation: 0, recorded });
                 }
                 Err(found) => problems.extend(found),
             }
@@ -116,8 +156,9 @@ impl Plan {
             let scenarios: Vec<&Scenario> = files.iter().map(|file| &file.scenario).collect();
             return Err(Error::Usage(no_such_cell(cell, &scenarios)));
         }
-        files.retain(|file| !file.chosen.is_empty());
-        Ok(Plan { files, mutants: Vec::new() })
+        let skipped = files.extract_if(.., |file| file.chosen.is_empty()).map(|file| file.path);
+        let skipped = skipped.filter(|path| paths.contains(path)).collect();
+        Ok(Plan { files, mutants: Vec::new(), skipped })
     }
 
     /// Enables the mutants with these names in every member of every file.
@@ -135,10 +176,22 @@ impl Plan {
         let of_file = |(index, file): (usize, &PlannedFile)| {
             let chosen = file.chosen.clone();
             let runs = move |seed| chosen.clone().into_iter().map(move |cell| Job { file: index, cell, seed });
-            file.seeds.clone().flat_map(runs).collect::<Vec<_>>()
+            file.seeds.clone().map(|planned| file.seed(planned)).flat_map(runs).collect::<Vec<_>>()
         };
         self.files.iter().enumerate().flat_map(of_file).collect()
     }
+}
+
+/// Returns the inputs of a file that have no effect. A repro file has none to report, because it lists every key.
+pub fn warnings(scenario: &Scenario, recorded: Option<&Decisions>) -> Vec<Problem> {
+    if recorded.is_some() { Vec::new() } else { scenario.warnings() }
+}
+
+/// Prints the [`warnings`] of a file. Returns whether there is any.
+pub fn warn(scenario: &Scenario, recorded: Option<&Decisions>) -> bool {
+    let warnings = warnings(scenario, recorded);
+    warnings.iter().for_each(|warning| note(format_args!("{warning}\n")));
+    !warnings.is_empty()
 }
 
 /// Selects the mutants with these names for every member, and rejects unknown names.
@@ -184,7 +237,7 @@ pub fn load(path: &str, world: &World) -> Result<Checked, Error> {
 }
 
 /// Works like [`load`], and also returns the random choices of a repro file.
-fn load_recorded(path: &str, world: &World) -> Result<(Checked, Option<Decisions>), Error> {
+pub fn load_recorded(path: &str, world: &World) -> Result<(Checked, Option<Decisions>), Error> {
     let (text, recorded) = read(path)?;
     let checked = if recorded.is_some() { check(&text, path, world) } else { lint(&text, path, world) };
     Ok((checked, recorded))
@@ -236,8 +289,8 @@ pub fn checked(text: &str, path: &str, world: &World) -> Result<Scenario, Error>
 }
 
 /// Formats a list of problems, followed by their count.
-pub fn render_problems(problems: &[Problem]) -> String {
-    let each: Vec<String> = problems.iter().map(Problem::to_string).collect();
+pub fn render_problems(problems: &[impl ToString]) -> String {
+    let each: Vec<String> = problems.iter().map(ToString::to_string).collect();
     let (count, noun) = (problems.len(), if problems.len() == 1 { "problem" } else { "problems" });
     format!("{}\n\n{count} {noun}", each.join("\n\n"))
 }
@@ -292,5 +345,17 @@ fn no_such_cell(cell: &CellChoice, scenarios: &[&Scenario]) -> String {
     }
     let known =
         if known.is_empty() { "there is no matrix".to_owned() } else { format!("the matrix has {}", known.join("; ")) };
-    format!("no cell has {}: {known}", wanted.join(","))
+    let hint = cell.0.iter().find_map(|(name, value)| nearest_choice(name, value, scenarios));
+    let hint = hint.map_or(String::new(), |near| format!("; did you mean {near}?"));
+    format!("no cell has {}: {known}{hint}", wanted.join(","))
+}
+
+/// Returns the correction of `name=value`, if the name or the value is misspelled.
+fn nearest_choice(name: &str, value: &str, scenarios: &[&Scenario]) -> Option<String> {
+    let params = || scenarios.iter().flat_map(|scenario| &scenario.params);
+    let near_name = nearest(name, params().map(|param| param.name.as_str()))?;
+    let values = params().filter(|param| param.name == near_name).flat_map(|param| &param.values);
+    let values: Vec<String> = values.map(|value| value.plain()).collect();
+    let near_value = nearest(value, values.iter().map(String::as_str))?;
+    ((near_name, near_value) != (name, value)).then(|| format!("{near_name}={near_value}"))
 }

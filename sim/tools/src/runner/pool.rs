@@ -185,6 +185,7 @@ fn run_decided(
         chain,
         outcomes: end.outcomes.into_iter().map(|(id, outcome)| (id, wire::Outcome::from(outcome))).collect(),
         metrics: end.metrics.into_iter().map(|(name, value)| (name, wire::Value::from(value))).collect(),
+        terms: end.terms,
         counters: end.counters.into_iter().chain(mutants::counters()).collect(),
         coverage: end.coverage,
         window: recorder.take_window(),
@@ -207,6 +208,7 @@ fn panicked(recorder: &Recorder) -> RunEnd {
         simulated: at,
         outcomes: Vec::new(),
         metrics: Default::default(),
+        terms: Default::default(),
         counters: Default::default(),
         coverage: Vec::new(),
     }
@@ -240,6 +242,7 @@ pub fn unfinished(path: &str, cell: &Cell, seed: u64, message: String) -> RunRep
         chain: ChainSummary::default(),
         outcomes: Vec::new(),
         metrics: Default::default(),
+        terms: Default::default(),
         counters: Default::default(),
         coverage: Vec::new(),
         window: Vec::new(),

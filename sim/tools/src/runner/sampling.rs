@@ -74,7 +74,7 @@ impl Sampling {
         let start = self.round.iter().map(|seeds| seeds.start).min().unwrap_or(0);
         (start..self.end()).flat_map(move |seed| {
             let cells = file.chosen.iter().zip(&self.round).filter(move |(_, seeds)| seeds.contains(&seed));
-            cells.map(move |(cell, _)| Job { file: index, cell: *cell, seed })
+            cells.map(move |(cell, _)| Job { file: index, cell: *cell, seed: file.seed(seed) })
         })
     }
 

@@ -2,7 +2,9 @@
 //!
 //! Only the run itself can evaluate every probe, so it records the values, and `sim explain` finds their causes in the
 //! rest of the trace. This module works from the structure of the expression and the arguments of its probes, so a new
-//! probe needs no code here. It does nothing unless a trace is being written, and writes only asides.
+//! probe needs no code here. It writes only asides, and only if a trace is being written.
+//!
+//! The values of an expectation's terms, which `sim run` prints, are part of the result of every run.
 
 use evenkeel_scenario::expr::eval::{self, Memory, Quantifier};
 use evenkeel_scenario::expr::{Arg, ExprNode, Op};
@@ -11,6 +13,7 @@ use evenkeel_scenario::registry::{Function, find_probe};
 use evenkeel_scenario::{
     EvalError, EventFilter, ExpectKind, Expr, Nanos, Occurrence, ProbeCall, Probes, Selector, Value, Window,
 };
+use evenkeel_sim_base::record::Terms;
 use serde_json::{Value as Json, json};
 
 use super::{Run, RunFailure, UNDECIDED};
@@ -35,13 +38,22 @@ impl Run {
         }
     }
 
+    /// Returns the terms of the expectation that has failed the run, and of those that are decided over all runs.
+    pub(super) fn terms(&self, failure: Option<&RunFailure>, outcomes: &[(String, Outcome)]) -> Terms {
+        let failed = failure.and_then(|failure| Some((failed_expectation(failure, outcomes)?, &failure.what)));
+        let over_runs = outcomes.iter().filter(|(_, outcome)| matches!(outcome, Outcome::Seen(_) | Outcome::Counts(_)));
+        let terms_of = |(id, name): (&String, &String)| {
+            let monitor = self.monitors.iter().find(|monitor| monitor.id() == id)?;
+            // A default invariant, such as that no member exits, is explained better by the last events.
+            let is_stated = monitor.has_deadline() || self.resolved.expects.iter().any(|own| own.id == *id);
+            let lines = is_stated.then(|| monitor.terms(&*self.view.for_expectation(id), &self.view.groups))?;
+            (!lines.is_empty()).then(|| (name.clone(), lines))
+        };
+        failed.into_iter().chain(over_runs.map(|(id, _)| (id, id))).filter_map(terms_of).collect()
+    }
+
     fn evidence(&self, failure: &RunFailure, outcomes: &[(String, Outcome)]) -> Option<Json> {
-        let (id, _) = outcomes.iter().find(|(_, outcome)| match outcome {
-            // A checker's failure also violates the default expectation that mirrors it, but has its own message.
-            Outcome::Violated(violation) => violation.message == failure.message,
-            Outcome::Undecided(why) => failure.what == UNDECIDED && failure.message.ends_with(why),
-            _ => false,
-        })?;
+        let id = failed_expectation(failure, outcomes)?;
         let defaults = self.resolved.default_expects();
         let expect = defaults.iter().chain(&self.resolved.expects).find(|expect| expect.id == *id)?;
         let memory = self.monitors.iter().find(|monitor| monitor.id() == id)?.memory();
@@ -61,6 +73,17 @@ impl Run {
         }
         Some(json!({"expectation": id, "readings": search.found}))
     }
+}
+
+/// Returns the ID of the expectation that has failed the run, if one has.
+fn failed_expectation<'a>(failure: &RunFailure, outcomes: &'a [(String, Outcome)]) -> Option<&'a String> {
+    let found = outcomes.iter().find(|(_, outcome)| match outcome {
+        // A checker's failure also violates the default expectation that mirrors it, but has its own message.
+        Outcome::Violated(violation) => violation.message == failure.message,
+        Outcome::Undecided(why) => failure.what == UNDECIDED && failure.message.ends_with(why),
+        _ => false,
+    });
+    found.map(|(id, _)| id)
 }
 
 /// Finds the parts of an expression that decided its outcome.
@@ -129,7 +152,7 @@ impl Search<'_> {
         let occurrences = self.probes.events(filter, window);
         let deciding = if is_awaited { occurrences.first() } else { occurrences.last() }.map(|it| it.at);
         let to = deciding.filter(|_| is_awaited).unwrap_or(window.to).min(self.probes.now());
-        let selected = filter.node.as_ref().map(|selector| self.members(selector)).unwrap_or_default();
+        let selected = filter.node.as_ref().map(|selector| eval::members(selector, self.probes)).unwrap_or_default();
         self.found.push(json!({
             "name": filter.name, "text": filter.to_string(), "is_blamed": true,
             "from_ns": window.from.min(to).0, "to_ns": to.0,
@@ -146,7 +169,7 @@ impl Search<'_> {
         let to = if is_over_time { window.to.min(now) } else { now };
         let from = if is_over_time { window.from.min(to) } else { now };
         let subjects: Vec<Subject<'_>> = match (call.nodes(), call.client()) {
-            (Some(selector), _) => self.members(selector).into_iter().map(Subject::Member).collect(),
+            (Some(selector), _) => eval::members(selector, self.probes).into_iter().map(Subject::Member).collect(),
             (_, Some(Some(group))) => vec![Subject::Group(group)],
             (_, Some(None)) => self.groups.iter().map(|group| Subject::Group(group)).collect(),
             (None, None) => Vec::new(),
@@ -175,17 +198,6 @@ impl Search<'_> {
             && self.found[first]["amount"] != 0.0
         {
             self.read_event(&EventFilter::named(*event), window, false);
-        }
-    }
-
-    /// Returns the members that a selector matches, as expressions see them.
-    fn members(&self, selector: &Selector) -> Vec<u64> {
-        let who = ProbeCall { name: "who", args: vec![Arg::Nodes(selector.clone())], tests: Vec::new(), window: None };
-        let number = |name: &Value| if let Value::Text(name) = name { name.get(1..)?.parse().ok() } else { None };
-        match self.probes.value(&who) {
-            Ok(Value::List(names)) => names.iter().filter_map(number).collect(),
-            Ok(name) => number(&name).into_iter().collect(),
-            Err(_) => Vec::new(),
         }
     }
 }

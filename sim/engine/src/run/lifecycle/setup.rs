@@ -1,62 +1,20 @@
 //! Decides whether a scenario can be run, and derives the configuration of the checkers from it.
 
 use evenkeel_check::suite::Config as OracleConfig;
-use evenkeel_scenario::client::Mix;
 use evenkeel_scenario::cluster::Cluster as Settings;
-use evenkeel_scenario::step::Step;
-use evenkeel_scenario::verb::Corruption;
-use evenkeel_scenario::{Action, Nanos, Resolved, Selector};
+use evenkeel_scenario::{Action, Nanos, Resolved};
+use evenkeel_sim_base::catalog::unsupported;
 
 use crate::cluster::{ActiveCluster, Cluster};
 use crate::nemesis::steps::DRIFT_TOLERATED;
 use crate::workload::watcher;
 
-/// Returns a feature of the scenario that the simulator does not support. Ignoring it silently would make a passing run
-/// misleading.
+/// Returns a feature of the scenario that this kind of cluster does not support.
 pub(super) fn not_simulated(resolved: &Resolved) -> Option<String> {
-    use evenkeel_scenario::MessageKind;
     if resolved.swarm.is_some() {
         return Some("[swarm]: the section was not expanded into steps".into());
     }
-    let locking = resolved.clients.iter().find(|group| group.knobs.mix.includes(Mix::LOCKING));
-    if let Some(group) = locking.filter(|_| ActiveCluster::IS_REAL || resolved.is_black_box()) {
-        return Some(format!("client {}: locks and elections can be checked only with the white-box checks", group.id));
-    }
-    let checks_liveness = |step: &&Step| matches!(&step.action, Action::Quiesce(it) if it.liveness.is_some());
-    if let Some(step) = resolved.steps.iter().find(checks_liveness).filter(|_| resolved.is_black_box()) {
-        return Some(format!("step {}: `liveness` takes locks, which needs the white-box checks", step.id));
-    }
-    let needs_checks = |step: &&Step| matches!(&step.action, Action::Corrupt(it) if ![Corruption::Snapshot, Corruption::Checkpoint].contains(&it.what));
-    if let Some(step) =
-        resolved.steps.iter().find(needs_checks).filter(|_| resolved.cluster.corrupt_check == Nanos::ZERO)
-    {
-        return Some(format!("step {}: members look for corruption only if the cluster sets `corrupt_check`", step.id));
-    }
-    for selection in resolved.cluster.mutants.0.iter().chain(&resolved.cluster.switches.0) {
-        if !matches!(selection.on, Selector::All | Selector::Node(_)) {
-            return Some(format!(
-                "{}: a mutant can be enabled on all members or on one named member such as n2, not on {}",
-                selection.name, selection.on
-            ));
-        }
-    }
-    resolved.steps.iter().find_map(|step| {
-        let matching = match &step.action {
-            Action::Cut(cut) => &cut.matching,
-            Action::Slow(slow) => &slow.matching,
-            Action::Drop(drop) => &drop.matching,
-            Action::Dup(dup) => &dup.matching,
-            Action::Reorder(reorder) => &reorder.matching,
-            _ => return None,
-        };
-        let clients = matching.as_ref().is_some_and(|messages| messages.0.contains(&MessageKind::Client));
-        clients.then(|| {
-            format!(
-                "step {}: links between members carry no client traffic; use `cut_clients` or `slow_clients`",
-                step.id
-            )
-        })
-    })
+    unsupported::feature(resolved, ActiveCluster::IS_REAL)
 }
 
 /// Whether the network loses messages, but so few that lost heartbeats and appends cannot make a request time out.

@@ -47,7 +47,8 @@ pub struct CheckArgs {
 /// Runs the selection twice. Returns true if every run was identical both times.
 pub fn check(args: &CheckArgs, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     let mut plan = Plan::new(&args.selection.paths, args.selection.seeds(), world)?;
-    plan.enable(&args.selection.mutants.names, world)?;
+    args.selection.apply(&mut plan, world)?;
+    plan.warn();
     let orders = WorkerInput {
         files: plan.files.iter().map(|file| file.path.clone()).collect(),
         mutants: plan.mutants.clone(),

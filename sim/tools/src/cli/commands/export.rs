@@ -52,6 +52,9 @@ pub fn export(args: &ExportArgs, world: &World, out: &mut dyn Write) -> Result<b
         play(args, &path, world)?;
         path
     } else if args.mutants.names.is_empty() {
+        if args.seed.is_some() || args.cell.is_some() {
+            note(format_args!("warning: --seed and --cell have no effect on a trace, which records a single run"));
+        }
         args.file.clone()
     } else {
         return Err(Error::Usage("--mutant requires a scenario or repro file (*.toml), not a trace".to_owned()));
@@ -74,6 +77,7 @@ fn play(args: &ExportArgs, path: &Path, world: &World) -> Result<(), Error> {
     selection.seed = args.seed;
     let mut plan = Plan::of_cells(&selection.paths, selection.seeds(), &args.cell.clone().unwrap_or_default(), world)?;
     plan.enable(&args.mutants.names, world)?;
+    plan.warn();
     let (file, jobs) = (&plan.files[0], plan.jobs());
     // A repro file has one seed. For a scenario, the default is its first seed.
     let jobs: Vec<_> = jobs.into_iter().filter(|job| args.seed.is_some() || job.seed == file.seeds.start).collect();

@@ -2,14 +2,15 @@
 
 use std::io::Write;
 
-use evenkeel_scenario::Scenario;
 use evenkeel_scenario::renamed::LIMITS;
+use evenkeel_scenario::{Decisions, Problem, Scenario};
+use evenkeel_sim_base::catalog::unsupported;
 use evenkeel_sim_base::error::Error;
 use evenkeel_sim_base::record::World;
 
 use crate::cli::output::table::Table;
 use crate::runner::input::{bundled_names, bundled_text};
-use crate::runner::plan::{find, load, render_problems, text_of};
+use crate::runner::plan::{find, load_recorded, render_problems, text_of, warnings};
 
 /// Arguments of `sim lint`.
 #[derive(clap::Args, Debug)]
@@ -19,14 +20,20 @@ pub struct LintArgs {
     pub paths: Vec<String>,
 }
 
-/// Validates the files, and reports every problem in each of them.
+/// The number of a file's seeds for which `lint` checks that the simulator can run it.
+const SEEDS_CHECKED: usize = 10;
+
+/// Validates the files, and reports every error and warning in each of them.
 pub fn lint(paths: &[String], world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     let files = find(paths)?;
     let mut problems = Vec::new();
     for path in &files {
-        if let Err(found) = load(path, world)? {
-            problems.extend(found);
-        }
+        let (found, obstacle) = match load_recorded(path, world)? {
+            (Ok(scenario), recorded) => (warnings(&scenario, recorded.as_ref()), obstacle(&scenario)),
+            (Err(errors), _) => (errors, None),
+        };
+        problems.extend(found.iter().map(Problem::to_string));
+        problems.extend(obstacle.map(|why| format!("{path}: {why}")));
     }
     if !problems.is_empty() {
         return Err(Error::Usage(render_problems(&problems)));
@@ -34,6 +41,17 @@ pub fn lint(paths: &[String], world: &World, out: &mut dyn Write) -> Result<bool
     let noun = if files.len() == 1 { "file" } else { "files" };
     writeln!(out, "{} {noun}, no problems", files.len())?;
     Ok(true)
+}
+
+/// Returns why the simulator would refuse to run a valid scenario.
+fn obstacle(scenario: &Scenario) -> Option<String> {
+    let cells = scenario.cells();
+    let mut runs =
+        scenario.seed_range().take(SEEDS_CHECKED).flat_map(|seed| cells.iter().map(move |cell| (cell, seed)));
+    runs.find_map(|(cell, seed)| {
+        let resolved = scenario.resolve(cell, &mut Decisions::new(seed));
+        resolved.build_conflict().or_else(|| unsupported::feature(&resolved, false))
+    })
 }
 
 /// Arguments of `sim schema`.

@@ -84,6 +84,9 @@ pub fn replay(args: ReplayArgs, world: &World, out: &mut dyn Write) -> Result<bo
         }
         return dir::replay(Path::new(&args.file), args.parallel.jobs(), world, out);
     }
+    if args.parallel.is_given() {
+        note(format_args!("warning: --jobs has no effect on a single file"));
+    }
     let repro = load(&args.file)?;
     let attempt = Attempt::of(&repro, &args.file).map_err(Error::Usage)?;
     args.trace.iter().chain(&args.page.report).try_for_each(|path| writable(path))?;
@@ -225,6 +228,7 @@ pub fn attempt(run: &OneRun, world: &World) -> Result<Attempt, Error> {
     let OneRun { file: path, seed, cell, mutants } = run;
     let (text, recorded) = plan::read(path)?;
     let mut scenario = checked(&text, path, world)?;
+    plan::warn(&scenario, recorded.as_ref());
     scenario.cluster.mutants.0.extend(plan::mutants(&mutants.names, world)?.0);
     let cell = one_cell(&scenario, cell.as_ref(), path)?;
     let decisions = match (recorded, seed) {

@@ -5,17 +5,19 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use evenkeel_scenario::RunSummary;
+use evenkeel_scenario::{RunSummary, Value};
 use evenkeel_sim_base::error::Error;
 use evenkeel_sim_base::os::output::{note, writable};
 use evenkeel_sim_base::record::{RunReport, World};
 
 use super::real;
 use crate::cli::args::{Format, Parallel, Selection};
+use crate::cli::output::measurements::Measurements;
 use crate::cli::output::page::{self, PageArgs};
 use crate::cli::output::progress::Progress;
 use crate::cli::output::{json, text};
 use crate::runner::aggregate::{Evaluation, means, summary};
+use crate::runner::examples::Examples;
 use crate::runner::plan::{CellChoice, Job, Plan, PlannedFile};
 use crate::runner::pool::{Extras, run_jobs};
 use crate::runner::sampling::{Policy, Sampling};
@@ -59,16 +61,17 @@ impl Tally {
 pub struct FileResult {
     /// Over all cells.
     pub total: Tally,
-    /// By cell, in the order of [`Plan`]'s chosen cells.
-    pub cells: Vec<Tally>,
+    /// The measurements by cell, in the order of [`Plan`]'s chosen cells.
+    pub measured: Vec<Measurements>,
     /// From the start of its first run to the end of its last, summed over the rounds.
     pub wall: Duration,
     /// The expectations, evaluated over all of its runs.
     pub told: Vec<Evaluation>,
-    /// For each cell, in the order of `cells`: the mean of each metric by which cells are compared.
-    pub means: Vec<BTreeMap<String, f64>>,
+    /// For each cell, in the order of `measured`: the mean of each metric by which cells are compared.
+    pub means: Vec<BTreeMap<String, Value>>,
     /// The runs so far, ordered by cell and seed after each round.
     summaries: Vec<RunSummary>,
+    examples: Examples,
     /// The first run that failed, in the plan's order.
     first_failed: Option<Job>,
 }
@@ -80,8 +83,17 @@ impl FileResult {
             self.first_failed = Some(self.first_failed.map_or(job, |first| first.min(job)));
         }
         let cell = file.chosen.iter().position(|cell| *cell == job.cell).expect("only chosen cells are run");
-        self.cells[cell].add(report);
+        self.measured[cell].add(report);
+        self.examples.add(report);
         self.summaries.push(summary(report, &file.cells[job.cell]));
+    }
+
+    /// If an expectation over many runs has failed, returns a run that contributes to that, and the values of its terms.
+    pub fn example(&self, file: &PlannedFile, told: &Evaluation) -> Option<(&RunSummary, &[String])> {
+        if told.assessment.verdict.holds {
+            return None;
+        }
+        self.examples.of(&told.assessment, file, &self.summaries)
     }
 
     /// The number of expectations that no run exercised.
@@ -115,7 +127,7 @@ pub struct RunArgs {
     /// Output format
     #[arg(long, value_enum, default_value_t)]
     pub format: Format,
-    /// Also fail if an expectation was not exercised by any run
+    /// Also fail if an expectation was not exercised by any run, or if there is a warning
     #[arg(long)]
     pub strict: bool,
     /// If the selected seeds leave an expectation untested, or undecided and not met, add seeds until it has a verdict
@@ -137,14 +149,25 @@ pub struct RunArgs {
 pub fn run(args: RunArgs, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     let RunArgs { selection, cell, parallel, format, strict, decide, trace, page, real } = args;
     let mut plan = Plan::of_cells(&selection.paths, selection.seeds(), &cell.unwrap_or_default(), world)?;
-    plan.enable(&selection.mutants.names, world)?;
+    selection.apply(&mut plan, world)?;
+    let has_warnings = plan.warn();
+    let meets_strict = || {
+        if strict && has_warnings {
+            note(format_args!("FAILED: --strict allows no warning; see the start of the output"));
+        }
+        !(strict && has_warnings)
+    };
     if let Some(server) = real {
         if page.report.is_some() {
             let message = "--report works only for simulated runs: omit --real to get a report, or use --real with \
                            --format json to get the full results of the real servers";
             return Err(Error::Usage(message.to_owned()));
         }
-        return real::run(plan, selection.seeds(), &server, parallel.jobs(), format, world, out);
+        if strict {
+            note(format_args!("with --real, --strict rejects only warnings, not untested expectations"));
+        }
+        let passed = real::run(plan, selection.seeds(), &server, parallel.jobs(), format, world, out)?;
+        return Ok(meets_strict() && passed);
     }
     plan.require_no_program()?;
     let runs_of = |file: &PlannedFile| (file.seeds.end - file.seeds.start).saturating_mul(file.chosen.len() as u64);
@@ -167,7 +190,7 @@ pub fn run(args: RunArgs, world: &World, out: &mut dyn Write) -> Result<bool, Er
     let shown = first.or_else(|| (selected == 1).then(|| plan.jobs()[0]));
     for ((file, result), sampling) in plan.files.iter_mut().zip(&mut results).zip(&samplings) {
         result.means = file.chosen.iter().map(|cell| means(&result.summaries, &file.cells[*cell])).collect();
-        if result.cells.iter().any(|cell| cell.runs < file.seeds.end - file.seeds.start) {
+        if result.measured.iter().any(|cell| cell.runs() < file.seeds.end - file.seeds.start) {
             note(format_args!(
                 "{}: stopped after {} of {} runs, because its expectations are decided; use --seeds {}..{} to run all",
                 file.scenario.name,
@@ -196,7 +219,7 @@ pub fn run(args: RunArgs, world: &World, out: &mut dyn Write) -> Result<bool, Er
             "FAILED: --strict requires every expectation to be tested; add seeds or change the scenario"
         ));
     }
-    Ok(!fails_strict && results.iter().all(|result| result.holds()))
+    Ok(meets_strict() && !fails_strict && results.iter().all(|result| result.holds()))
 }
 
 /// Runs one round of all files after another, until no file needs more seeds.
@@ -212,7 +235,7 @@ fn execute(
     let mut results: Vec<FileResult> = plan
         .files
         .iter()
-        .map(|file| FileResult { cells: vec![Tally::default(); file.chosen.len()], ..FileResult::default() })
+        .map(|file| FileResult { measured: vec![Measurements::default(); file.chosen.len()], ..FileResult::default() })
         .collect();
     let (mut progress, mut failures) = (Progress::new("simulating", 0), text::Failures::default());
     let extras = Extras { trace, window: None };

@@ -12,7 +12,8 @@
 //! `verdict.kind` is `pass`, `violation` (`what`, `at_ns`, `message`, `events`), `panic` (`message`, `at_ns`, `events`)
 //! or `error` (`message`). An outcome is `"held"`, `"vacuous"`, `{"violated":{"at_ns":…,"message":…}}`,
 //! `{"undecided":…}`, `{"seen":[…]}` or `{"counts":…}`. A failed run also has the field `replay`, with the command that
-//! reproduces it. The last line is the summary:
+//! reproduces it. The field `terms` has the values of the terms of a failed expectation, a `sometimes` or a `ratio`.
+//! The last line is the summary:
 //!
 //! ```json
 //! {"type":"summary","holds":true,"scenarios":[{"file":"scenarios/a.toml","name":"a","cells":2,"seeds":100,
@@ -48,6 +49,9 @@ pub fn run(report: &RunReport, mutants: &[String], out: &mut dyn Write) -> io::R
         "metrics": report.metrics,
         "counters": report.counters,
     });
+    if !report.terms.is_empty() {
+        line["terms"] = json!(report.terms);
+    }
     if !report.verdict.passed() {
         line["replay"] = Value::from(replay_command(report, mutants));
     }

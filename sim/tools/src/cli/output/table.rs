@@ -10,11 +10,17 @@ pub struct Table {
 }
 
 impl Table {
-    /// Creates a table with these headings. A heading that starts with `>` makes its column right-aligned.
+    /// Creates a table with these headings. A heading that starts with `>` makes its column right-aligned. A
+    /// heading may have several lines.
     pub fn new(headings: &[&str]) -> Table {
         let right = headings.iter().map(|heading| heading.starts_with('>')).collect();
-        let heads = headings.iter().map(|heading| heading.trim_start_matches('>').to_owned()).collect();
-        Table { rows: vec![heads], right }
+        let height = headings.iter().map(|heading| heading.lines().count()).fold(1, usize::max);
+        let line = |from_below: usize| {
+            let part =
+                |heading: &&str| heading.trim_start_matches('>').lines().nth_back(from_below).unwrap_or("").to_owned();
+            headings.iter().map(part).collect()
+        };
+        Table { rows: (0..height).rev().map(line).collect(), right }
     }
 
     /// Adds a line.
@@ -53,6 +59,18 @@ pub fn duration(duration: Duration) -> String {
         60..3600 => format!("{}m{:02}s", seconds / 60, seconds % 60),
         3600..86_400 => format!("{}h{:02}m", seconds / 3600, seconds % 3600 / 60),
         _ => format!("{}d{:02}h", seconds / 86_400, seconds % 86_400 / 3600),
+    }
+}
+
+/// A measured time with about three digits: `0.4 ms`, `238 ms`, `1.95 s`, `125 s`.
+pub fn short_time(time: Duration) -> String {
+    let (seconds, millis) = (time.as_secs_f64(), time.as_secs_f64() * 1e3);
+    match time.as_micros() {
+        ..9_950 => format!("{millis:.1} ms"),
+        9_950..999_500 => format!("{millis:.0} ms"),
+        999_500..9_995_000 => format!("{seconds:.2} s"),
+        9_995_000..99_950_000 => format!("{seconds:.1} s"),
+        _ => format!("{seconds:.0} s"),
     }
 }
 

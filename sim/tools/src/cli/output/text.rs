@@ -1,6 +1,6 @@
 //! Human-readable results: failures as they occur, and tables at the end.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::path::Path;
 use std::time::Duration;
@@ -9,7 +9,8 @@ use evenkeel_sim_base::os::program::SIM;
 use evenkeel_sim_base::record::trace::moment;
 use evenkeel_sim_base::record::{RunReport, Verdict};
 
-use super::table::{Table, average, count, duration, speed_up};
+use super::measurements;
+use super::table::{Table, count, duration, speed_up};
 use crate::cli::commands::run::{FileResult, Tally};
 use crate::runner::aggregate::Evaluation;
 use crate::runner::plan::{Plan, cell_key};
@@ -40,8 +41,8 @@ impl Failures {
     }
 }
 
-/// Formats a failure: the check, the time, the preceding events, and the commands to investigate it. `mutants` are
-/// those that the command line enabled.
+/// Formats a failure: the check, the time, the terms of an expectation or else the preceding events, and the commands
+/// to investigate it. `mutants` are those that the command line enabled.
 pub fn failure(report: &RunReport, mutants: &[String]) -> String {
     let cell = if report.cell.is_empty() { String::new() } else { format!(" [{}]", report.cell) };
     let mut text = format!("FAILED {}{cell} seed {}\n", report.file, report.seed);
@@ -50,7 +51,10 @@ pub fn failure(report: &RunReport, mutants: &[String]) -> String {
         Verdict::Violation { events, .. } | Verdict::Panic { events, .. } => events,
     };
     what_and_when(report).lines().for_each(|line| text.push_str(&format!("  {line}\n")));
-    if !events.is_empty() {
+    let terms = if let Verdict::Violation { what, .. } = &report.verdict { report.terms.get(what) } else { None };
+    if let Some(terms) = terms {
+        terms.iter().for_each(|term| text.push_str(&format!("    {term}\n")));
+    } else if !events.is_empty() {
         text.push_str("  last events:\n");
         events.iter().for_each(|event| text.push_str(&format!("    {event}\n")));
     }
@@ -104,33 +108,15 @@ fn time(at_ns: u64) -> String {
 
 /// Prints the final tables and the results of expectations. `wall` is the total wall-clock time.
 pub fn summary(plan: &Plan, results: &[FileResult], wall: Duration, out: &mut dyn Write) -> io::Result<()> {
-    for (file, result) in plan.files.iter().zip(results) {
-        if 1 < file.chosen.len() {
-            // Each metric by which cells are compared gets a column, with its mean over the cell's runs.
-            let compared: BTreeSet<&String> = result.means.iter().flat_map(BTreeMap::keys).collect();
-            let columns: Vec<String> = compared.iter().map(|name| format!(">{name}")).collect();
-            let mut headings = vec!["cell", ">seeds", ">simulated", ">speed-up", ">events"];
-            headings.extend(columns.iter().map(String::as_str));
-            headings.push("verdict");
-            let mut table = Table::new(&headings);
-            for ((cell, tally), means) in file.chosen.iter().zip(&result.cells).zip(&result.means) {
-                let plain = [
-                    cell_key(&file.cells[*cell]),
-                    tally.runs.to_string(),
-                    duration(tally.simulated),
-                    speed_up(tally.simulated, tally.cpu),
-                    count(tally.events),
-                ];
-                let means = compared.iter().map(|name| means.get(*name).map_or("-".to_owned(), |mean| average(*mean)));
-                table.row(plain.into_iter().chain(means).chain([verdict(tally, true)]));
-            }
-            write!(out, "{}\n{}", file.scenario.name, indented(&table.render()))?;
-            writeln!(out)?;
-        }
-    }
+    measurements::write(plan, results, out)?;
     for (file, result) in plan.files.iter().zip(results) {
         for told in result.told.iter().filter(|told| told.is_worth_it()) {
             writeln!(out, "{}: {}", file.scenario.name, told.assessment)?;
+            if let Some((run, terms)) = result.example(file, told) {
+                let cell = if run.cell.0.is_empty() { String::new() } else { format!(" [{}]", cell_key(&run.cell)) };
+                writeln!(out, "  at the end of seed {}{cell}:", run.seed)?;
+                terms.iter().try_for_each(|term| writeln!(out, "    {term}"))?;
+            }
         }
     }
     if results.iter().any(|result| result.told.iter().any(Evaluation::is_worth_it)) {
@@ -187,8 +173,4 @@ fn verdict(tally: &Tally, holds: bool) -> String {
         0 => "FAILED".to_owned(),
         failed => format!("FAILED {failed} of {}", tally.runs),
     }
-}
-
-fn indented(text: &str) -> String {
-    text.lines().map(|line| format!("  {line}\n")).collect()
 }

@@ -324,6 +324,7 @@ mod tests {
             chain: ChainSummary::default(),
             outcomes: vec![],
             metrics: BTreeMap::new(),
+            terms: BTreeMap::new(),
             counters: BTreeMap::new(),
             coverage: Vec::new(),
             window: vec![],
