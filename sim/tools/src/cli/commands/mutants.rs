@@ -6,7 +6,8 @@
 //! (white box), and once with only the checkers that use what clients observe (black box). Only the black-box results
 //! are comparable with those of other test tools.
 //!
-//! If no run reaches a mutant's code, the gap is in the generated runs and not in the checkers.
+//! The runs are those of the profile `staged` unless another is named, because only its drills detect some of the known
+//! bugs. If no run reaches a mutant's code, the gap is in the generated runs and not in the checkers.
 
 mod gate;
 
@@ -25,6 +26,7 @@ use serde_json::{Value, json};
 
 use crate::cli::args::{Format, Parallel};
 use crate::cli::output::table::{Table, duration};
+use crate::generate::profile::STAGED;
 use crate::generate::{self, Profile};
 use crate::runner::plan;
 use crate::search::corpus_files;
@@ -47,7 +49,7 @@ pub struct MutantsArgs {
     #[arg(long, value_name = "N", default_value_t = 0)]
     seed: u64,
     /// Generator profile, which determines the kind of scenarios
-    #[arg(long, value_name = "NAME", default_value = "default", value_parser = Profile::find)]
+    #[arg(long, value_name = "NAME", default_value = STAGED.name, value_parser = Profile::find)]
     profile: &'static Profile,
     /// Run this scenario instead of generated ones
     #[arg(long, value_name = "PATH", conflicts_with = "profile")]
@@ -102,15 +104,13 @@ pub fn mutants(args: &MutantsArgs, world: &World, out: &mut dyn Write) -> Result
         out.write_all(table.render().as_bytes())?;
         return Ok(true);
     }
-    let fixed = args.scenario.as_deref().map(|path| plan::load(path, world)).transpose()?;
-    let fixed = fixed.transpose().map_err(|problems| Error::Usage(plan::render_problems(&problems)))?;
+    let fixed = args.scenario.as_deref().map(|path| fixed_scenario(path, world)).transpose()?;
     if let Some(cells) = fixed.as_ref().map(Scenario::cells).filter(|cells| 1 < cells.len()) {
         let first = plan::cell_key(&cells[0]);
         note(format_args!("the scenario's matrix has {} cells; running only the first: {first}", cells.len()));
     }
-    // The recorded seeds include drills and races.
-    let profile =
-        if args.gate && *args.profile == Profile::default() { &generate::profile::STAGED } else { args.profile };
+    // The recorded seeds include drills and races, which `default` had when `--gate` was released.
+    let profile = if args.gate && *args.profile == Profile::default() { &STAGED } else { args.profile };
     let seeds = |seed: u64| match &fixed {
         Some(scenario) => scenario.clone(),
         None => generate::generate(profile, seed, &MutantList::default()),
@@ -228,6 +228,14 @@ impl Row {
     }
 }
 
+/// Reads the scenario that `--scenario` names.
+fn fixed_scenario(path: &str, world: &World) -> Result<Scenario, Error> {
+    let (checked, recorded) = plan::load_recorded(path, world)?;
+    let scenario = checked.map_err(|problems| Error::Usage(plan::render_problems(&problems)))?;
+    plan::warn(&scenario, recorded.as_ref());
+    Ok(scenario)
+}
+
 fn score_json(score: &Score) -> Value {
     let (low, high) = score.share().interval();
     let trials = score.trials.iter().map(|(spent, find)| {
@@ -334,4 +342,21 @@ fn render(rows: &[Row]) -> String {
 
 fn percent(share: f64) -> String {
     format!("{:.1} %", 100.0 * share)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::cli::args::{Command, parse};
+
+    fn profile(line: &str) -> &'static str {
+        let words = Vec::from_iter(line.split(' ').map(str::to_owned));
+        let Command::Mutants(args) = parse(&words).unwrap() else { panic!("{line} is another command") };
+        args.profile.name
+    }
+
+    #[test]
+    fn the_search_has_the_drills_unless_another_profile_is_named() {
+        assert_eq!(profile("mutants"), "staged");
+        assert_eq!(profile("mutants --profile default"), "default");
+    }
 }
