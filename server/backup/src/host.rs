@@ -8,9 +8,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use evenkeel::cli::progress::{Progress, ProgressFile};
 use evenkeel::config::Config;
 use evenkeel_archive::env::{Host, Spool};
+use evenkeel_cli::cli::progress::{Progress, ProgressFile};
 use evenkeel_storage::Disk;
 use evenkeel_storage::bbolt::Source;
 use evenkeel_storage::real::ScratchDisk;

@@ -5,6 +5,8 @@ mod commands;
 mod encryption;
 mod host;
 mod output;
+#[cfg(test)]
+mod released;
 mod storage;
 mod time;
 
@@ -13,8 +15,8 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use commands::{inspect, restore, run, undo};
-use evenkeel::cli::signals::Signals;
 use evenkeel_archive::{Error, Result};
+use evenkeel_cli::cli::signals::Signals;
 
 /// Continuous backup and point-in-time restore for Evenkeel.
 #[derive(Parser)]

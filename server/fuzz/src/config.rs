@@ -3,7 +3,7 @@
 //! Invariants: a file is either rejected with exit code 1 and a reason, or yields settings that pass the assertions of
 //! `serve`. The same text encoded as UTF-16 yields the same settings.
 
-use evenkeel::flags::{self, Command, ConfigError};
+use evenkeel_cli::flags::{self, Command, ConfigError};
 
 use crate::Verdict;
 

@@ -4,9 +4,9 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 
 use clap::{Command, arg, value_parser};
-use evenkeel::flags::arguments::CommandLine;
-use evenkeel::flags::cgroup;
 use evenkeel::transport::dns;
+use evenkeel_cli::flags::arguments::CommandLine;
+use evenkeel_cli::flags::cgroup;
 
 use crate::Verdict;
 

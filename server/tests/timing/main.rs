@@ -4,7 +4,6 @@
 #![cfg(not(madsim))]
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "uses real processes, files and time")]
 
-mod cluster;
 mod failover;
 mod memory;
 mod process;

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::support::{Cluster, Node, READY, TIMEOUT, evenkeel, program, run};
+use crate::support::{Cluster, Node, READY, TEST_BUILD, TIMEOUT, evenkeel, program, run, server};
 
 /// Exit code, standard output and standard error of `evenkeel ARGUMENTS`, which must end by itself.
 fn ends(arguments: &[&str]) -> (Option<i32>, String, String) {
@@ -61,9 +61,24 @@ fn version_and_help_are_answers() {
     assert_eq!(code, Some(0));
     assert!(version.starts_with("etcd Version: 3.7."), "{version}");
     assert!(version.lines().any(|line| line.starts_with("Go OS/Arch: ")), "{version}");
+    let commit = version.lines().find_map(|line| line.strip_prefix("Git SHA: ")).expect(&version);
+    assert!(commit == "unknown" || commit.len() == 12 && u64::from_str_radix(commit, 16).is_ok(), "{commit}");
     let (code, help, _) = ends(&["--help"]);
     assert_eq!(code, Some(0));
     assert!(help.contains("--listen-client-urls"), "{help}");
+}
+
+#[test]
+fn only_an_unoptimized_server_recommends_the_release_build() {
+    for program in [TEST_BUILD.into(), server()] {
+        let is_unoptimized = program.parent().is_some_and(|profile| profile.ends_with("debug"));
+        let mut cluster = Cluster::new(1);
+        cluster.nodes[0].program = program;
+        cluster.start();
+        let (_, log) = cluster.nodes[0].terminate();
+        let warnings = log.lines().filter(|line| line.contains(r#""level":"warn""#) && line.contains("--release"));
+        assert_eq!(warnings.count(), usize::from(is_unoptimized), "{log}");
+    }
 }
 
 #[test]
@@ -388,7 +403,7 @@ fn a_watchdog_that_waits_for_another_process_hears_nothing() {
 #[cfg(feature = "mutants")]
 fn with_failpoints() -> Cluster {
     let mut cluster = Cluster::new(1);
-    cluster.nodes[0].program = crate::support::TEST_BUILD.into();
+    cluster.nodes[0].program = TEST_BUILD.into();
     cluster
 }
 

@@ -111,7 +111,10 @@ mod tests {
         let sources = source::load(root()).unwrap();
         let has = |path: &str| sources.iter().any(|source| source.path == path);
         assert!(
-            has("server/raft/src/lib.rs") && has("server/src/bin/evenkeel/server/mod.rs") && has("proto/src/url.rs")
+            has("server/raft/src/lib.rs")
+                && has("server/cli/src/server/mod.rs")
+                && has("server/lib/src/boot.rs")
+                && has("proto/src/url.rs")
         );
         assert!(!has("server/bench/src/main.rs") && !has("server/raft/model/src/lib.rs"));
         Exclusions::load(root(), &sources).unwrap_or_else(|error| panic!("{error}"));
@@ -122,15 +125,15 @@ mod tests {
         let sources = [source::example("fn both() {}\n #[cfg(not(madsim))]\n fn real() {}")];
         let unlisted = "server/src/a.rs::real is not compiled into the simulator, and needs an entry";
         for (code, test, expected) in [
-            ("server/src/a.rs::real", "server/tests/tidy/main.rs::files_are_short", &[][..]),
+            ("server/src/a.rs::real", "server/tidy/tests/tidy/main.rs::files_are_short", &[][..]),
             ("server/src/", "scripts/smoke-test", &[]),
             ("server/src/a.rs::both", "scripts/smoke-test", &[unlisted]),
             ("server/src/b.rs", "scripts/smoke-test", &["server/src/b.rs matches no shipped function", unlisted]),
             ("server/src/a.rs::x", "scripts/smoke-test", &["server/src/a.rs::x matches no shipped function", unlisted]),
             (
                 "server/src/a.rs",
-                "server/tests/tidy/main.rs::x",
-                &["the test server/tests/tidy/main.rs::x does not exist"],
+                "server/tidy/tests/tidy/main.rs::x",
+                &["the test server/tidy/tests/tidy/main.rs::x does not exist"],
             ),
             ("server/src/a.rs", "scripts/x", &["the test scripts/x does not exist"]),
         ] {

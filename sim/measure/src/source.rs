@@ -82,7 +82,7 @@ impl Source {
 pub fn load(root: &Path) -> Result<Vec<Source>> {
     let mut sources = Vec::new();
     for package in shipped_packages(root)? {
-        let crate_roots = ["lib", "main", "bin/evenkeel/main"].map(|name| format!("{package}/src/{name}.rs"));
+        let crate_roots = ["lib", "main"].map(|name| format!("{package}/src/{name}.rs"));
         let mut pending: Vec<_> =
             crate_roots.iter().filter(|path| root.join(path).exists()).map(|path| (path.clone(), true)).collect();
         while let Some((path, simulated)) = pending.pop() {

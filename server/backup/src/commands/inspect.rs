@@ -2,10 +2,10 @@
 
 use std::ffi::OsString;
 
-use evenkeel::cli::table::{Align, printable, table};
 use evenkeel_archive::catalog::Timeline;
 use evenkeel_archive::format::{Kind, Object, Point};
 use evenkeel_archive::{Error, Result};
+use evenkeel_cli::cli::table::{Align, printable, table};
 use evenkeel_proto::changes::Change;
 use evenkeel_proto::changes::change::Other;
 

@@ -10,13 +10,13 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use evenkeel::cli::connection::Connection;
 use evenkeel::restore::forward::RolledForward;
 use evenkeel_archive::catalog::{Catalog, Target, Timeline};
 use evenkeel_archive::env::Host;
 use evenkeel_archive::format::Point;
 use evenkeel_archive::reader::Reader;
 use evenkeel_archive::{Archive, Error, Result};
+use evenkeel_cli::cli::connection::Connection;
 
 use crate::encryption::Keys;
 use crate::host::Machine;

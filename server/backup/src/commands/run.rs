@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel::cli::connection::{Connection, Login};
-use evenkeel::cli::signals::Signals;
 use evenkeel::env::real::clock::RealClock;
 use evenkeel_archive::agent::{Agent, Settings};
 use evenkeel_archive::{Archive, Error, Result};
+use evenkeel_cli::cli::connection::{Connection, Login};
+use evenkeel_cli::cli::signals::Signals;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
 

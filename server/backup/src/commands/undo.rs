@@ -5,10 +5,10 @@ use std::ffi::OsString;
 use std::io::IsTerminal;
 use std::time::Duration;
 
-use evenkeel::cli::connection::{Connection, Login};
-use evenkeel::cli::table::printable;
 use evenkeel_archive::undo::{self, Action, Step};
 use evenkeel_archive::{Error, Result};
+use evenkeel_cli::cli::connection::{Connection, Login};
+use evenkeel_cli::cli::table::printable;
 
 use super::{Source, When, describe, print};
 

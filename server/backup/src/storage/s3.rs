@@ -4,9 +4,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use evenkeel::cli::table::printable;
 use evenkeel_archive::env::Storage;
 use evenkeel_archive::{Error, Result};
+use evenkeel_cli::cli::table::printable;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 use object_store::aws::{AmazonS3, AmazonS3Builder};

@@ -13,13 +13,20 @@ use super::Verdict;
 #[serde(transparent)]
 pub struct Signature(String);
 
+/// Saved signatures name the server library's files by the directory that they had until release 0.4.0.
+const SERVER_SOURCES: &str = "(server/lib/src/";
+const RELEASED_SERVER_SOURCES: &str = "(server/src/";
+
 impl Signature {
     /// Returns the signature of a verdict, or `None` if the run passed or its process crashed.
     pub fn of(verdict: &Verdict) -> Option<Signature> {
         match verdict {
             Verdict::Pass | Verdict::Error { .. } => None,
             Verdict::Violation { what, .. } => Some(Signature(what.clone())),
-            Verdict::Panic { message, .. } => Some(Signature(format!("panic: {}", without_numbers(message)))),
+            Verdict::Panic { message, .. } => {
+                let message = message.replace(SERVER_SOURCES, RELEASED_SERVER_SOURCES);
+                Some(Signature(format!("panic: {}", without_numbers(&message))))
+            }
         }
     }
 
@@ -92,6 +99,7 @@ mod tests {
         let ids = of("member 8e9e05c52164694d lost lease 32695410dcc0ca06 at n3 (server/src/lease.rs:9)");
         assert_eq!(ids.as_str(), "panic: member # lost lease # at n3 (server/src/lease.rs:#)");
         assert_eq!(ids, of("member f1a5b0cc00000001 lost lease 7 at n3 (server/src/lease.rs:11)"));
+        assert_eq!(ids, of("member 7 lost lease 7 at n3 (server/lib/src/lease.rs:11)"));
         assert_eq!(of("at 0x1f, 0xffee").as_str(), "panic: at #, #");
         // Words are kept, including short ones with digits: n2 differs from n3, and u64 from u32.
         for word in ["deadbeef", "defaced", "n2", "u64", "raft2", "3ms", "e5", "v3rsion"] {

@@ -144,20 +144,20 @@ pub(super) fn is_exempt_gauge(name: &str, labels: &[String]) -> bool {
 pub(super) fn tasks_due(file: &str, loses_queries: bool, is_leader: bool, peers: usize, start_records: usize) -> usize {
     match file {
         // The tasks that run as long as the member.
-        "server/src/lib.rs" => 12,
+        "server/lib/src/lib.rs" => 12,
         // The simulator's task that owns the server.
         "sim/engine/src/cluster/simulated/members.rs" => 1,
         // The tasks of the current term.
-        "server/src/leader/mod.rs" if is_leader => 4,
+        "server/lib/src/leader/mod.rs" if is_leader => 4,
         // The task of the last incoming snapshot responds to repeated chunks for a minute. If the transfer is incomplete, its
         // pins show in the live bytes until then.
-        "server/src/peers/snapshot/receive.rs" => 1,
+        "server/lib/src/peers/snapshot/receive.rs" => 1,
         // A task passes each start record on to the other members.
-        "server/src/cluster/started.rs" => start_records,
+        "server/lib/src/cluster/started.rs" => start_records,
         // Such a member queries its peers up to twice a second, and a lost query takes 8 s.
-        "server/src/cluster/peer_check.rs" if loses_queries => 17,
+        "server/lib/src/cluster/peer_check.rs" if loses_queries => 17,
         // Each link has two lanes.
-        "server/src/ports/peers/link.rs" => 2 * peers,
+        "server/lib/src/ports/peers/link.rs" => 2 * peers,
         // The peers' lanes, the listener and the observer of arrivals.
         "sim/engine/src/env/net/sim_net/transport.rs" => 2 * peers + 2,
         _ => 0,

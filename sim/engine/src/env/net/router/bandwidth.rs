@@ -11,7 +11,7 @@ use evenkeel_types::env::MessageKind;
 use super::{Delivery, Outgoing, Router};
 use crate::env::net::bottleneck::{Bottleneck, Flow};
 
-/// The capacity of the urgent stream's send queue, in messages and in bytes, as in `server/src/ports/peers/link.rs`.
+/// The capacity of the urgent stream's send queue, in messages and in bytes, as in `server/lib/src/ports/peers/link.rs`.
 const URGENT_MAX: (usize, usize) = (4_096, 4 << 20);
 /// The capacity of the bulk stream's send queue.
 const BULK_MAX: (usize, usize) = (8_192, 64 << 20);
