@@ -315,6 +315,9 @@ mutant_table! {
     NoCollection = 21, "no-garbage-collection", Own,
         "WAL segments that are mostly garbage are never collected",
         gate(3, "resources"), scenario("half-dead-segments", "disk use is bounded");
+    CollectorSleepsOnGarbage = 224, "collector-sleeps-on-garbage", Own,
+        "after a scan that found nothing worth moving, garbage collection pauses for minutes, however much garbage arrives",
+        scenario("snapshots-leave-nothing-behind", "disk use is bounded").seed(4);
     CollectWithoutCheckpoint = 22, "collect-without-checkpoint", Own,
         "garbage collection frees segments before a checkpoint records the new locations of their values",
         scenario("half-dead-segments", "trust").seed(2).controls(0..10);

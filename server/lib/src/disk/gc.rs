@@ -17,7 +17,7 @@
 //!
 //! The WAL does not record which key a value record belongs to, so the collector scans the key index to find a
 //! segment's live values. A scan costs about as much as a checkpoint without the writes, and runs only when there is
-//! enough space to reclaim.
+//! enough space to reclaim. After a scan that found nothing worth moving, the next one waits for more garbage.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -42,7 +42,7 @@ use crate::state::values::values_of;
 use crate::util::duty_cycle::DutyCycle;
 use crate::util::rate_limiter::RateLimiter;
 
-/// The number of rounds to skip after a scan that found nothing worth moving.
+/// The most rounds to skip after a scan that found nothing worth moving.
 const SKIPPED_ROUNDS: u32 = 60;
 /// While a round leaves work undone, the next one follows after this fraction of the usual interval. Otherwise the
 /// limit of a round would limit the rate of collection, and a log that grows faster would grow without bound.
@@ -56,26 +56,23 @@ const DELAY_MAX: Duration = Duration::from_secs(2);
 
 /// Runs garbage collection until the member stops.
 pub async fn run(stored: Arc<Checkpoints>, log: WeakLog) {
-    let (mut skip, pace, mut unreadable) = (0, RateLimiter::default(), BTreeSet::new());
+    let (pace, mut unreadable) = (RateLimiter::default(), BTreeSet::new());
+    let mut backoff = Backoff::default();
     let mut has_backlog = false;
     loop {
         let is_behind = std::mem::take(&mut has_backlog);
         let speedup = if is_behind { BACKLOG_SPEEDUP } else { 1 };
         let Ok(()) = stored.context.sleep(stored.context.config.limits.collect_look / speedup).await else { return };
-        if 0 < skip {
-            skip = u32::saturating_sub(skip, 1);
-            continue;
-        }
+        mutant!(stored.context.config.mutants, CollectorSleepsOnGarbage => if backoff.skips(0, 1) { continue });
         mutant!(stored.context.config.mutants, NoCollection => continue);
         let Some(log) = log.upgrade() else { return };
         let round = Round { stored: &stored, log, pace: &pace, unreadable: &unreadable, is_behind };
         tokio::select! {
             biased;
             () = stored.context.lifecycle.stopped() => return,
-            outcome = round.run() => match outcome {
+            outcome = round.run(&mut backoff) => match outcome {
                 Ok(Found::Nothing) | Err(Stuck::Stops) => {}
-                // On a full disk, any chance to free a segment is worth another scan.
-                Ok(Found::Vain) => skip = if is_full(&stored) { 0 } else { SKIPPED_ROUNDS },
+                Ok(Found::Vain { garbage_bytes }) => backoff = Backoff { rounds: SKIPPED_ROUNDS, garbage_bytes },
                 Ok(Found::Moved { values, bytes, is_at_limit }) => {
                     has_backlog = is_at_limit;
                     tracing::info!(values, bytes, "garbage collection moved live values out of WAL segments");
@@ -99,10 +96,32 @@ fn is_full(stored: &Checkpoints) -> bool {
 enum Found {
     /// There is not much garbage.
     Nothing,
-    /// There is garbage, but moving the live values would not reclaim enough space.
-    Vain,
+    /// The candidates have this much garbage, but moving their live values would not reclaim enough space.
+    Vain { garbage_bytes: u64 },
     /// Values were moved. `is_at_limit` is set if the round reached its limit of segments.
     Moved { values: u64, bytes: u64, is_at_limit: bool },
+}
+
+/// Keeps the collector from repeating a scan that has found nothing worth moving.
+#[derive(Default)]
+struct Backoff {
+    /// The number of scans that may still be skipped.
+    rounds: u32,
+    /// The least garbage that the candidates have had since that scan.
+    garbage_bytes: u64,
+}
+
+impl Backoff {
+    /// Whether to skip this scan. One more segment of garbage ends the backoff, or the WAL would grow for all of its rounds.
+    fn skips(&mut self, garbage_bytes: u64, segment_bytes: u64) -> bool {
+        self.garbage_bytes = self.garbage_bytes.min(garbage_bytes);
+        if self.rounds == 0 || self.garbage_bytes + segment_bytes <= garbage_bytes {
+            self.rounds = 0;
+            return false;
+        }
+        self.rounds -= 1;
+        true
+    }
 }
 
 struct Round<'a> {
@@ -124,7 +143,7 @@ enum Stuck {
 }
 
 impl Round<'_> {
-    async fn run(self) -> Result<Found, Stuck> {
+    async fn run(self, backoff: &mut Backoff) -> Result<Found, Stuck> {
         // Skip this round if a checkpoint is being written, because it will free segments anyway. Those that pause can take
         // most of the time, however, so the round waits for them.
         let newest = match self.stored.newest.try_lock().map(|newest| *newest) {
@@ -141,7 +160,12 @@ impl Round<'_> {
         let mut candidates = candidates(&segments, needed_from, slack * u64::from(config.wal_segment_bytes));
         let first_spooled = self.stored.first_spooled.load(Ordering::Relaxed);
         candidates.retain(|segment, _| *segment < first_spooled && !self.unreadable.contains(segment));
-        if candidates.is_empty() {
+        let garbage_bytes = (segments.iter().filter(|it| candidates.contains_key(&it.segment)))
+            .map(|it| u64::from(it.file_bytes) - it.live_bytes)
+            .sum();
+        // On a full disk, any chance to free a segment is worth another scan.
+        let is_skipped = backoff.skips(garbage_bytes, config.wal_segment_bytes.into()) && !is_full(self.stored);
+        if candidates.is_empty() || is_skipped {
             return Ok(Found::Nothing);
         }
         let store = self.stored.shared.drop_off_thread(self.stored.shared.view());
@@ -151,7 +175,7 @@ impl Round<'_> {
         let segments_max = config.limits.collect_segments.saturating_mul(factor as usize);
         let victims = self.worthwhile(&store, candidates, left, segments_max).await;
         if victims.is_empty() {
-            return Ok(Found::Vain);
+            return Ok(Found::Vain { garbage_bytes });
         }
         failpoint!(self.stored.context, "gc.before_move");
         let (mut batch, mut batch_bytes, mut moved, mut bytes) = (Vec::new(), 0, 0, 0);
@@ -300,6 +324,18 @@ mod tests {
             next_index: Index(u64::from(segment) * 10),
             last_index: Index(u64::from(segment) * 10 + 9),
         }
+    }
+
+    #[test]
+    fn a_vain_scan_is_repeated_after_one_more_segment_of_garbage_or_after_all_rounds() {
+        let skipped = |garbage: &[u64]| {
+            let mut backoff = Backoff { rounds: 3, garbage_bytes: 500 };
+            Vec::from_iter(garbage.iter().map(|bytes| backoff.skips(*bytes, 100)))
+        };
+        assert_eq!(skipped(&[500, 599, 599, 599]), [true, true, true, false]);
+        assert_eq!(skipped(&[500, 600, 500]), [true, false, false]);
+        // A Raft snapshot has replaced the segments.
+        assert_eq!(skipped(&[0, 99, 100]), [true, true, false]);
     }
 
     #[test]
