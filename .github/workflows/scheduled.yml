@@ -68,9 +68,8 @@ jobs:
       - name: Build the server and the backup agent
         run: >
           docker run --rm --volume "$PWD:/source:ro" --volume "$RUNNER_TEMP/target:/target" --workdir /source
-          rust:1.95-bookworm sh -ec 'for name in evenkeel evenkeel-backup; do
-          cargo build --locked --release -p $name --bin $name --target-dir /target; done'
-      - run: scripts/package-build amd64 "$RUNNER_TEMP/target/release/evenkeel" "" "" "$RUNNER_TEMP/target/release/evenkeel-backup"
+          rust:1.95-bookworm cargo build --locked --release -p evenkeel -p evenkeel-backup --target-dir /target
+      - run: scripts/package-build --no-tools amd64 "$RUNNER_TEMP/target/release/evenkeel" "" "" "$RUNNER_TEMP/target/release/evenkeel-backup"
       - run: scripts/package amd64
       - run: sudo scripts/package-test amd64 deb image
 
