@@ -81,7 +81,7 @@ impl<'n> Section<'n> {
     }
 
     /// Returns the key that a name sets. For a limit, this is `limits`.
-    pub fn key_of<'k>(self, name: &'k str) -> &'k str {
+    pub fn key_of(self, name: &str) -> &str {
         match find(name).map(|flag| flag.target) {
             Some(Target::Key(key, _)) => key,
             Some(Target::Limit(_)) => LIMITS_KEY,
