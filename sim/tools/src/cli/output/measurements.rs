@@ -101,15 +101,17 @@ pub fn write(plan: &Plan, results: &[FileResult], out: &mut dyn Write) -> io::Re
     if DETAILED_FILES_MAX < plan.files.len() {
         let title = "worst values of each scenario; run it alone to see its cells, client groups and medians";
         section(title, &worst_of_files(plan, results), out)?;
-    } else {
-        for (file, result) in plan.files.iter().zip(results) {
-            if has_values(result) {
-                write_file(file, result, out)?;
-            }
-            write_compared(file, result, out)?;
-        }
+        return writeln!(out, "{LEGEND}\n");
     }
-    if results.iter().any(has_values) { writeln!(out, "{LEGEND}\n") } else { Ok(()) }
+    let files = || plan.files.iter().zip(results);
+    for (file, result) in files().filter(|(_, result)| has_values(result)) {
+        write_file(file, result, out)?;
+    }
+    if results.iter().any(has_values) {
+        writeln!(out, "{LEGEND}\n")?;
+    }
+    // The legend does not apply to these tables, because an expression has its own window.
+    files().try_for_each(|(file, result)| write_compared(file, result, out))
 }
 
 fn section(title: &str, table: &Table, out: &mut dyn Write) -> io::Result<()> {
