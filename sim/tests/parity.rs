@@ -58,8 +58,8 @@ fn server() -> PathBuf {
     }
     let directory = Path::new(env!("CARGO_BIN_EXE_sim")).parent().expect("a program is in a directory");
     let mut cargo = Command::new(env!("CARGO"));
-    // Selecting a test too gives the libraries the features that they have in tests, so they are already built.
-    cargo.args(["build", "--quiet", "--package", "evenkeel", "--bin", "evenkeel", "--test", "tidy"]);
+    // This is the README's build, which `scripts/check-quick` has already made.
+    cargo.args(["build", "--quiet", "--package", "evenkeel"]);
     if directory.ends_with("release") {
         cargo.arg("--release");
     }
