@@ -3,6 +3,7 @@
 
 prepare_archive() {
     need tar gzip
+    [[ -f ${programs:?}/sim.licences ]] || fail "the test tools are not built: run scripts/package-build without further arguments"
 }
 
 test_archive() {
