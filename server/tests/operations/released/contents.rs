@@ -12,6 +12,9 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::support::{Cluster, TIMEOUT};
 
+/// The prefix of keys that only make the store large. They sort after all others, and only the hash in the dump covers them.
+pub const BALLAST: &[u8] = &[0xff, 0xff];
+
 /// What the members hold, of which the first are `voters`. Each is asked, and all must say the same.
 pub async fn of(cluster: &Cluster, voters: usize) -> String {
     let mut channels = Vec::new();
@@ -61,7 +64,7 @@ async fn history_of(channel: &Channel, hash: &pb::HashKvResponse) -> Vec<String>
     let mut kv = KvClient::new(channel.clone());
     let all = |revision| pb::RangeRequest {
         key: "\0".into(),
-        range_end: "\0".into(),
+        range_end: BALLAST.into(),
         revision,
         serializable: true,
         ..Default::default()

@@ -7,8 +7,12 @@
 //! ```sh
 //! RECORD=NAME=/path/to/evenkeel cargo test -p evenkeel --test operations released::
 //! ```
+//!
+//! `scripts/backup-test` records and tests the archives of `evenkeel-backup` in those folders.
 
 mod contents;
+mod deltas;
+mod incarnations;
 mod record;
 
 use std::path::{Path, PathBuf};
@@ -25,16 +29,31 @@ struct Case {
     has_learner: bool,
     /// Whether etcd wrote the first half of the data, which gives them format 3.
     is_imported: bool,
+    /// Whether the store is large enough for incremental checkpoints.
+    has_deltas: bool,
     level: &'static str,
     /// Peer URLs are part of the data, so they cannot be chosen anew: each case has loopback addresses of its own.
     network: &'static str,
 }
 
-const SINGLE: Case =
-    Case { name: "single", voters: 1, has_learner: false, is_imported: false, level: "3.7", network: "127.69.1" };
+const SINGLE: Case = Case {
+    name: "single",
+    voters: 1,
+    has_learner: false,
+    is_imported: false,
+    has_deltas: false,
+    level: "3.7",
+    network: "127.69.1",
+};
 
 /// The releases whose folders have neither a backup nor an imported member.
-const EARLY_RELEASES: [&str; 2] = ["db28b96", "f348a43"];
+const BEFORE_0_3: [&str; 2] = ["db28b96", "f348a43"];
+/// The releases that wrote neither incremental checkpoints nor incarnation files.
+const BEFORE_0_4: [&str; 3] = ["db28b96", "f348a43", "aabe6eb"];
+
+fn is_among(release: &Path, names: &[&str]) -> bool {
+    names.iter().any(|name| release.ends_with(name))
+}
 
 #[tokio::test]
 async fn a_lone_member() {
@@ -44,6 +63,11 @@ async fn a_lone_member() {
 #[tokio::test]
 async fn a_member_that_was_imported_from_etcd() {
     opens(&Case { name: "imported", is_imported: true, network: "127.69.3", ..SINGLE }).await;
+}
+
+#[tokio::test]
+async fn a_member_with_incremental_checkpoints() {
+    opens(&Case { name: "incremental", has_deltas: true, network: "127.69.4", ..SINGLE }).await;
 }
 
 #[tokio::test]
@@ -63,13 +87,15 @@ async fn opens(case: &Case) {
     let entries = std::fs::read_dir(releases).unwrap().map(|entry| entry.unwrap().path());
     let releases: Vec<PathBuf> = entries.filter(|path| path.is_dir()).collect();
     assert!(releases.iter().any(|path| path.ends_with("db28b96")), "the first release is kept for ever");
-    for release in releases {
-        let is_early = EARLY_RELEASES.iter().any(|name| release.ends_with(name));
-        if !(is_early && case.is_imported) {
-            opens_from(case, &release.join(case.name)).await;
+    assert!(releases.iter().any(|path| case.is_recorded_for(path)), "no release has the case {}", case.name);
+    for release in releases.iter().filter(|release| case.is_recorded_for(release)) {
+        let kept = release.join(case.name);
+        opens_from(case, &kept).await;
+        if case.has_deltas {
+            deltas::assert_used(case, &kept).await;
         }
-        if !is_early && case.name == SINGLE.name {
-            restores_backup(&release).await;
+        if case.name == SINGLE.name && !is_among(release, &BEFORE_0_3) {
+            restores_backup(release).await;
         }
     }
 }
@@ -91,16 +117,23 @@ async fn restores_backup(release: &Path) {
 }
 
 async fn opens_from(case: &Case, kept: &Path) {
-    let mut cluster = case.cluster();
-    tar(&["-xzf"], &kept.with_extension("tar.gz"), cluster.directory());
-    cluster.start();
+    let release = kept.parent().unwrap();
+    let mut cluster = case.unpacked(kept);
+    if is_among(release, &BEFORE_0_4) {
+        cluster.start();
+    } else {
+        let recorded = std::fs::read_to_string(kept.with_extension("incarnations")).unwrap();
+        // A member that ignored the files would report "unknown" too. Only an import begins with that.
+        assert!(case.is_imported || !recorded.contains("unknown"), "{}: {recorded}", kept.display());
+        assert_eq!(incarnations::start(&mut cluster), recorded, "{}", kept.display());
+    }
     let recorded = std::fs::read_to_string(kept.with_extension("txt")).unwrap();
     assert_same(&contents::of(&cluster, case.voters).await, &recorded, kept);
     if case.is_imported {
         assert!(support::page(&cluster.nodes[0].endpoint, "/metrics").contains("\nevenkeel_data_format 3\n"));
     }
     // Only the first release had no roles.
-    if !kept.parent().unwrap().ends_with("db28b96") {
+    if !release.ends_with("db28b96") {
         support::rpc::Rpc::to(&cluster.nodes[0].endpoint).ok("Auth/RoleGet", "role: 'recorded'").await;
     }
 
@@ -138,6 +171,20 @@ fn assert_same(found: &str, expected: &str, kept: &Path) {
 const SNAPSHOT_COUNT: usize = 50;
 
 impl Case {
+    /// Whether the folder `release` must have this case.
+    fn is_recorded_for(&self, release: &Path) -> bool {
+        let is_too_early =
+            (self.is_imported && is_among(release, &BEFORE_0_3)) || (self.has_deltas && is_among(release, &BEFORE_0_4));
+        !is_too_early
+    }
+
+    /// Its members with the recorded data directories; not started.
+    fn unpacked(&self, kept: &Path) -> Cluster {
+        let cluster = self.cluster();
+        tar(&["-xzf"], &kept.with_extension("tar.gz"), cluster.directory());
+        cluster
+    }
+
     /// Its members, the learner last; not started.
     fn cluster(&self) -> Cluster {
         let mut cluster = Cluster::new(self.voters);

@@ -7,7 +7,7 @@ use etcd_client::{
     Client, Compare, CompareOp, DeleteOptions, LeaseGrantOptions, MemberAddOptions, PutOptions, Txn, TxnOp,
 };
 
-use super::{Case, SINGLE, SNAPSHOT_COUNT, contents, tar};
+use super::{Case, SINGLE, SNAPSHOT_COUNT, contents, deltas, incarnations, tar};
 use crate::support::rpc::Rpc;
 use crate::support::{Node, READY, reference, run};
 
@@ -22,6 +22,7 @@ pub async fn record(case: &Case, program: &Path, folder: &Path) {
     for node in &mut cluster.nodes {
         node.program = if case.is_imported { reference("etcd").unwrap() } else { program.to_owned() };
         node.add("--strict-reconfig-check=false");
+        node.add(&format!("--max-txn-ops={}", deltas::TXN_OPS));
     }
     let (voters, learners) = cluster.nodes.split_at_mut(case.voters);
     voters.iter_mut().for_each(Node::start);
@@ -30,6 +31,9 @@ pub async fn record(case: &Case, program: &Path, folder: &Path) {
 
     // Everything twice: for a checkpoint (and the learner's snapshot), and for the log behind the last one.
     write(&mut client, 1).await;
+    if case.has_deltas {
+        deltas::write_ballast(&mut client).await;
+    }
     if case.is_imported {
         import(&mut voters[0], program);
         client = Client::connect([&voters[0].endpoint], None).await.unwrap();
@@ -45,7 +49,15 @@ pub async fn record(case: &Case, program: &Path, folder: &Path) {
         client.put(format!("many/{}", number % 7), number.to_string(), None).await.unwrap();
     }
     cluster.nodes.iter_mut().for_each(|node| _ = node.logged("saved snapshot"));
+    if case.has_deltas {
+        deltas::write_next(&mut client, &cluster.nodes[0]).await;
+    }
     write(&mut client, 2).await;
+    if case.has_deltas {
+        // The second round ends up in a delta, so the log behind it needs a third.
+        deltas::write_next(&mut client, &cluster.nodes[0]).await;
+        write(&mut client, 3).await;
+    }
 
     let contents = contents::of(&cluster, case.voters).await;
     std::fs::create_dir_all(folder).unwrap();
@@ -58,6 +70,7 @@ pub async fn record(case: &Case, program: &Path, folder: &Path) {
     assert!(run(Command::new("find").arg(cluster.directory()).args(dig)).status.success());
     tar(&["--sparse", "--owner=0", "--group=0", "-czf"], &kept.with_extension("tar.gz"), cluster.directory());
     std::fs::write(kept.with_extension("txt"), contents).unwrap();
+    std::fs::write(kept.with_extension("incarnations"), incarnations::start(&mut cluster)).unwrap();
 }
 
 /// Replaces a running etcd with `program`, and deletes etcd's files.
