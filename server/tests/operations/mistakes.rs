@@ -1,11 +1,11 @@
 //! Operators' mistakes around bootstraps, restores and forced recoveries, with real etcd tools and the last release.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use crate::support::rpc::Rpc;
 use crate::support::web::metric;
-use crate::support::{Cluster, Node, READY, evenkeel, program, reference, run, server, skip, until};
+use crate::support::{Cluster, Node, READY, earlier, evenkeel, program, reference, run, server, until};
 
 const MISMATCH: &str = "cluster incarnation mismatch: a peer's data";
 const SUPERSEDED: &str = "evenkeel util resume";
@@ -257,17 +257,9 @@ fn roll(nodes: &mut [Node], server: &Path) {
     }
 }
 
-fn last_release() -> Option<PathBuf> {
-    let old = std::env::var_os("EVENKEEL_TEST_OLD").map(PathBuf::from);
-    if old.is_none() {
-        skip("set EVENKEEL_TEST_OLD to the path that scripts/last-release prints");
-    }
-    old
-}
-
 #[tokio::test]
 async fn a_member_that_is_rolled_back_during_a_snapshot_gets_one_that_it_can_read() {
-    let Some(old) = last_release() else { return };
+    let Some(old) = earlier::server() else { return };
     let mut cluster = Cluster::new(3);
     for flag in ["--snapshot-count=5", "--snapshot-catchup-entries=1", "--snapshot-transfer-rate=100000"] {
         cluster.nodes.iter_mut().for_each(|node| node.add(flag));
@@ -291,7 +283,8 @@ async fn a_member_that_is_rolled_back_during_a_snapshot_gets_one_that_it_can_rea
 
 #[tokio::test]
 async fn an_upgrade_a_rollback_a_forced_recovery_and_a_second_upgrade_keep_one_cluster() {
-    let Some(old) = last_release() else { return };
+    let Some(old) = earlier::server() else { return };
+    let lacks_incarnations = earlier::is_before_0_4(&old);
     let mut cluster = three(&old).await;
     roll(&mut cluster.nodes, &server());
     until("all adopt an incarnation", async || {
@@ -319,14 +312,16 @@ async fn an_upgrade_a_rollback_a_forced_recovery_and_a_second_upgrade_keep_one_c
         node.program = server();
         node.start();
     }
-    lost.iter_mut().for_each(|node| assert!(node.ends().1.contains("permanently removed")));
+    // A recovery by such a release keeps the incarnation, and only removes the other members.
+    let reason = if lacks_incarnations { "permanently removed" } else { SUPERSEDED };
+    lost.iter_mut().for_each(|node| assert!(node.ends().1.contains(reason)));
     assert_eq!(keys(&cluster.nodes[added]).await, "a b c d");
-    assert!(cluster.nodes[added].killed().contains(ADOPTED));
+    assert_eq!(cluster.nodes[added].killed().contains(ADOPTED), lacks_incarnations);
 }
 
 #[tokio::test]
 async fn founders_may_start_late_and_with_different_releases() {
-    let Some(old) = last_release() else { return };
+    let Some(old) = earlier::server() else { return };
     for first in [old.clone(), server()] {
         let mut cluster = Cluster::new(3);
         (cluster.nodes[0].program, cluster.nodes[1].program) = (first, old.clone());
@@ -341,7 +336,7 @@ async fn founders_may_start_late_and_with_different_releases() {
 
 #[tokio::test]
 async fn an_empty_first_member_is_not_overwritten_by_its_old_cluster_of_the_last_release() {
-    let Some(old) = last_release() else { return };
+    let Some(old) = earlier::server() else { return };
     let mut cluster = Cluster::new(1);
     cluster.nodes[0].program = old.clone();
     cluster.nodes[0].add("--strict-reconfig-check=false");

@@ -1,13 +1,11 @@
 //! A member whose disk is full cannot apply changes of users and roles. It must not go on using the old ones.
 
-use std::path::PathBuf;
-
 use futures_util::stream;
 
 use super::{NO_NAME, cluster, logged_in, password, with_users};
 use crate::support::rpc::{Rpc, parsed};
 use crate::support::small_disk::SmallDisk;
-use crate::support::{Cluster, READY, page, skip, until};
+use crate::support::{Cluster, READY, earlier, page, until};
 
 const OUTDATED: &str = "Unavailable: etcdserver: request timed out, waiting for the applied index took too long";
 
@@ -125,9 +123,7 @@ async fn a_full_member_serves_users_until_they_change_and_remembers_that_without
 /// Runs if `EVENKEEL_TEST_OLD` names an earlier release. Only 0.2.0 has users but does not authorize forwarded requests.
 #[tokio::test]
 async fn old_and_new_builds_together_let_nobody_in() {
-    let Some(old) = std::env::var_os("EVENKEEL_TEST_OLD").map(PathBuf::from) else {
-        return skip("set EVENKEEL_TEST_OLD to the path that scripts/last-release prints");
-    };
+    let Some(old) = earlier::server() else { return };
     for is_full_member_old in [true, false] {
         let (disk, mut cluster) = with_small_disk();
         let old_ones = if is_full_member_old { 2..3 } else { 0..2 };

@@ -77,19 +77,23 @@ async fn a_member_starts_from_its_deltas_without_a_corrupt_one_and_with_the_last
     node.logged(READY);
     assert_eq!((has(node, "intact").await, has(node, "corrupt").await), (Ok(true), Ok(true)));
 
-    let Some(old) = std::env::var_os("EVENKEEL_TEST_OLD") else {
-        return support::skip("set EVENKEEL_TEST_OLD to the path that scripts/last-release prints");
-    };
+    let Some(old) = support::earlier::server() else { return };
+    let ignores_deltas = support::earlier::is_before_0_4(&old);
     write_deltas(node, "rollback").await;
     node.add("--snapshot-count=10000");
-    let current = std::mem::replace(&mut node.program, old.into());
+    let current = std::mem::replace(&mut node.program, old);
+    let written = deltas(node);
     start(node);
     rpc(node).ok("KV/DeleteRange", "key: 'intact'").await;
     // If the earlier release could not read the WAL, they would be the only way to start.
-    assert!(!deltas(node).is_empty());
+    assert_eq!(deltas(node), written);
     node.program = current;
     restart(node);
     assert_eq!((has(node, "rollback").await, has(node, "intact").await), (Ok(true), Ok(false)));
-    assert!(deltas(node).is_empty(), "the earlier release might have changed the history");
+    if ignores_deltas {
+        assert!(deltas(node).is_empty(), "the earlier release might have changed the history");
+    } else {
+        assert_eq!(deltas(node), written, "a member removes the deltas that it has not used");
+    }
     assert!(!node.killed().contains("incremental"));
 }
