@@ -141,20 +141,21 @@ impl Store {
 }
 
 impl Compare {
+    /// Whether this comparison reads the row's value. Values of different lengths are unequal without being read.
+    pub fn reads_value_of(&self, row: &Row) -> bool {
+        let CompareTarget::Value(bytes) = &self.target else { return false };
+        let is_equality = matches!(self.result, CompareResult::Equal | CompareResult::NotEqual);
+        !is_equality || row.value.len as usize == bytes.len()
+    }
+
     fn holds_for<V: Values>(&self, row: &Row, values: &V) -> Result<bool, V::Error> {
         let ordering = match &self.target {
             CompareTarget::Version(version) => row.version.cmp(version),
             CompareTarget::Create(revision) => row.create.0.cmp(revision),
             CompareTarget::Mod(revision) => row.modified.0.cmp(revision),
             CompareTarget::Lease(lease) => row.lease.0.cmp(lease),
-            CompareTarget::Value(bytes) => {
-                // Values of different lengths are unequal, so the value need not be read.
-                let equality_only = matches!(self.result, CompareResult::Equal | CompareResult::NotEqual);
-                if equality_only && row.value.len as usize != bytes.len() {
-                    return Ok(self.result == CompareResult::NotEqual);
-                }
-                (*value::load(values, &row.value)?).cmp(bytes)
-            }
+            CompareTarget::Value(_) if !self.reads_value_of(row) => return Ok(self.result == CompareResult::NotEqual),
+            CompareTarget::Value(bytes) => (*value::load(values, &row.value)?).cmp(bytes),
         };
         Ok(self.result.accepts(ordering))
     }

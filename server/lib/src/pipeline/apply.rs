@@ -365,7 +365,7 @@ impl Applier {
             (None, Some(Command::Txn(txn))) => lookup::prepare(&store, txn, absent, memory).await,
             (rest, command) => {
                 let own = if let Some(Command::Txn(txn)) = command {
-                    lookup::values_to_prefetch(&store, txn)
+                    lookup::values_to_prefetch(&store, txn, lookup::FIRST_COMPARED_KEYS)
                 } else {
                     Vec::new()
                 };

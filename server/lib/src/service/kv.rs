@@ -315,7 +315,7 @@ impl KvService {
     ///
     /// An entry that needs a corrupt value stops a member that has no peer to fetch it from, so such a member rejects the transaction.
     async fn warm_up(&self, txn: &Txn, caller: &Caller, request: &pb::TxnRequest) -> Result<(), RequestError> {
-        let values = lookup::values_to_prefetch(&self.shared.view(), txn);
+        let values = lookup::values_to_prefetch(&self.shared.view(), txn, lookup::COMPARED_KEYS);
         let found = self.shared.values().read(&values, Purpose::Serve).await;
         match found.iter().find(|found| matches!(found, Err(ValueError::Damaged { .. }))) {
             // A caller without permission gets the usual error, when the entry is applied.

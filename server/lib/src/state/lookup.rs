@@ -19,7 +19,10 @@ use evenkeel_types::thresholds;
 use super::values::ValueReader;
 
 /// The maximum number of keys in one batch of compared values.
-const COMPARED_KEYS: i64 = 1_024;
+pub const COMPARED_KEYS: i64 = 1_024;
+/// The keys in the first batch; each further one is twice as large. A comparison ends at the first key that fails it, and all
+/// later entries would wait for values that it never needs.
+pub const FIRST_COMPARED_KEYS: i64 = 8;
 
 /// The values in memory: those in the cache, and those read for the current operation.
 pub struct Memory<'a> {
@@ -174,9 +177,10 @@ async fn decide(store: &Store, compares: &mut Vec<Compare>, memory: &Memory<'_>)
 async fn holds(store: &Store, compare: &Compare, memory: &Memory<'_>) -> Result<bool, ValueError> {
     let mut memory = Memory::new(memory.reader, memory.purpose);
     let mut rest = compare.interval.clone();
-    let mut begun = false;
+    let (mut begun, mut limit) = (false, FIRST_COMPARED_KEYS);
     loop {
-        let mut found = rows(store, &RangeQuery { limit: COMPARED_KEYS, ..RangeQuery::all(rest.clone()) });
+        let mut found = rows(store, &RangeQuery { limit, ..RangeQuery::all(rest.clone()) });
+        limit = COMPARED_KEYS.min(2 * limit);
         let mut bytes = 0;
         let fits = found.iter().position(|row| {
             bytes += row.value.len as usize;
@@ -204,12 +208,18 @@ async fn holds(store: &Store, compare: &Compare, memory: &Memory<'_>) -> Result<
 /// Has the state machine evaluate one comparison, which covers `rows`.
 async fn alone(store: &Store, compare: Compare, memory: &mut Memory<'_>, rows: &[Row]) -> Result<bool, ValueError> {
     let txn = Txn { compare: vec![compare], ..Txn::default() };
+    let values = || compared(&txn.compare[0], rows).collect();
     loop {
         match store.read_only_txn(&txn, &*memory) {
             Ok(answer) => return Ok(matches!(answer, Ok(Response::Txn { succeeded: true, .. }))),
-            Err(absent) => memory.read(absent, rows.iter().map(|row| row.value).collect()).await?,
+            Err(absent) => memory.read(absent, values()).await?,
         }
     }
+}
+
+/// Returns the values of these rows that the comparison cannot judge without reading them.
+fn compared(compare: &Compare, rows: &[Row]) -> impl Iterator<Item = ValueRef> {
+    rows.iter().filter(|row| compare.reads_value_of(row)).map(|row| row.value)
 }
 
 /// Whether the transaction, or a nested one, compares values or sorts by them.
@@ -223,18 +233,19 @@ pub fn compares_values(txn: &Txn) -> bool {
         || txn.success.iter().chain(&txn.failure).any(needs_values)
 }
 
-/// Returns a bounded number of the values that the transaction may compare or sort, so that they can be prefetched.
-pub fn values_to_prefetch(store: &Store, txn: &Txn) -> Vec<ValueRef> {
+/// Returns a bounded number of the values that the transaction may compare or sort, so that they can be prefetched. Only the
+/// first `keys` keys of each range are considered.
+pub fn values_to_prefetch(store: &Store, txn: &Txn, keys: i64) -> Vec<ValueRef> {
     let mut values = Vec::new();
     for compare in txn.compare.iter().filter(|compare| matches!(compare.target, CompareTarget::Value(_))) {
-        let query = RangeQuery { limit: COMPARED_KEYS, ..RangeQuery::all(compare.interval.clone()) };
-        values.extend(rows(store, &query).into_iter().map(|row| row.value));
+        let query = RangeQuery { limit: keys, ..RangeQuery::all(compare.interval.clone()) };
+        values.extend(compared(compare, &rows(store, &query)));
     }
     for op in txn.success.iter().chain(&txn.failure) {
         match op {
-            Op::Txn(nested) => values.extend(values_to_prefetch(store, nested)),
+            Op::Txn(nested) => values.extend(values_to_prefetch(store, nested, keys)),
             Op::Range(query) if query.target == SortTarget::Value && !query.count_only => {
-                let query = RangeQuery { limit: COMPARED_KEYS, ..query.clone() };
+                let query = RangeQuery { limit: keys, ..query.clone() };
                 values.extend(rows(store, &query).into_iter().map(|row| row.value));
             }
             _ => {}

@@ -27,7 +27,7 @@ pub(super) fn values(store: &Store, mut values: Vec<ValueRef>, entries: &[Entry]
         if let Ok(pb::InternalRaftRequest { txn: Some(txn), .. }) = pb::InternalRaftRequest::decode(data)
             && let Ok(txn) = from_wire::txn(&txn, &from_wire::unplaced)
         {
-            values.extend(lookup::values_to_prefetch(store, &txn));
+            values.extend(lookup::values_to_prefetch(store, &txn, lookup::FIRST_COMPARED_KEYS));
         }
     }
     values

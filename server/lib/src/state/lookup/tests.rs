@@ -140,3 +140,25 @@ async fn values_on_the_disk_are_compared_and_sorted_as_those_in_memory() {
     }
     assert!(held.iter().all(|times| 300 < *times), "{held:?}");
 }
+
+#[tokio::test]
+async fn only_values_that_a_comparison_may_read_are_prefetched() {
+    let dir = TempDir::new().unwrap();
+    let (_wal, values) = on_disk(&dir).await;
+    let mut store = Store::new();
+    for index in 1..=100_u8 {
+        let (key, value) = (Key::from(vec![index]), values[1 + usize::from(index % 2) * 2]);
+        let put = Put { key, value, lease: LeaseId::NONE, prev_kv: false, ignore_value: false, ignore_lease: false };
+        let Ok(_) = store.apply(index.into(), 1, &Command::Put(put), &NoValues);
+    }
+    for (result, value, keys, prefetched) in [
+        (CompareResult::Equal, "xyz", COMPARED_KEYS, 0),
+        (CompareResult::NotEqual, "xy", COMPARED_KEYS, 50),
+        (CompareResult::Less, "xyz", COMPARED_KEYS, 100),
+        (CompareResult::Less, "xyz", FIRST_COMPARED_KEYS, 8),
+    ] {
+        let (interval, target) = (Interval::from_wire(b"\0", b"\0"), CompareTarget::Value(value.into()));
+        let txn = Txn { compare: vec![Compare { interval, result, target }], ..Txn::default() };
+        assert_eq!(values_to_prefetch(&store, &txn, keys).len(), prefetched, "{result:?} {value}");
+    }
+}
