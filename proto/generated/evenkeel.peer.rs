@@ -547,6 +547,9 @@ pub struct VersionsTold {
     /// Whether the member's disk has enough free space. Older builds never set it.
     #[prost(bool, tag = "8")]
     pub has_space: bool,
+    /// Whether the member has synced its whole log, so that a missing acknowledgment is not due to its disk. Older builds never set it.
+    #[prost(bool, tag = "9")]
+    pub is_synced: bool,
 }
 #[allow(clippy::all)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

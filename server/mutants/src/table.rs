@@ -33,10 +33,10 @@ mutant_table! {
     ReadIndexReuse = 4, "readindex-reuse", adapted("etcd 20418",
             "numbered rounds confirm reads, not request contexts, so the mutant counts an earlier round"),
         "responses to a heartbeat round that started before a read are used to confirm that read",
-        gate(19, "recovery"), scenario("old-rounds-confirm-nothing", "linearizable");
+        gate(0, "linearizable"), scenario("old-rounds-confirm-nothing", "linearizable");
     ReadIndexNoTermCommit = 5, "readindex-no-term-commit", known("etcd 7331"),
         "a leader serves reads before it has committed an entry of its own term",
-        gate(210, "ends"), scenario("everything-at-once", "linearizable").seed(6).controls(10..20);
+        gate(24, "linearizable"), scenario("everything-at-once", "linearizable").seed(6).controls(10..20);
     ConfChangeUnapplied = 6, "confchange-unapplied", adapted("etcd 12133, Ongaro 2015",
             "a change takes effect when it is appended, so campaigning with an unapplied change is harmless"),
         "a leader changes the membership before a commit in its own term, or while another change is in progress",
@@ -318,6 +318,12 @@ mutant_table! {
     CollectorSleepsOnGarbage = 224, "collector-sleeps-on-garbage", Own,
         "after a scan that found nothing worth moving, garbage collection pauses for minutes, however much garbage arrives",
         scenario("snapshots-leave-nothing-behind", "disk use is bounded").seed(4);
+    LeaderStaysForOneReceiver = 225, "leader-stays-for-one-receiver", Own,
+        "a leader that cannot commit stays as long as any one voter receives its entries",
+        scenario("entries-reach-a-minority", "writes resume");
+    FailedHandoverIsRepeated = 226, "failed-handover-is-repeated", Own,
+        "a leader with a faulty disk repeats a failed leadership transfer for ever instead of stepping down",
+        scenario("handover-cannot-succeed", "writes resume");
     CollectWithoutCheckpoint = 22, "collect-without-checkpoint", Own,
         "garbage collection frees segments before a checkpoint records the new locations of their values",
         scenario("half-dead-segments", "trust").seed(2).controls(0..10);

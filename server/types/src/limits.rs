@@ -194,8 +194,8 @@ limits! {
     /// A leader transfers its leadership when its disk has completed no pending write for this long, or when
     /// one write has been pending for this long while the followers have committed entries without it.
     disk_patience: Duration = Duration::from_secs(10), least 1_000;
-    /// A leader transfers its leadership when it hears from its followers but none has received its entries for this
-    /// long.
+    /// A leader transfers its leadership when it hears from its followers but too few for a quorum have received its
+    /// entries for this long.
     following_patience: Duration = Duration::from_secs(5), least 1_000;
 }
 

@@ -64,12 +64,14 @@ impl Versions {
             self.shared.published().expect_users();
         }
         let text = |version: Option<Version>| version.map(|version| version.to_string()).unwrap_or_default();
+        let status = self.consensus.raft_status();
         evenkeel_proto::peer::VersionsTold {
             server: self.context.config.release.server().to_owned(),
             cluster: text(self.shared.published().cluster_version()),
             storage: self.stored.storage().version().unwrap_or_default().to_owned(),
             downgrade_target: text(self.shared.downgrade()),
-            last_index: self.consensus.raft_status().last_index,
+            last_index: status.last_index,
+            is_synced: status.is_synced,
             data_format: if data_format { format::NEWEST } else { 0 },
             condition: None,
             has_space: self.context.space.room() == crate::member::space::FreeSpace::Enough,

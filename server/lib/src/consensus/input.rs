@@ -112,7 +112,7 @@ pub struct Health {
     pub mutants: Mutants,
 }
 
-/// Replication progress: the commit index, and the sum of the other voters' match indexes.
+/// Replication progress: the commit index, and the sum of the match indexes of the voters that the next commit waits for.
 pub type ReplicationProgress = (Index, u64);
 
 /// A request that the leader transfer leadership because replication has stalled.

@@ -14,6 +14,7 @@ pub mod waiters;
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
 use std::time::Duration;
@@ -70,6 +71,7 @@ pub struct Consensus {
     term: AtomicU64,
     committed: AtomicU64,
     last_index: AtomicU64,
+    is_synced: AtomicBool,
     kept_bytes: AtomicU64,
 }
 
@@ -95,6 +97,7 @@ impl Consensus {
             term: AtomicU64::new(0),
             committed: AtomicU64::new(shared.applied_index().0),
             last_index: AtomicU64::new(shared.applied_index().0),
+            is_synced: AtomicBool::new(false),
             kept_bytes: AtomicU64::new(0),
         };
         (Arc::new(consensus), driver)

@@ -25,6 +25,8 @@ pub struct RaftStatus {
     pub applied: u64,
     /// The last index in the Raft log.
     pub last_index: u64,
+    /// Whether all entries of the log are durable.
+    pub is_synced: bool,
     /// Whether this member is a learner.
     pub is_learner: bool,
 }
@@ -77,6 +79,7 @@ impl Consensus {
             committed: self.committed.load(Ordering::Relaxed),
             applied: self.shared.applied_index().0,
             last_index: self.last_index.load(Ordering::Relaxed),
+            is_synced: self.is_synced.load(Ordering::Relaxed),
             is_learner: self.shared.published().is_learner(),
         }
     }
@@ -141,10 +144,11 @@ impl Consensus {
         self.context.observe(Event::Standing(standing));
     }
 
-    /// Called by the driver to publish the commit index and the last log index.
-    pub fn publish_progress(&self, committed: Index, last_index: Index) {
+    /// Called by the driver to publish the commit index, and the indexes of the last durable entry and the last entry.
+    pub fn publish_progress(&self, committed: Index, persisted: Index, last_index: Index) {
         let before = self.committed.swap(committed.0, Ordering::Relaxed);
         self.last_index.store(last_index.0, Ordering::Relaxed);
+        self.is_synced.store(last_index <= persisted, Ordering::Relaxed);
         if before != committed.0 {
             self.context.observe(Event::Committed { index: committed });
         }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use evenkeel_raft::message::{Body, Message};
 use evenkeel_raft::ready::{Input as RaftInput, ProposeError, Role, WriteSeq};
 use evenkeel_raft::{ChangeError, Data, Index, Raft, Term, mutant};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 
 use super::apply::ApplyWork;
 use super::first_ticks::{self, FirstTicks};
@@ -90,6 +90,8 @@ pub struct Driver {
     membership: Arc<Membership>,
     leader_tasks: Arc<LeaderTasks>,
     disk_full: DiskFull,
+    /// The last term in which a fault of its own made this member attempt a leadership transfer.
+    handover_term: Option<Term>,
     replication_stall: ReplicationStall,
     transfers: Arc<Transfers>,
     answer: AnswerPeer,
@@ -145,6 +147,7 @@ impl Driver {
             apply_queue: ApplyQueue::new(context, apply, shared.applied_index()),
             applied_term: Term(0),
             disk_full: DiskFull::new(parts, &transfers),
+            handover_term: None,
             replication_stall: ReplicationStall::new(parts, &transfers),
             loss: Loss::new(context, raft.missing_entries()),
             position_report: PositionReport::new(parts, locations),
@@ -332,7 +335,7 @@ impl Driver {
         self.samples.store();
         self.transfer_if_disk_hangs(now);
         if let Some(to) = self.disk_full.check_own_disk(&mut self.raft, self.roster.contacts(), now) {
-            self.transfer(Some(to), oneshot::channel().0);
+            self.hand_over(to);
         }
         self.disk_full.check_commits(&self.raft, self.roster.contacts(), now);
         self.replication_stall.tick(&self.raft);

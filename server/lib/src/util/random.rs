@@ -25,6 +25,8 @@ pub enum RandomPurpose {
     Progress,
     /// The nonce of a founder, and the origin of a forced cluster incarnation.
     Incarnation,
+    /// The voter to which a leader resigns.
+    Successor,
 }
 
 /// A named algorithm, so that a seed produces the same run with future releases of `rand`.
@@ -39,6 +41,7 @@ impl RandomPurpose {
             RandomPurpose::Asks => seed ^ 0x6173_6b73,
             RandomPurpose::Incarnation => seed ^ 0x696e_6361,
             RandomPurpose::FirstTick => seed ^ 0x7068_6173,
+            RandomPurpose::Successor => seed ^ 0x7375_6363,
             RandomPurpose::Leases => {
                 RandomPurpose::Requests.generator(seed).random_iter().nth(1).expect("the iterator is infinite")
             }

@@ -43,6 +43,23 @@ impl Driver {
             let problem = if is_stalled { "no WAL write has completed" } else { "a WAL write has been waiting" };
             tracing::error!(%to, "{problem} for {seconds} s; transferring leadership. Check this member's disk");
             self.writes.restart_timeout(now); // If the transfer fails, serve requests until the next attempt.
+            self.hand_over(to);
+        }
+    }
+
+    /// Transfers leadership because of a fault of this member's disk or data.
+    ///
+    /// A transfer needs working links to `to`. If one has already failed in this term, a leader that holds the cluster back
+    /// steps down instead, and the other voters elect its successor. They can, if they commit entries that it has not stored.
+    pub(super) fn hand_over(&mut self, to: NodeId) {
+        let term = self.raft.soft_state().term;
+        let has_failed = self.handover_term.replace(term) == Some(term);
+        let holds_back = self.raft.persisted() < self.raft.committed() || self.context.damage.withholds();
+        mutant!(self.context.config.mutants, FailedHandoverIsRepeated, differs has_failed && holds_back => let has_failed = false);
+        if has_failed && holds_back {
+            tracing::error!(%to, "stepping down as leader: the leadership transfer has failed");
+            self.raft.step(RaftInput::Resign { to });
+        } else {
             self.transfer(Some(to), oneshot::channel().0);
         }
     }

@@ -49,7 +49,8 @@ impl Driver {
         snapshots_wanted.into_iter().for_each(|peer| self.send_snapshot(peer));
         // Do not publish a commit index beyond the entries that were passed to the WAL task.
         self.last_submitted = self.last_submitted.min(self.raft.submitted());
-        self.consensus.publish_progress(self.raft.committed().min(self.last_submitted), self.raft.last_index());
+        let committed = self.raft.committed().min(self.last_submitted);
+        self.consensus.publish_progress(committed, self.raft.persisted(), self.raft.last_index());
         Ok(())
     }
 
