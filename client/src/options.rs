@@ -1,5 +1,6 @@
 //! Connection options and timeouts. The defaults tolerate failures without tuning.
 
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,6 +30,49 @@ pub struct ConnectOptions {
     pub(crate) tls: Option<TlsOptions>,
     #[cfg(feature = "mutants")]
     pub(crate) mutants: Option<Arc<dyn Fn(crate::Mutant) -> bool + Send + Sync>>,
+}
+
+/// The output omits passwords, tokens and keys.
+impl fmt::Debug for ConnectOptions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // This names every field, so that a new one cannot be left out.
+        let ConnectOptions {
+            user,
+            token,
+            timeout,
+            connect_timeout,
+            ping_interval,
+            ping_timeout,
+            check_interval,
+            check_timeout,
+            backoff,
+            require_leader,
+            gzip,
+            answer_bytes_max,
+            connector,
+            seed,
+            #[cfg(not(madsim))]
+                tls: _,
+            #[cfg(feature = "mutants")]
+                mutants: _,
+        } = self;
+        f.debug_struct("ConnectOptions")
+            .field("user", &user.as_ref().map(|(name, _)| name))
+            .field("has_token", &token.is_some())
+            .field("timeout", timeout)
+            .field("connect_timeout", connect_timeout)
+            .field("keep_alive_interval", ping_interval)
+            .field("keep_alive_timeout", ping_timeout)
+            .field("health_check_interval", check_interval)
+            .field("health_check_timeout", check_timeout)
+            .field("backoff", backoff)
+            .field("require_leader", require_leader)
+            .field("gzip", gzip)
+            .field("max_decoding_message_size", answer_bytes_max)
+            .field("has_connector", &connector.is_some())
+            .field("seed", seed)
+            .finish_non_exhaustive()
+    }
 }
 
 impl Default for ConnectOptions {
@@ -139,13 +183,5 @@ impl ConnectOptions {
     /// seed from the operating system, or 0 in a simulation.
     pub fn with_seed(self, seed: u64) -> Self {
         Self { seed: Some(seed), ..self }
-    }
-}
-
-/// The output omits passwords, tokens and keys.
-impl std::fmt::Debug for ConnectOptions {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let user = self.user.as_ref().map(|(name, _)| name);
-        f.debug_struct("ConnectOptions").field("user", &user).field("timeout", &self.timeout).finish_non_exhaustive()
     }
 }

@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use evenkeel::restore::RestoreError;
 use evenkeel::restore::forward::{RollForward, RolledForward};
 use evenkeel_proto::changes::Change;
+use evenkeel_types::thresholds;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, stream};
 use sha2::{Digest, Sha256};
@@ -18,7 +19,6 @@ use crate::format::{Kind, Manifest, Object, Point, Segment};
 
 /// The number of segments, and of parts of a snapshot file, that are downloaded at once.
 const DOWNLOADS_MAX: (usize, usize) = (32, 4);
-const PART_BYTES: u64 = 8 << 20;
 
 /// Reads one timeline.
 pub struct Reader<'a> {
@@ -134,8 +134,9 @@ impl<'a> Reader<'a> {
         if size != total {
             return Err(Error::corrupt(name, format!("has {size} bytes instead of {total}")));
         }
-        let get = |at: u64| self.archive.storage.get(name, at..total.min(at + PART_BYTES));
-        let mut parts = stream::iter((0..total).step_by(PART_BYTES as usize)).map(get).buffered(DOWNLOADS_MAX.1);
+        let part_bytes = thresholds::DOWNLOADED_BYTES.get();
+        let get = |at: u64| self.archive.storage.get(name, at..total.min(at + part_bytes as u64));
+        let mut parts = stream::iter((0..total).step_by(part_bytes)).map(get).buffered(DOWNLOADS_MAX.1);
         while let Some(part) = parts.next().await {
             let part = part?.ok_or_else(|| Error::corrupt(name, MISSING))?;
             sha.update(&part);

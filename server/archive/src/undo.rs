@@ -15,11 +15,11 @@ use evenkeel_proto::etcdserverpb::{self as pb, compare};
 use evenkeel_proto::mvccpb::KeyValue;
 use evenkeel_raft::{Mutants, mutant};
 use evenkeel_storage::Purpose;
+use evenkeel_types::thresholds;
 
 use crate::env::Host;
 use crate::error::{Error, Result};
 
-const PAGE_KEYS: i64 = 200;
 /// A transaction has at most this many keys, and this many bytes unless it has only one key.
 const BATCH_MAX: (usize, usize) = (64, 512 << 10);
 
@@ -82,8 +82,8 @@ impl Undo<'_> {
         let mut earlier = earlier.into_iter().peekable();
         loop {
             // Each key has its own guard, so the pages need no common revision.
-            let request =
-                pb::RangeRequest { key, range_end: range_end.clone(), limit: PAGE_KEYS, ..Default::default() };
+            let limit = thresholds::UNDO_PAGE_KEYS.get() as i64;
+            let request = pb::RangeRequest { key, range_end: range_end.clone(), limit, ..Default::default() };
             let page: pb::RangeResponse = self.channel.unary(&Call::read("/etcdserverpb.KV/Range"), &request).await?;
             let last = page.kvs.last().filter(|_| page.more).map(|kv| kv.key.clone());
             let mut live = BTreeMap::from_iter(page.kvs.into_iter().map(|kv| (kv.key.clone(), kv)));

@@ -87,6 +87,12 @@ thresholds! {
 
     /// Linearizable reads that wait as one group. This many are always allowed to wait.
     READ_GROUP "read_group" = 64, least 1;
+    /// A read that may visit more keys takes several milliseconds, and counts as long.
+    LONG_READ_KEYS "long_read_keys" = 4_096, least 1;
+    /// The same for a range that is sent in parts. It only scans its keys up front, which takes a millisecond for this many.
+    LONG_LIST_KEYS "long_list_keys" = 16_384, least 1;
+    /// A read of more bytes counts as long, because of the time to fetch and encode them.
+    LONG_READ_BYTES "long_read_bytes" = 4 << 20, least 1;
     /// Rows to encode before yielding to other tasks.
     ROWS_PER_TURN "rows_per_turn" = 2_048, least 1;
     /// Rows whose values are read together. If the values are small, they all fit into the CPU cache.
@@ -151,6 +157,10 @@ thresholds! {
     CHECKPOINT_RECORDS_PER_TURN "checkpoint_records_per_turn" = 1_024, least 1;
     /// Key versions from which checkpoints may be incremental. A smaller index takes at most a few MiB.
     DELTA_VERSIONS "delta_versions" = 1 << 16, least 1;
+    /// Incremental checkpoints that follow one full checkpoint.
+    DELTAS "deltas" = 16, least 1;
+    /// Values that the offline check reads together.
+    CHECKED_VALUES "checked_values" = 4_096, least 1;
     /// Bytes of values that garbage collection moves in one batch. A single larger value is not split.
     COLLECTED_BYTES "collected_bytes" = 1 << 20, least 4 << 10;
     /// Key versions that garbage collection visits before yielding to other tasks.
@@ -168,6 +178,12 @@ thresholds! {
     /// Bytes of a prepared import that are compared at once. They must be read before etcd reuses a page, which takes
     /// two of its commits.
     VERIFIED_BYTES "verified_bytes" = 1 << 20, least 1;
+    /// Bytes of an archive's object that one request downloads.
+    DOWNLOADED_BYTES "downloaded_bytes" = 8 << 20, least 1 << 10;
+    /// Keys that an undo reads with one range request.
+    UNDO_PAGE_KEYS "undo_page_keys" = 200, least 1;
+    /// Expired snapshots whose changes one listing of the archive covers, which bounds its size.
+    SNAPSHOTS_PER_LISTING "snapshots_per_listing" = 24, least 1;
 
     /// Calls in each phase of a connection's turn: resuming calls, starting calls, and pulling streams.
     CALLS_PER_TURN "calls_per_turn" = 512, least 1;
@@ -197,11 +213,15 @@ thresholds! {
     PROXY_BUFFER_BYTES "proxy_buffer_bytes" = 64 << 10, least 1;
     /// Size up to which the gRPC proxy combines revisions in one response.
     PROXY_RESPONSE_BYTES "proxy_response_bytes" = 32 << 10, least 1;
+    /// The gRPC proxy passes a larger unary response on in parts, unless a namespace must be removed from it.
+    PROXY_WHOLE_BYTES "proxy_whole_bytes" = 4 << 20, least 0;
 
     /// Messages with entries, proposals or snapshot chunks that are queued for one peer; further ones are dropped.
     PEER_QUEUE "peer_queue" = 8_192, least 64;
     /// Bytes of those messages. One message always fits.
     PEER_QUEUE_BYTES "peer_queue_bytes" = 64 << 20, least 1 << 20;
+    /// A larger message to a peer is queued without a copy.
+    PEER_COPIED_BYTES "peer_copied_bytes" = 16 << 10, least 0;
     /// The flow-control window of a stream between members.
     PEER_WINDOW_BYTES "peer_window_bytes" = 4 << 20, least 64 << 10;
 }

@@ -37,7 +37,7 @@ const COMPARISON_INTERVALS: u32 = 10;
 const MIXED_RECIPIENTS: &str = "mixed";
 
 /// How an agent works.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub struct Settings {
     /// The client URLs of the members.
     pub endpoints: Vec<String>,

@@ -6,14 +6,12 @@
 use std::time::Duration;
 
 use evenkeel_raft::mutant;
+use evenkeel_types::thresholds;
 
 use super::Session;
 use crate::catalog::Timeline;
 use crate::error::Result;
 use crate::format::{Head, Kind, Object};
-
-/// One listing covers the changes of this many expired snapshots, which bounds its size.
-const SNAPSHOTS_PER_LISTING: usize = 24;
 
 impl Session<'_> {
     pub(super) async fn apply_retention(&self) -> Result<()> {
@@ -75,7 +73,7 @@ impl Session<'_> {
         let mut ends = Vec::from_iter(expired.iter().map(|object| object.end.index));
         ends.extend(base.map_or(Some(u64::MAX), |base| (!expired.is_empty()).then_some(base.end.index)));
         ends.dedup();
-        for end in ends.chunks(SNAPSHOTS_PER_LISTING).filter_map(<[u64]>::last) {
+        for end in ends.chunks(thresholds::SNAPSHOTS_PER_LISTING.get()).filter_map(<[u64]>::last) {
             let changes = archive.changes(timeline.id, 0..end.saturating_add(1)).await?.sizes;
             let names = changes
                 .keys()

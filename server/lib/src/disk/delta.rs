@@ -17,9 +17,6 @@ use evenkeel_types::thresholds;
 use super::records::{BadRecords, PREDECESSOR, Rebuild};
 use crate::state::State;
 
-/// The most deltas that follow one full checkpoint.
-const DELTAS_MAX: usize = 16;
-
 /// The last full checkpoint that this process has written, and the deltas after it.
 #[derive(Clone, Copy)]
 pub(super) struct Chain {
@@ -48,7 +45,7 @@ impl Chain {
     /// Whether a delta of `store` is possible and worthwhile.
     pub fn admits(&self, store: &Store, mutants: Mutants) -> bool {
         let is_large = thresholds::DELTA_VERSIONS.get() as u64 <= store.version_count();
-        let is_worthwhile = is_large && self.deltas < DELTAS_MAX && 0 < self.bytes_left;
+        let is_worthwhile = is_large && self.deltas < thresholds::DELTAS.get() && 0 < self.bytes_left;
         let has_all_changes = store.compacted() <= self.revision;
         mutant!(mutants, DeltaIgnoresCompaction, when is_worthwhile && !has_all_changes => return true);
         is_worthwhile && has_all_changes

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use evenkeel_mvcc::{Key, Revision};
 use evenkeel_storage::wal::{Dump, Dumped, END_FILE, LossKind, segment_path};
 use evenkeel_storage::{OpenMode, ReadPriority, value_crc, without_advice};
+use evenkeel_types::thresholds;
 
 use super::{Directory, auth_changes};
 use crate::disk::delta::Skipped;
@@ -15,8 +16,7 @@ pub const NAMED_MAX: usize = 100;
 /// The problem of a directory with a [contradiction](Directory::contradiction).
 pub const CONTRADICTED: &str =
     "the member has stopped because the leader lacks entries that it has committed, or a peer was recovered without it";
-/// Values are read in groups of at most this many, or this many bytes.
-const GROUP_VALUES: usize = 4_096;
+/// A group of values that are read together ends at this size.
 const GROUP_BYTES: u64 = 8 << 20;
 
 /// The condition of a data directory, from best to worst.
@@ -148,7 +148,9 @@ impl Directory {
         let mut values = values_of(&self.checkpoint.state.store).peekable();
         while values.peek().is_some() {
             let (mut group, mut count, mut bytes) = (BTreeMap::<u32, Vec<_>>::new(), 0, 0);
-            while let Some((row, at)) = values.next_if(|_| count < GROUP_VALUES && bytes < GROUP_BYTES) {
+            while let Some((row, at)) =
+                values.next_if(|_| count < thresholds::CHECKED_VALUES.get() && bytes < GROUP_BYTES)
+            {
                 (count, bytes) = (count + 1, bytes + u64::from(at.len));
                 group.entry(at.segment).or_default().push((row, at));
             }

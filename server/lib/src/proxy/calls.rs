@@ -13,6 +13,7 @@ use bytes::Bytes;
 use evenkeel_client::raw::{Call, Relayed, Sender};
 use evenkeel_http2::Headers;
 use evenkeel_raft::mutant;
+use evenkeel_types::thresholds;
 use futures_core::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, stream};
 use tonic::{Code, Status};
@@ -29,9 +30,7 @@ use crate::transport::connection::{ClientInfo, Router};
 pub(super) const ATTEMPTS_MAX: u32 = 4;
 /// The memory that a decoded request may need, as a multiple of its size. Only a namespace makes the proxy decode it.
 const DECODED_FACTOR: usize = 64;
-/// A larger unary response is passed on in parts, unless a namespace must be removed from it.
-const WHOLE_BYTES_MAX: usize = 4 << 20;
-/// So is a response that has waited this long for its memory.
+/// A unary response that has waited this long for its memory is passed on in parts.
 const WHOLE_WAIT_MAX: Duration = Duration::from_millis(20);
 /// Metadata exists this many times besides the copy that the connection counts.
 const METADATA_COPIES: usize = 2;
@@ -177,7 +176,7 @@ impl Forwarded {
             let len = responses.next_len().await?.expect("the response has begun");
             let memory = match len {
                 _ if proxy.namespace.is_set() => responses.reserve(len).await?,
-                _ if WHOLE_BYTES_MAX < len => return self.in_parts(responses, len).await,
+                _ if thresholds::PROXY_WHOLE_BYTES.get() < len => return self.in_parts(responses, len).await,
                 _ => tokio::select! {
                     biased;
                     memory = responses.reserve(len) => memory?,

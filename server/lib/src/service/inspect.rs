@@ -91,6 +91,21 @@ impl Inspector {
         self.context.incarnation.record().is_unknown()
     }
 
+    /// Whether the member knows that its data is corrupt.
+    pub fn is_corrupt(&self) -> bool {
+        self.context.damage.exists()
+    }
+
+    /// Whether the member has found its disk full, and has not yet seen free space again.
+    pub fn lacks_space(&self) -> bool {
+        self.context.space.room() != crate::member::space::FreeSpace::Enough
+    }
+
+    /// Whether the member may have lost entries that it has acknowledged, and therefore restricts its vote.
+    pub fn misses_entries(&self) -> bool {
+        0 < self.context.metrics.missing_entries.get()
+    }
+
     /// Whether a checkpoint is being written. Does not block.
     pub fn writes_checkpoint(&self) -> bool {
         self.stored.is_writing()

@@ -1,6 +1,6 @@
 //! The state of one disk. The caller passes the current time where it matters, and no method blocks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
@@ -77,6 +77,8 @@ pub struct Store {
     pub(super) last_ino: u64,
     pub(super) last_sync: u64,
     copy: Option<Copied>,
+    /// See [`Store::has_corrupt_file`].
+    corrupt: BTreeSet<Ino>,
 }
 
 /// A disk as it was when it was copied.
@@ -84,6 +86,7 @@ pub struct Store {
 struct Copied {
     names: Names,
     files: BTreeMap<Ino, Image>,
+    corrupt: BTreeSet<Ino>,
 }
 
 impl Store {
@@ -105,6 +108,7 @@ impl Store {
             last_ino: 0,
             last_sync: 0,
             copy: None,
+            corrupt: BTreeSet::new(),
         }
     }
 
@@ -173,7 +177,18 @@ impl Store {
             }
         }
         self.counters.silent_faults += u64::from(hit);
+        self.corrupt.extend(self.file_of(path).filter(|_| hit));
         hit
+    }
+
+    /// Whether a file still exists that [`Store::rot`], [`Store::truncate`] or [`Store::move_file`] has changed.
+    pub fn has_corrupt_file(&self) -> bool {
+        !self.corrupt.is_empty() && self.names.files().any(|(_, ino)| self.corrupt.contains(&ino))
+    }
+
+    /// Makes [`Store::has_corrupt_file`] ignore the earlier changes to this file, because they were undone or repaired.
+    pub fn mark_repaired(&mut self, path: &str) {
+        self.file_of(path).inspect(|ino| _ = self.corrupt.remove(ino));
     }
 
     /// Durably overwrites bytes of a file, regardless of active faults. This undoes [`Store::rot`].
@@ -189,6 +204,7 @@ impl Store {
         inode.view.set_len(len);
         inode.durable.set_len(len);
         self.counters.silent_faults += 1;
+        self.corrupt.extend(self.file_of(path));
     }
 
     /// Durably renames a file within its directory, regardless of active faults. Does nothing if the file does not
@@ -200,6 +216,7 @@ impl Store {
             .change(seq, NameChange::Rename { from: from.to_owned(), to: to.to_owned(), target: Target::File(ino) });
         self.names.sync(dir, seq);
         self.counters.silent_faults += 1;
+        self.corrupt.insert(ino);
     }
 
     pub(super) fn file_of(&self, path: &str) -> Option<Ino> {
@@ -265,7 +282,7 @@ impl Store {
 
     fn contents(&self) -> Copied {
         let files = self.names.files().map(|(_, ino)| (ino, self.inodes[&ino].view.clone())).collect();
-        Copied { names: self.names.settled(), files }
+        Copied { names: self.names.settled(), files, corrupt: self.corrupt.clone() }
     }
 
     /// Restores the contents that [`Store::copy`] saved. Returns false if there is no copy.
@@ -274,8 +291,9 @@ impl Store {
         let names = copy.names.settled();
         let inode = |view: &Image| Inode { durable: view.clone(), view: view.clone(), ..Inode::default() };
         let inodes = copy.files.iter().map(|(ino, view)| (*ino, inode(view))).collect();
+        let corrupt = copy.corrupt.clone();
         self.wipe();
-        (self.names, self.inodes) = (names, inodes);
+        (self.names, self.inodes, self.corrupt) = (names, inodes, corrupt);
         true
     }
 
@@ -302,6 +320,7 @@ impl Store {
         self.new_epoch();
         self.names = Names::default();
         self.inodes.clear();
+        self.corrupt.clear();
         self.in_flight.clear();
         self.abandon_writeback();
     }

@@ -14,6 +14,7 @@ use evenkeel_client::Duplex;
 use evenkeel_http2::grpc::{self, Deframer};
 use evenkeel_http2::{ErrorCode, Event, Headers, Limits, StreamId};
 use evenkeel_proto::url::Url;
+use evenkeel_types::thresholds;
 use futures_core::future::BoxFuture;
 use futures_util::StreamExt;
 use prost::Message;
@@ -26,8 +27,6 @@ use crate::env::Clock;
 
 /// The size of a read buffer, and the free space below which a new one is begun.
 const READ_BYTES: (usize, usize) = (64 << 10, 2 << 10);
-/// A larger message is queued without a copy.
-const COPIED_BYTES_MAX: usize = 16 << 10;
 /// The field of a `Frame` that holds the envelope.
 const ENVELOPE_FIELD: u32 = 1;
 
@@ -214,9 +213,10 @@ impl Connection {
             encode_varint(frame.envelope.len() as u64, scratch);
             http2.send_slice(*stream, &grpc::prefix(scratch.len() + frame.envelope.len(), false));
             http2.send_slice(*stream, scratch);
-            match frame.envelope.len() {
-                ..=COPIED_BYTES_MAX => http2.send_slice(*stream, &frame.envelope),
-                _ => http2.send_data(*stream, frame.envelope, false),
+            if frame.envelope.len() <= thresholds::PEER_COPIED_BYTES.get() {
+                http2.send_slice(*stream, &frame.envelope);
+            } else {
+                http2.send_data(*stream, frame.envelope, false);
             }
         }
     }

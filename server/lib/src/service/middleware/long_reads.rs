@@ -8,20 +8,13 @@ use std::sync::Arc;
 
 use evenkeel_mvcc::{CompareTarget, End, Op, RangeQuery, Store, Txn};
 use evenkeel_raft::mutant;
+use evenkeel_types::thresholds::{LONG_LIST_KEYS, LONG_READ_BYTES, LONG_READ_KEYS};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::env::block_in_place;
 use crate::member::Context;
 use crate::state::lookup::NoValues;
 use crate::state::shared::Shared;
-
-/// A read that may visit more keys than this takes several milliseconds and counts as long.
-const KEYS_MAX: i64 = 4_096;
-/// The threshold for a range that is sent in parts. It only scans its keys up front, which takes a millisecond for this
-/// many.
-const LISTED_KEYS_MAX: i64 = 16_384;
-/// A read of more bytes than this counts as long, because of the time to fetch and encode them.
-const BYTES_MAX: usize = 4 << 20;
 
 /// The long-read permits of one member.
 pub(in crate::service) struct LongReads {
@@ -47,7 +40,9 @@ impl LongReads {
     pub(in crate::service) fn is_long(&self, query: &RangeQuery, takes_parts: bool) -> bool {
         match query.interval.end {
             End::Single => false,
-            _ if takes_parts && query.is_list() => LISTED_KEYS_MAX < keys_of_range(&self.shared.view(), query),
+            _ if takes_parts && query.is_list() => {
+                (LONG_LIST_KEYS.get() as i64) < keys_of_range(&self.shared.view(), query)
+            }
             _ => Work::default().is_long_with(&self.shared.view(), query),
         }
     }
@@ -109,11 +104,11 @@ struct Work {
 impl Work {
     fn is_long_with(&mut self, store: &Store, query: &RangeQuery) -> bool {
         self.keys = self.keys.saturating_add(keys_of_range(store, query));
-        if KEYS_MAX < self.keys {
+        if (LONG_READ_KEYS.get() as i64) < self.keys {
             return true;
         }
         self.bytes += store.range_bytes(query);
-        (BYTES_MAX as u64) < self.bytes
+        (LONG_READ_BYTES.get() as u64) < self.bytes
     }
 
     fn is_long_with_txn(&mut self, store: &Store, txn: &Txn) -> bool {
@@ -136,7 +131,7 @@ fn keys_of_range(store: &Store, query: &RangeQuery) -> i64 {
         return 1;
     } else if query.count_only {
         0
-    } else if 0 < query.limit && query.limit <= LISTED_KEYS_MAX && !query.needs_all() {
+    } else if 0 < query.limit && query.limit <= LONG_LIST_KEYS.get() as i64 && !query.needs_all() {
         query.limit
     } else if 0 < revisions_since {
         store.usage().versions as i64
