@@ -642,6 +642,7 @@ fn main() -> ExitCode {
         inputs::a_warning_fails_only_lint_and_strict,
         inputs::a_cell_is_corrected_and_does_not_skip_a_file_silently,
         inputs::lint_rejects_what_cannot_run,
+        inputs::a_matrix_flag_below_its_minimum_warns_only_if_earlier_releases_ran_it,
         options::seeds_are_a_number_or_a_range,
         options::times_have_units_and_cells_are_read_as_printed,
         options::every_command_that_runs_a_scenario_takes_a_mutant,

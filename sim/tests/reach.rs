@@ -1,18 +1,78 @@
-//! Tests that generated scenarios use the whole API, so that a new RPC or request field cannot be left out.
+//! Tests that generated scenarios use the whole API, and that no feature or check all but disappears from them.
 #![cfg(madsim)]
 #![allow(clippy::disallowed_methods, reason = "starts a process")]
 
 use std::process::Command;
+use std::sync::OnceLock;
+
+use serde_json::Value;
+
+/// The fewest of the 200 runs that must have each of [`FEATURES`].
+const FEATURE_RUNS_MIN: usize = 2;
+const FEATURES: &str = "a fault of 10 s, a fault of 60 s, a hung disk, a link that stays slow, a small quota, backup, \
+    balanced clients, continuous backup, corruption, gateway, hung connections, lasting faults, locks, loss of a minority, \
+    lossy network, membership changes, misbehaving clients, moves to etcd, offline recovery, only small messages, \
+    operator mistakes, peer transport, proxy, restore, slow readers, upgrades, users";
+
+/// The fewest observations that the rules must judge in those runs. The usual numbers are at least five times as high.
+const JUDGED_MIN: [(u64, &str); 4] = [
+    (
+        2_000,
+        "access, access: current permissions, availability: recovery, headers, lease, ledger, linearizable, \
+         linearizable: read quorum, locks, raft, rejections: accepted write, responses, state-hash, watch",
+    ),
+    (
+        200,
+        "access: rejected token, lease: early expiry, lease: late expiry, lease: requested, locks: writes, \
+         rejections: cause of an error, rejections: no outage",
+    ),
+    (40, "hash-kv, liveness: balanced client, liveness: member, resources: disk matches memory, watch: final delivery"),
+    (2, "backup: agent catches up, backup: archive, backup: restored state"),
+];
+
+struct Search {
+    output: String,
+    runs: Vec<Value>,
+}
+
+/// Returns the results of one search, which all tests share.
+fn search() -> &'static Search {
+    static SEARCH: OnceLock<Search> = OnceLock::new();
+    SEARCH.get_or_init(|| {
+        let folder = tempfile::tempdir().expect("a folder");
+        let mut fuzz = Command::new(env!("CARGO_BIN_EXE_sim"));
+        fuzz.args(["fuzz", "--seeds", "200", "--shrink-seconds", "0", "--out"]).arg(folder.path());
+        let ended = fuzz.output().expect("the simulator runs");
+        let output = String::from_utf8_lossy(&ended.stdout).into_owned();
+        assert!(ended.status.success() && output.contains("RPCs and request fields"), "{output}");
+        let results = std::fs::read_to_string(folder.path().join("results.ndjson")).expect("the results");
+        Search { output, runs: results.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect() }
+    })
+}
 
 #[test]
 fn the_default_profile_sends_every_rpc_and_sets_every_request_field() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let mut fuzz = Command::new(env!("CARGO_BIN_EXE_sim"));
-    fuzz.args(["fuzz", "--seeds", "200", "--shrink-seconds", "0", "--out"]).arg(folder.path());
-    let output = fuzz.output().expect("the simulator runs");
-    let text = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success() && text.contains("RPCs and request fields"), "{text}");
-    let unreached = text.lines().filter_map(|line| line.trim().strip_prefix("not reached: "));
+    let unreached = search().output.lines().filter_map(|line| line.trim().strip_prefix("not reached: "));
     let unused: Vec<&str> = unreached.filter(|name| name.starts_with("rpc ") || name.starts_with("field ")).collect();
     assert!(unused.is_empty(), "extend the generator in sim/tools/src/generate, or the workload, to use {unused:?}");
+}
+
+#[test]
+fn no_feature_all_but_disappears() {
+    for feature in FEATURES.split(", ") {
+        let counter = Value::from(format!("feature {feature}"));
+        let seen = search().runs.iter().filter_map(|run| run["seen"].as_array());
+        let runs = seen.filter(|seen| seen.contains(&counter)).count();
+        assert!(FEATURE_RUNS_MIN <= runs, "only {runs} runs have {feature}:\n{}", search().output);
+    }
+}
+
+#[test]
+fn no_check_all_but_disappears() {
+    for (least, rules) in JUDGED_MIN {
+        for rule in rules.split(", ") {
+            let judged: u64 = search().runs.iter().filter_map(|run| run["rules"][rule].as_u64()).sum();
+            assert!(least <= judged, "`{rule}` has judged only {judged} observations:\n{}", search().output);
+        }
+    }
 }

@@ -33,6 +33,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
+use crate::excuses::{Cause, Excuses};
 use crate::history::*;
 use crate::ids::*;
 use crate::linearizable::Linearizable;
@@ -45,6 +46,9 @@ use renewals::Renewals;
 
 /// The checker's name.
 pub const NAME: &str = "lease";
+
+/// The rule that some client has requested every lease.
+const REQUESTED: &str = "lease: requested";
 
 /// The timing tolerances of the lease checker.
 #[derive(Clone, Copy, Debug)]
@@ -82,16 +86,24 @@ struct Lease {
     renewed: Moment,
     renewals_open: u32,
     revokes_open: u32,
-    /// When the last revoke request ended.
+    /// When the last revoke request ended that may have taken effect.
     revoked: Moment,
     /// The revision at which a client revoked the lease, unless a grant has been requested since.
     revoked_at: Option<Revision>,
-    revoke_asked: bool,
+    /// Whether such a request concerns this grant.
+    was_revoked: bool,
     gone: Option<Moment>,
     /// When a member last reported that it applied the lease's revocation (white-box).
     ended: Option<Moment>,
     /// A lease with this ID ended while the grant was in flight. It may have been the newly granted one.
     unsure: bool,
+}
+
+impl Lease {
+    /// Whether a client may have revoked the lease. A request that was rejected does not count.
+    fn may_be_revoked(&self) -> bool {
+        self.was_revoked || 0 < self.revokes_open
+    }
 }
 
 /// The lease checker.
@@ -101,6 +113,11 @@ pub struct Leases {
     leases: BTreeMap<LeaseId, Lease>,
     /// Grants with a server-chosen ID whose outcome is not known. Each may have created a lease unknown to the checker.
     anonymous: u32,
+    /// The leases that have been attributed to those grants.
+    unrequested: BTreeSet<LeaseId>,
+    pub(crate) excuses: Excuses,
+    /// See [`Checkers::track_revocations`](crate::Checkers::track_revocations).
+    pub(crate) tracks_revocations: bool,
     /// When the leader last changed or the last fault ended. `None` while a fault is active.
     quiet: Option<Moment>,
     /// The newest entry that revoked a lease. Other members apply it later, when the ID may have been granted again.
@@ -117,8 +134,19 @@ impl Leases {
     /// Creates the checker, with no leases and no active fault.
     pub fn new(config: LeaseConfig) -> Self {
         let quiet = Some(Moment::default());
-        let (leases, lists, renewals) = Default::default();
-        Leases { config, leases, anonymous: 0, quiet, ended: Index(0), lists, renewals }
+        let (leases, unrequested, excuses, lists, renewals) = Default::default();
+        Leases {
+            config,
+            leases,
+            anonymous: 0,
+            unrequested,
+            excuses,
+            tracks_revocations: false,
+            quiet,
+            ended: Index(0),
+            lists,
+            renewals,
+        }
     }
 
     /// Records that a fault has begun.
@@ -150,11 +178,7 @@ impl Leases {
                 lease.grants_open += 1;
                 lease.revoked_at = None;
             }
-            LeaseCall::Revoke(lease) => {
-                let lease = self.leases.entry(*lease).or_default();
-                lease.revoke_asked = true;
-                lease.revokes_open += 1;
-            }
+            LeaseCall::Revoke(lease) => self.leases.entry(*lease).or_default().revokes_open += 1,
             LeaseCall::KeepAlive(lease) => self.with(*lease, |lease| lease.renewals_open += 1),
             LeaseCall::TimeToLive(..)
             | LeaseCall::Leases
@@ -259,7 +283,9 @@ impl Leases {
             LeaseCall::Grant(lease, _) => self.with(*lease, |lease| lease.grants_open -= u32::from(known)),
             LeaseCall::Revoke(lease) => self.with(*lease, |lease| {
                 lease.revokes_open -= u32::from(known);
-                lease.revoked = at;
+                if !matches!(outcome, Outcome::DefinitelyNot(_)) {
+                    (lease.revoked, lease.was_revoked) = (at, true);
+                }
             }),
             LeaseCall::KeepAlive(lease) => {
                 self.with(*lease, |lease| lease.renewals_open = lease.renewals_open.saturating_sub(1));
@@ -273,6 +299,7 @@ impl Leases {
         if self.leases.get(&id).is_none_or(|lease| lease.confirmed < called) {
             self.gone(at, called, id, "was granted again")?;
         }
+        self.unrequested.remove(&id);
         let known = self.leases.remove(&id).unwrap_or_default();
         let grants = known.grants.max(1);
         let since = |moment: Option<Moment>| moment.is_some_and(|moment| called <= moment);
@@ -284,7 +311,7 @@ impl Leases {
             granted_at: revision,
             confirmed: called,
             renewed: at,
-            revoke_asked: 0 < known.revokes_open || called <= known.revoked,
+            was_revoked: called <= known.revoked,
             unsure: since(known.ended) || (1 < grants && since(known.gone)),
             gone: None,
             ..known
@@ -321,7 +348,7 @@ impl Leases {
     /// Returns whether the lease certainly existed from `called` until `at`.
     fn is_alive(&self, lease: &Lease, at: Moment, called: Moment) -> bool {
         let is_granted = lease.grants == 1 && lease.granted.is_some_and(|granted| granted < called);
-        is_granted && !lease.revoke_asked && at.nanos < self.shortest(lease, lease.confirmed)
+        is_granted && !lease.may_be_revoked() && at.nanos < self.shortest(lease, lease.confirmed)
     }
 
     /// Checks a revocation that a member applied at log index `index` (white-box).
@@ -340,9 +367,10 @@ impl Leases {
         self.lists.settle(truth.model(), false).map_or(Ok(()), |(lease, message)| Err(fail(at, lease, message)))
     }
 
-    /// Returns the expiry deadline of each live lease that no client has tried to revoke (white-box only).
+    /// Returns the expiry deadline of each live lease (white-box only).
     fn deadlines(&self) -> impl Iterator<Item = (LeaseId, u64)> {
-        let lives = |lease: &Lease| lease.gone.is_none() && !lease.unsure && !lease.revoke_asked;
+        let is_known = move |lease: &Lease| !lease.unsure && (self.tracks_revocations || !lease.may_be_revoked());
+        let lives = move |lease: &Lease| lease.gone.is_none() && is_known(lease);
         let left = self.leases.iter().filter(move |(_, lease)| self.config.white_box && lives(lease));
         left.filter_map(|(id, lease)| Some((*id, self.deadline(lease)?)))
     }
@@ -409,7 +437,7 @@ impl Leases {
         self.granted_so(at, called, id, ttl, "was renewed")?;
         let early = |gone: Moment| gone.nanos < self.shortest(lease, called);
         if let Some(gone) = lease.gone.filter(|gone| early(*gone))
-            && !lease.revoke_asked
+            && !lease.may_be_revoked()
             && lease.grants_open == 0
         {
             // The renewal happened during the call, so it preceded the moment at which the lease was seen gone.
@@ -442,8 +470,9 @@ impl Leases {
         }
         // While another grant is in flight, a later request may have seen a new lease with the same ID alive.
         let is_same = lease.grants_open == 0 || lease.confirmed < called;
-        let early = !lease.revoke_asked && at.nanos < self.shortest(lease, lease.confirmed);
-        if is_same && early {
+        let excuse = (!is_same || 0 < lease.revokes_open).then_some(Cause::UnknownOutcome);
+        let is_judged = !lease.was_revoked && self.excuses.judges("lease: early expiry", excuse);
+        if is_judged && at.nanos < self.shortest(lease, lease.confirmed) {
             let (ttl, confirmed) = (lease.shortest, lease.confirmed);
             let message = format!(
                 "{how}, but its TTL of {ttl} s, counted from {confirmed}, had not elapsed and no client revoked it"
@@ -454,13 +483,23 @@ impl Leases {
         Ok(())
     }
 
-    fn alive(&self, at: Moment, called: Moment, id: LeaseId, how: &str) -> Verdict {
+    /// Attributes a lease that no client has named to a grant whose outcome is unknown. Returns false if none is left.
+    fn attribute(&mut self, id: LeaseId) -> bool {
+        self.unrequested.insert(id);
+        let excuse = (self.unrequested.len() <= self.anonymous as usize).then_some(Cause::UnknownOutcome);
+        !self.excuses.judges(REQUESTED, excuse)
+    }
+
+    fn alive(&mut self, at: Moment, called: Moment, id: LeaseId, how: &str) -> Verdict {
         let Some(lease) = self.leases.get(&id).filter(|lease| 0 < lease.grants) else {
-            if self.anonymous > 0 {
+            if self.attribute(id) {
                 return Ok(());
             }
             return Err(fail(at, id, format!("{how}, but no client requested this lease")));
         };
+        let unknown = (0 < lease.grants_open + lease.renewals_open).then_some(Cause::UnknownOutcome);
+        self.excuses.judges(REQUESTED, None);
+        self.excuses.judges("lease: late expiry", self.quiet.map_or(Some(Cause::Fault), |_| unknown));
         if let Some(gone) = lease.gone
             && lease.grants_open == 0
             && gone < called
@@ -478,7 +517,7 @@ impl Leases {
     }
 
     /// Checks the remaining and the granted TTL, in seconds, of a `LeaseTimeToLive` response.
-    fn time_to_live(&self, at: Moment, called: Moment, id: LeaseId, (left, granted): (i64, i64)) -> Verdict {
+    fn time_to_live(&mut self, at: Moment, called: Moment, id: LeaseId, (left, granted): (i64, i64)) -> Verdict {
         let called = self.earlier(called);
         self.alive(at, called, id, "was reported as alive")?;
         self.granted_so(at, called, id, granted, "was reported as granted")?;
@@ -488,7 +527,7 @@ impl Leases {
             return Err(fail(at, id, format!("was reported to have {left} s left, but it must expire sooner")));
         }
         // The remaining TTL is rounded down to whole seconds, and is measured at some moment during the call.
-        let settled = !lease.revoke_asked && lease.granted.is_some_and(|granted| granted < called);
+        let settled = !lease.may_be_revoked() && lease.granted.is_some_and(|granted| granted < called);
         let least = self.shortest(lease, lease.confirmed).saturating_sub(at.nanos) / NANOS_PER_SECOND;
         if settled && lease.grants_open == 0 && lease.renewed < called && left.saturating_add(1) < least as i64 {
             return Err(fail(
@@ -513,11 +552,12 @@ impl Leases {
     fn all(&mut self, at: Moment, called: Moment, revision: Revision, listed: &[LeaseId]) -> Verdict {
         let leases: BTreeSet<LeaseId> = listed.iter().copied().collect();
         for id in &leases {
-            let lease = self.leases.get(id).filter(|lease| 0 < lease.grants);
-            if lease.is_none() && self.anonymous == 0 {
+            if self.leases.get(id).is_none_or(|lease| lease.grants == 0) && !self.attribute(*id) {
                 return Err(fail(at, *id, "is listed by LeaseLeases, but no client requested this lease".to_owned()));
             }
-            if let Some(revoked) = lease.and_then(|lease| lease.revoked_at).filter(|revoked| *revoked < revision) {
+            if let Some(revoked) =
+                self.leases.get(id).and_then(|lease| lease.revoked_at).filter(|revoked| *revoked < revision)
+            {
                 return Err(fail(
                     at,
                     *id,

@@ -27,6 +27,8 @@
 //! | [`durability`] | A member sends a vote, acknowledgement or response only after the state behind it is durable. |
 //! | [`availability`] | The cluster serves requests again within a bounded time after all faults are healed. |
 //!
+//! A check leaves an observation unjudged only through [`excuses`].
+//!
 //! [`program`] checks a user's program instead of the cluster, from the recorded history of a run.
 //!
 //! [`configurations`] tracks cluster membership for the checkers that need it. [`wgl`] is a general linearizability
@@ -37,6 +39,7 @@ pub mod availability;
 pub mod backup;
 pub mod configurations;
 pub mod durability;
+pub mod excuses;
 pub mod hash_kv;
 pub mod headers;
 pub mod history;
@@ -48,6 +51,7 @@ pub mod model;
 pub mod observation;
 pub mod program;
 pub mod raft;
+mod read_quorum;
 pub mod rejections;
 pub mod state_hash;
 pub mod suite;

@@ -110,6 +110,7 @@ impl Locks {
 
     /// Stops checking the current sessions, and returns the requests that they may still make.
     pub(crate) fn roll_back(&mut self) -> Vec<LeaseCall> {
+        self.writes.checked = Revision::default();
         self.earlier.extend(std::mem::take(&mut self.sessions).into_keys());
         self.earlier.iter().flat_map(|lease| [LeaseCall::KeepAlive(*lease), LeaseCall::Revoke(*lease)]).collect()
     }

@@ -102,6 +102,11 @@ impl Raft {
         }
     }
 
+    /// Returns whether every configuration that may be in effect has more than one voter.
+    pub(crate) fn has_several_voters(&self) -> bool {
+        self.configurations.all().all(|configuration| 1 < configuration.voters.len())
+    }
+
     /// Returns the member that was elected in `term`, if any.
     pub fn leader_of(&self, term: Term) -> Option<MemberId> {
         self.leaders.get(&term).copied()

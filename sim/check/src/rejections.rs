@@ -13,11 +13,12 @@
 //! | `no leader` | The member has no leader, or a full disk |
 //! | `server stopped` | A member is shutting down |
 //! | `rpc not supported for learner` | The member does not know itself to be a voter |
-//! | Corrupt data | Corruption was injected, and for a range it was injected on this member |
-//! | A member prevents a new data format | It is down, or the cluster was not steady. It runs an older build only if the scenario says so |
-//! | `connection reset` | The member's process has ended at some time before |
+//! | Corrupt data | A member has corrupt data, and for a range it is this member |
+//! | A member prevents a new data format | It is down or runs an older build, or the cluster was not steady |
 //! | `connection refused` | The member has never booted, or as for a broken connection |
-//! | A timeout, a leader change or a broken connection | The cluster was not steady: see [`Limits::settle_nanos`]. A Raft snapshot also explains a timeout |
+//!
+//! A timeout, a leader change and a broken connection have no cause that the checker could verify. They need an
+//! [excuse](crate::excuses) that has covered the member within [`Limits::settle_nanos`] before the request.
 //!
 //! The quota is also checked in the other direction, and so is the NOSPACE alarm (`quota.rs`). Other checkers cover the
 //! errors that follow from keys, leases and users.
@@ -26,6 +27,7 @@ mod quota;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::excuses::{Cause, Excuses, ONGOING, Scope};
 use crate::history::*;
 use crate::ids::*;
 use crate::model::Model;
@@ -37,6 +39,11 @@ use quota::Admissions;
 
 /// The checker's name.
 pub const NAME: &str = "rejections";
+
+/// The rules whose observations are counted: the table of causes, outages, and writes that were accepted.
+const CAUSES: &str = "rejections: cause of an error";
+const OUTAGES: &str = "rejections: no outage";
+const ADMISSION: &str = "rejections: accepted write";
 
 /// Responses and buffers can take this many times the size of the store and of the requests in flight.
 const MEMORY_FACTOR: u64 = 64;
@@ -86,6 +93,18 @@ pub enum Condition {
     LargeRequest,
 }
 
+impl Condition {
+    /// Returns the excuse that lasts as long as this condition, if there is one.
+    pub(crate) fn excuse(self) -> Option<Cause> {
+        match self {
+            Condition::DiskFull => Some(Cause::FullDisk),
+            Condition::Corrupt => Some(Cause::Corruption),
+            Condition::Fault => Some(Cause::Fault),
+            Condition::Leaderless | Condition::Down | Condition::Backlog | Condition::LargeRequest => None,
+        }
+    }
+}
+
 /// An error that a client has received.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ClientError {
@@ -107,8 +126,7 @@ pub struct Rejections {
     limits: Limits,
     /// The last time at which each condition held, which is `u64::MAX` while it does.
     held: BTreeMap<(Condition, MemberId), u64>,
-    /// When each member last replaced its state with a Raft snapshot.
-    installed: BTreeMap<MemberId, u64>,
+    pub(crate) excuses: Excuses,
     /// Since when the cluster has not been steady.
     unsteady_since: u64,
     admissions: Admissions,
@@ -120,23 +138,23 @@ pub struct Rejections {
     costs: (u64, u64),
     revisions: BTreeMap<MemberId, Revision>,
     stopping: BTreeSet<MemberId>,
-    /// The members whose process has ended at least once.
-    stopped: BTreeSet<MemberId>,
-    rolled_back: Option<u64>,
     last_error_was_quota: bool,
-    /// Whether a member has run an older build.
-    pub(crate) has_older_build: bool,
-    /// When the network last lost a request or its response, if such losses are reported.
-    pub(crate) last_loss: Option<u64>,
+    /// Whether the caller says which members each fault affects.
+    pub(crate) has_scoped_faults: bool,
 }
 
 impl Rejections {
     /// Creates the checker for a cluster that has not started yet.
     pub fn new(limits: Limits) -> Rejections {
+        let mut excuses = Excuses::default();
+        excuses.grant(Cause::Election, Scope::Cluster, 0);
+        if limits.is_lossy {
+            excuses.grant(Cause::MessageLoss, Scope::Cluster, ONGOING);
+        }
         Rejections {
             limits,
-            held: [((Condition::Fault, MemberId::ANY), 0)].into(),
-            installed: BTreeMap::new(),
+            held: BTreeMap::new(),
+            excuses,
             unsteady_since: 0,
             admissions: Admissions::default(),
             watches: BTreeMap::new(),
@@ -144,18 +162,15 @@ impl Rejections {
             costs: (0, 0),
             revisions: BTreeMap::new(),
             stopping: BTreeSet::new(),
-            stopped: BTreeSet::new(),
-            rolled_back: None,
             last_error_was_quota: false,
-            has_older_build: false,
-            last_loss: None,
+            has_scoped_faults: false,
         }
     }
 
     /// Forgets the members' states, and no longer checks the requests that are in flight.
     pub(crate) fn roll_back(&mut self, at: Moment) {
         (self.admissions, self.calls, self.revisions) = Default::default();
-        self.rolled_back = Some(at.nanos);
+        self.excuses.grant(Cause::Rollback, Scope::Cluster, at.nanos);
     }
 
     /// Returns whether the quota or its alarm justified the most recent error.
@@ -182,6 +197,9 @@ impl Rejections {
             }
             Observation::Return { op, ref outcome } => {
                 let call = self.calls.remove(&op).filter(|_| matches!(outcome, Outcome::Ok(..)));
+                if let Some((member, sent, ..)) = call {
+                    self.excuses.judges(OUTAGES, self.recent(&[Cause::Fault, Cause::Election], member.into(), sent));
+                }
                 call.and_then(|call| self.wrongly_accepted(call, truth)).map(|why| format!("{op} succeeded, but {why}"))
             }
             _ => {
@@ -200,6 +218,7 @@ impl Rejections {
             // A member can finish its start after it has been told to stop.
             Observation::Condition { member, condition: Condition::Down, .. } if self.stopping.contains(&member) => {}
             Observation::Condition { member, condition, holds } => self.set(now, condition, member, holds),
+            Observation::Disturbed if self.has_scoped_faults => self.note_unsteady(now),
             Observation::Disturbed => self.set(now, Condition::Fault, MemberId::ANY, true),
             Observation::Calm => self.set(now, Condition::Fault, MemberId::ANY, false),
             Observation::Stopping { member } | Observation::Stopped { member } => {
@@ -209,15 +228,19 @@ impl Rejections {
                     self.stopping.insert(member);
                 } else {
                     self.stopping.remove(&member);
-                    self.stopped.insert(member);
+                    self.excuses.grant(Cause::DeadConnection, member.into(), ONGOING);
                 }
             }
-            Observation::Configured { .. } | Observation::Elected { .. } | Observation::Booted { .. } => {
+            Observation::Configured { .. } | Observation::Elected { .. } | Observation::SteppedDown { .. } => {
                 self.note_unsteady(now);
-                let last = self.held.entry((Condition::Fault, MemberId::ANY)).or_default();
-                *last = now.max(*last);
+                self.excuses.grant(Cause::Election, Scope::Cluster, now);
             }
-            Observation::StateReplaced { member, .. } => _ = self.installed.insert(member, now),
+            Observation::Booted { member, .. } => {
+                self.note_unsteady(now);
+                let scope = if self.has_scoped_faults { member.into() } else { Scope::Cluster };
+                self.excuses.grant(Cause::Fault, scope, now);
+            }
+            Observation::StateReplaced { member, .. } => self.excuses.grant(Cause::Snapshot, member.into(), now),
             Observation::Applied { member, ref applied } => _ = self.revisions.insert(member, applied.revision),
             Observation::Call { op, member, ref request, .. } => {
                 let (cost, revision) = (quota::cost(request), self.revisions.get(&member).copied().unwrap_or_default());
@@ -249,6 +272,9 @@ impl Rejections {
         if holds && condition != Condition::Backlog {
             self.note_unsteady(now);
         }
+        if let Some(cause) = condition.excuse() {
+            return self.excuses.set(cause, member.into(), holds, now);
+        }
         let last = self.held.entry((condition, member)).or_default();
         *last = if holds { u64::MAX } else { now.min(*last) };
     }
@@ -265,28 +291,23 @@ impl Rejections {
         self.held.iter().any(|((held, holder), last)| *held == condition && counts(*holder) && since <= *last)
     }
 
-    fn has_stopped(&self, member: MemberId) -> bool {
-        self.stopped.iter().any(|stopped| [*stopped, MemberId::ANY].contains(&member))
-    }
-
     /// Every member reports [`Condition::Down`] from its boot until it is ready.
     fn has_never_booted(&self, member: MemberId) -> bool {
         member != MemberId::ANY && !self.held.contains_key(&(Condition::Down, member))
     }
 
-    fn has_installed_snapshot(&self, member: MemberId, since: u64) -> bool {
-        self.installed.iter().any(|(it, at)| [*it, MemberId::ANY].contains(&member) && since <= *at)
+    /// Returns the first of `causes` that has covered `scope` since shortly before `sent`.
+    fn recent(&self, causes: &[Cause], scope: Scope, sent: u64) -> Option<Cause> {
+        self.excuses.find(causes, scope, sent.saturating_sub(self.limits.settle_nanos))
     }
 
     fn was_unsteady(&self, sent: u64) -> bool {
-        let since = sent.saturating_sub(self.limits.settle_nanos);
-        self.limits.is_lossy || self.has_held(Condition::Fault, MemberId::ANY, since)
+        self.limits.is_lossy || self.recent(&[Cause::Fault, Cause::Election], Scope::Cluster, sent).is_some()
     }
 
-    /// Returns the member whose state explains the response to a request that was sent to `member`.
-    fn responsible(&self, member: MemberId) -> MemberId {
-        let forwards = [Condition::DiskFull, Condition::Corrupt].iter().any(|it| self.has_held(*it, MemberId::ANY, 0));
-        if forwards { MemberId::ANY } else { member }
+    /// Returns why the leader may have served a request that was sent to `member`.
+    fn forwarding(&self, member: MemberId, sent: u64) -> Option<Cause> {
+        self.recent(&[Cause::FullDisk, Cause::Corruption], member.into(), sent)
     }
 
     /// Returns the time since which a closed watch may still count on its member, which may not have heard of it.
@@ -319,14 +340,36 @@ impl Rejections {
     fn unjustified(&mut self, now: u64, error: &ClientError, truth: &Model) -> Option<String> {
         let ClientError { sent, rpc, ref request, ref message, .. } = *error;
         self.last_error_was_quota = false;
-        if self.rolled_back.is_some_and(|rolled_back| sent <= rolled_back) {
-            return None;
-        }
-        let (member, says) = (self.responsible(error.member), |text| message.contains(text));
+        let missing = match self.excuses.find(&[Cause::Rollback], Scope::Cluster, sent) {
+            Some(cause) => self.require(CAUSES, Some(cause), false, ""),
+            None => self.missing_cause(now, error, truth),
+        }?;
+        let what = request.as_ref().map_or(rpc.to_owned(), Request::to_string);
+        let by = if error.member == MemberId::ANY { "a member".to_owned() } else { error.member.to_string() };
+        Some(format!("{by} responded to {what} with \"{message}\", but {missing}"))
+    }
+
+    /// Returns `missing` unless the error is justified or excused.
+    fn require(
+        &mut self,
+        rule: &'static str,
+        excuse: Option<Cause>,
+        is_justified: bool,
+        missing: &'static str,
+    ) -> Option<&'static str> {
+        (self.excuses.judges(rule, excuse.filter(|_| !is_justified)) && !is_justified).then_some(missing)
+    }
+
+    /// Returns what is missing to justify the error.
+    fn missing_cause(&mut self, now: u64, error: &ClientError, truth: &Model) -> Option<&'static str> {
+        let ClientError { sent, ref request, ref message, .. } = *error;
+        let member = if self.forwarding(error.member, sent).is_some() { MemberId::ANY } else { error.member };
+        let says = |text| message.contains(text);
         let held = |condition, member| self.has_held(condition, member, sent);
         // A member takes some time to notice that its disk has space again.
-        let was_full = self.has_held(Condition::DiskFull, MemberId::ANY, sent.saturating_sub(self.limits.settle_nanos));
+        let was_full = self.recent(&[Cause::FullDisk], Scope::Cluster, sent).is_some();
         let states = || self.admissions.since(member, sent);
+        let mut excuse = None;
         let (is_justified, missing) = if says("database space exceeded") {
             let cost = request.as_ref().map_or(Some(self.costs.1), quota::cost);
             let is_quota = cost.is_some_and(|cost| {
@@ -335,17 +378,19 @@ impl Rejections {
             self.last_error_was_quota = is_quota;
             (is_quota || was_full, "the request fits the quota, and there is no alarm and no full disk")
         } else if says("too many requests") {
-            let is_backlog = held(Condition::Backlog, member);
             // Logins, backups and membership changes have limits of their own.
-            (is_backlog || request.is_none(), "the backlog of committed entries is within its limit")
+            excuse = request.is_none().then_some(Cause::OwnLimit);
+            (held(Condition::Backlog, member), "the backlog of committed entries is within its limit")
         } else if says("too many leases") {
             (states().any(|state| self.limits.leases <= state.leases), "there are fewer leases than the limit")
         } else if says("too many watch streams") {
             let streams: BTreeSet<_> = self.watches_on(member, now).collect();
             (self.limits.watch_streams < streams.len() as u64, "there are no more streams than the limit allows")
         } else if says("bytes in flight") || says("memory") {
-            let sent = self.costs.0 + u64::from(self.has_held(Condition::LargeRequest, member, sent)) * LARGE_BYTES;
-            (self.limits.memory_bytes <= MEMORY_FACTOR * sent, "the clients have sent too little data for that")
+            let in_flight: u64 = self.calls.values().filter_map(|(_, _, cost, _)| *cost).sum();
+            let large = if held(Condition::LargeRequest, member) { LARGE_BYTES } else { self.costs.1 };
+            let bytes = self.admissions.most_bytes(member, sent, truth) + in_flight + large;
+            (self.limits.memory_bytes <= MEMORY_FACTOR * bytes, "the store and the requests are too small for that")
         } else if says("etcdserver: no leader") {
             (held(Condition::Leaderless, member) || was_full, "the member had a leader during the whole call")
         } else if says("server stopped") {
@@ -354,52 +399,62 @@ impl Rejections {
             (states().any(|state| state.is_learner != Some(false)), "the member is a voter")
         } else if says("corrupt cluster") || says("are damaged") {
             // The CORRUPT alarm rejects the writes of all members, but a member reads its own data unless its disk is full.
-            let is_local =
-                matches!(request, Some(Request::Range(_))) && !self.has_held(Condition::DiskFull, MemberId::ANY, 0);
-            let reader = if is_local { error.member } else { MemberId::ANY };
-            (self.has_held(Condition::Corrupt, reader, 0), "the data that it needs was never corrupted")
+            let is_local = matches!(request, Some(Request::Range(_))) && !was_full;
+            let reader = if is_local { error.member.into() } else { Scope::Cluster };
+            (self.recent(&[Cause::Corruption], reader, sent).is_some(), "the data that it needs was intact")
         } else if let Some(request) = request.as_ref().filter(|_| says("lease not found")) {
             (names_lease(request), "the request names no lease")
         } else if says("runs an older build") {
-            (self.has_older_build, "all members run the same build")
+            (self.recent(&[Cause::OlderBuild], Scope::Cluster, sent).is_some(), "all members run the same build")
         } else if says("does not answer: start it") {
             (self.was_unsteady(sent) || held(Condition::Down, MemberId::ANY), "all members were running and connected")
-        } else if says("connection reset") && self.has_stopped(error.member) {
-            // A client learns that a process has died only when it next uses the connection.
-            return None;
         } else if says("connection refused") && self.has_never_booted(error.member) {
             // A new member may start long after its addition was committed, when the cluster is steady again.
-            return None;
+            (true, "")
         } else if says("authentication timed out") {
             // This is not a member's error. The caller's own deadline has passed while the client library was logging in.
             return None;
-        } else if says("timed out") && self.has_installed_snapshot(error.member, sent) {
-            // A member never learns the result of an entry that reaches it inside a Raft snapshot.
-            return None;
         } else if ["timed out", "leader changed", "connect", "unhealthy cluster"].into_iter().any(says) {
-            let since = sent.saturating_sub(self.limits.settle_nanos);
-            let was_unsteady = match self.last_loss.filter(|_| says("timed out")) {
-                Some(lost) => since <= lost || self.has_held(Condition::Fault, MemberId::ANY, since),
-                None => self.was_unsteady(sent),
-            };
-            let is_transient = was_unsteady || held(Condition::Leaderless, MemberId::ANY);
-            (is_transient || held(Condition::Down, error.member), "the cluster was steady")
+            return self.require(
+                OUTAGES,
+                self.outage(error),
+                false,
+                "the member, its leader and a quorum were healthy",
+            );
         } else {
             return None;
         };
-        let what = request.as_ref().map_or(rpc.to_owned(), Request::to_string);
-        let by = if error.member == MemberId::ANY { "a member".to_owned() } else { error.member.to_string() };
-        (!is_justified).then(|| format!("{by} responded to {what} with \"{message}\", but {missing}"))
+        self.require(CAUSES, excuse, is_justified, missing)
+    }
+
+    /// Returns the excuse for a timeout, a leader change or a broken connection.
+    fn outage(&self, ClientError { member, sent, message, .. }: &ClientError) -> Option<Cause> {
+        // The library's choice, a forwarded request and a membership change can depend on any member.
+        let is_about_all = message.contains("unhealthy cluster") || self.forwarding(*member, *sent).is_some();
+        let member = if is_about_all { MemberId::ANY } else { *member };
+        let has_held = |condition, cause| self.has_held(condition, member, *sent).then_some(cause);
+        let particular = if message.contains("connection reset") {
+            self.excuses.find(&[Cause::DeadConnection], member.into(), *sent)
+        } else if message.contains("connect") || message.contains("leader changed") {
+            None
+        } else {
+            let snapshot = self.excuses.find(&[Cause::Snapshot], member.into(), *sent);
+            snapshot.or(self.recent(&[Cause::MessageLoss], member.into(), *sent))
+        };
+        (self.recent(&[Cause::Fault, Cause::Election], member.into(), *sent))
+            .or(has_held(Condition::Down, Cause::Fault))
+            .or(has_held(Condition::Leaderless, Cause::Election))
+            .or(particular)
     }
 
     /// Returns why an operation that succeeded should have been rejected, if it should.
-    fn wrongly_accepted(&self, call: (MemberId, u64, Option<u64>, Revision), truth: &Model) -> Option<String> {
+    fn wrongly_accepted(&mut self, call: (MemberId, u64, Option<u64>, Revision), truth: &Model) -> Option<String> {
         let (member, sent, cost, revision) = call;
-        let (member, cost) = (self.responsible(member), cost?);
+        let cost = cost?;
         if self.admissions.is_alarmed_since(sent) {
             return Some("the NOSPACE alarm was active during the whole call".into());
         }
-        if member == MemberId::ANY {
+        if member == MemberId::ANY || !self.excuses.judges(ADMISSION, self.forwarding(member, sent)) {
             return None;
         }
         if self.admissions.since(member, sent).all(|state| state.is_learner == Some(true)) {

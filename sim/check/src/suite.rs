@@ -5,6 +5,7 @@
 //! other checkers continue. Checkers can be disabled by name. In black-box mode the suite uses only what clients and
 //! the test environment can observe.
 
+mod excusing;
 mod rollback;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,6 +14,7 @@ use crate::access::{self, Access};
 use crate::availability::{self, Availability, AvailabilityConfig};
 use crate::backup::{self, Backups};
 use crate::durability::{self, Durability};
+use crate::excuses::{self, Excuses};
 use crate::hash_kv::{self, HashKv};
 use crate::headers::{self, Headers};
 use crate::history::*;
@@ -22,6 +24,7 @@ use crate::linearizable::{self, FinalRead, Linearizable};
 use crate::locks::{self, LockEvent, Locks};
 use crate::observation::{Cause, DurableMessage, Observation};
 use crate::raft::{self, Raft};
+use crate::read_quorum::{self, ReadQuorum};
 use crate::rejections::{self, Condition, Rejections};
 use crate::state_hash::{self, StateHash};
 use crate::violation::{Related, Verdict, Violation};
@@ -125,6 +128,8 @@ struct Called {
     asked: Option<QuorumRequest>,
     /// Whether the response header carries a revision that the operation read or created.
     shows: bool,
+    /// Whether it is a read that several members must confirm.
+    needs_quorum: bool,
     lease: LeaseCall,
 }
 
@@ -150,6 +155,7 @@ pub struct Checkers {
     watches: Watches,
     leases: Leases,
     raft: Raft,
+    read_quorum: ReadQuorum,
     state_hash: StateHash,
     ledger: Durability,
     availability: Availability,
@@ -162,6 +168,8 @@ pub struct Checkers {
     /// The most recent `HashKV` responses.
     hashes: Vec<HashKv>,
     earlier: rollback::Earlier,
+    /// The excuses of the checks outside the suite, and the counts of the checks that have no excuses.
+    excuses: Excuses,
 }
 
 #[doc(hidden)]
@@ -205,6 +213,7 @@ impl Checkers {
                 white_box,
             }),
             raft: Raft::new(config.voters),
+            read_quorum: ReadQuorum::default(),
             state_hash: StateHash::default(),
             ledger: Durability::new(config.voters),
             availability: Availability::new(
@@ -218,6 +227,7 @@ impl Checkers {
             locks: Locks::new(config.fast_ppm),
             hashes: Vec::new(),
             earlier: rollback::Earlier::default(),
+            excuses: Excuses::default(),
         })
     }
 
@@ -227,24 +237,9 @@ impl Checkers {
         self.locks.writes.announce(request);
     }
 
-    /// Announces that a member runs an older build of the server.
-    pub fn note_older_build(&mut self) {
-        self.rejections.iter_mut().for_each(|rejections| rejections.has_older_build = true);
-    }
-
-    /// From now on, a lossy network explains a timeout only after [`Checkers::note_loss`].
-    pub fn track_losses(&mut self) {
-        self.rejections.iter_mut().for_each(|rejections| rejections.last_loss = Some(0));
-    }
-
-    /// Announces the loss of a message that Raft does not resend at its next heartbeat.
-    pub fn note_loss(&mut self, now_nanos: u64) {
-        self.rejections.iter_mut().flat_map(|rejections| &mut rejections.last_loss).for_each(|at| *at = now_nanos);
-    }
-
-    /// Announces that a member has lost power. Its clients do not learn of that until they send something.
-    pub fn note_power_loss(&mut self) {
-        self.watches.has_power_loss = true;
+    /// Announces that a member sends a message to a peer. A caller that announces one must announce all.
+    pub fn note_message(&mut self, member: MemberId, now_nanos: u64) {
+        self.read_quorum.sent(member, now_nanos);
     }
 
     /// Enables the check of errors, which needs the cluster's limits and white-box observations.
@@ -289,19 +284,22 @@ impl Checkers {
 
     /// Passes an observation to the checkers. `at` must not decrease from one call to the next.
     pub fn observe(&mut self, at: Moment, observation: Observation) {
+        if let Observation::Condition { member, condition, holds } = observation {
+            self.note_condition(at, member, condition, holds);
+        }
         if self.black_box_only && !observation.is_black_box() {
             return;
         }
         let Some(observation) = self.earlier.filter(observation) else { return };
         if self.rejections.is_some() {
-            self.ask(rejections::NAME, |all| {
+            self.consult(rejections::NAME, |all| {
                 let rejections = all.rejections.as_mut().expect("it was just checked");
                 rejections.observe(at, &observation, all.linearizable.model())
             });
         }
         self.dispatch(at, observation);
         self.settle(at);
-        self.ask(availability::NAME, |all| all.availability.advance(at));
+        self.consult(availability::NAME, |all| all.availability.advance(at));
     }
 
     /// Returns the time until which the run must continue, without further load or faults, for the final liveness
@@ -331,7 +329,7 @@ impl Checkers {
     /// Runs the final checks and returns all violations, earliest first.
     pub fn finish(&mut self, at: Moment, finish: &Finish) -> Vec<Violation> {
         self.ask(linearizable::NAME, |all| all.linearizable.finish(at, &finish.reads));
-        self.ask(backup::NAME, |all| all.backups.finish(at, all.linearizable.model()));
+        self.consult(backup::NAME, |all| all.backups.finish(at, all.linearizable.model()));
         self.ask(hash_kv::NAME, |_| hash_kv::agree(at, &finish.hashes));
         self.ask(watch::NAME, |all| all.watches.finish(at, all.healed_at, &all.linearizable));
         self.ask(lease::NAME, |all| all.leases.finish(at, &all.linearizable));
@@ -352,8 +350,16 @@ impl Checkers {
         Err(Violation::new(availability::NAME, at, message).with([Related::Op(*op)]))
     }
 
-    /// Runs one check, unless its checker is disabled or has already found a violation.
+    /// Lets a checker judge one observation, and counts that.
     fn ask(&mut self, name: &'static str, question: impl FnOnce(&mut Self) -> Verdict) {
+        if !self.off.contains(name) {
+            self.excuses.judges(name, None);
+        }
+        self.consult(name, question);
+    }
+
+    /// Runs one check, unless its checker is disabled or has already found a violation.
+    fn consult(&mut self, name: &'static str, question: impl FnOnce(&mut Self) -> Verdict) {
         // The linearizability checker runs even when it is disabled, because other checkers need its reference model.
         let muted = self.off.contains(name);
         if (muted && name != linearizable::NAME) || self.failed.contains(name) {
@@ -369,12 +375,12 @@ impl Checkers {
 
     /// Runs the checks that were waiting for the reference model to reach a revision.
     fn settle(&mut self, at: Moment) {
-        self.ask(watch::NAME, |all| all.watches.settle(at, &all.linearizable));
+        self.consult(watch::NAME, |all| all.watches.settle(at, &all.linearizable));
         let head = self.linearizable.model().head();
         if self.settled < head {
             self.settled = head;
-            self.ask(backup::NAME, |all| all.backups.settle(at, all.linearizable.model()));
-            self.ask(lease::NAME, |all| all.leases.settle(at, &all.linearizable));
+            self.consult(backup::NAME, |all| all.backups.settle(at, all.linearizable.model()));
+            self.consult(lease::NAME, |all| all.leases.settle(at, &all.linearizable));
         }
     }
 
@@ -383,17 +389,16 @@ impl Checkers {
         match observation {
             Call { op, client, member, request } => self.call(at, op, client, member, request),
             Return { op, outcome } => self.returned(at, op, outcome),
-            Users(told) => self.ask(access::NAME, |all| all.access.told(at, *told, all.linearizable.model())),
+            Users(told) => {
+                self.watches.has_users = true;
+                self.ask(access::NAME, |all| all.access.told(at, *told, all.linearizable.model()));
+            }
             Restored { member, found } => self.ask(backup::NAME, |all| all.backups.restored(at, member, found)),
             Failed(_) | Admission { .. } => {}
             Observation::Condition { member, condition: self::Condition::Down, holds: false } => {
                 self.access.started(at, member)
             }
-            Observation::Condition { condition, .. } => {
-                if matches!(condition, self::Condition::DiskFull | self::Condition::Corrupt) {
-                    self.access.may_forward();
-                }
-            }
+            Observation::Condition { .. } => {}
             Locks(event) => self.lock_event(at, *event),
             Hashed(hash) if !hash.is_comparable(self.linearizable.model()) => {}
             Hashed(hash) => {
@@ -531,10 +536,14 @@ impl Checkers {
         let lease = LeaseCall::of(&request);
         let shows = matches!(request, Request::Put(_) | Request::Range(_) | Request::DeleteRange(_) | Request::Txn(_));
         self.availability.call(at, member, asked);
+        if asked.is_some() && !self.off.contains(availability::NAME) {
+            self.excuses.judges("availability: recovery", self.healed_at.is_none().then_some(excuses::Cause::Fault));
+        }
         self.leases.call(&lease);
         self.headers.call(op, member);
-        self.locks.writes.recorded(&request);
-        self.calls.insert(op, Called { at, client, member, asked, shows, lease });
+        self.locks.writes.called(op, &request);
+        let needs_quorum = !self.black_box_only && self.read_quorum.covers(&request) && self.raft.has_several_voters();
+        self.calls.insert(op, Called { at, client, member, asked, shows, needs_quorum, lease });
         self.ask(linearizable::NAME, |all| all.linearizable.call(at, op, request));
     }
 
@@ -551,7 +560,8 @@ impl Checkers {
                 self.leases.elected(at);
             }
         }
-        if let Some(Called { at: called, member, asked, shows, lease, .. }) = self.calls.remove(&op) {
+        self.locks.writes.returned(op, &outcome);
+        if let Some(Called { at: called, member, asked, shows, needs_quorum, lease, .. }) = self.calls.remove(&op) {
             // A member that enforces its quota is available. The check of errors has verified that the quota was reached.
             let is_over_quota = outcome == Outcome::DefinitelyNot(Rejection::NoSpace)
                 && self.rejections.as_ref().is_some_and(Rejections::last_error_was_quota);
@@ -566,16 +576,20 @@ impl Checkers {
                 let promise = DurableMessage::Answer { revision: header.revision };
                 self.ask(durability::NAME, |all| all.ledger.outgoing(at, header.member, promise));
             }
+            if needs_quorum && header.is_some() && self.raft.has_several_voters() {
+                self.excuses.judges(read_quorum::RULE, None);
+                self.consult(linearizable::NAME, |all| all.read_quorum.succeeded(at, op, called));
+            }
             if lease != LeaseCall::Other {
                 self.ask(lease::NAME, |all| all.leases.returned(at, called, &lease, &outcome, &all.linearizable));
             }
         }
-        self.ask(access::NAME, |all| all.access.returned(at, op, &outcome, all.linearizable.model()));
+        self.consult(access::NAME, |all| all.access.returned(at, op, &outcome, all.linearizable.model()));
         self.ask(linearizable::NAME, |all| all.linearizable.returned(at, op, outcome));
     }
 
     fn applied(&mut self, at: Moment, member: MemberId, applied: &crate::observation::Applied) {
-        self.ask(access::NAME, |all| all.access.applied(at, applied, all.linearizable.model()));
+        self.consult(access::NAME, |all| all.access.applied(at, applied, all.linearizable.model()));
         self.access.reached(member, applied.index);
         self.ledger.applied(applied);
         self.availability.applied(applied.index, applied.term);
@@ -584,7 +598,7 @@ impl Checkers {
             let (index, revision) = (applied.index, applied.revision);
             self.ask(state_hash::NAME, |all| all.state_hash.holds(at, member, index, revision, hash));
         }
-        self.ask(locks::NAME, |all| all.locks.writes.applied(at, applied));
+        self.consult(locks::NAME, |all| all.locks.writes.applied(at, applied));
         if let Cause::LeaseRevoked(lease) = applied.cause {
             self.locks.lease_ended(at, lease);
             self.ask(lease::NAME, |all| all.leases.ended(at, applied.index, lease));

@@ -26,6 +26,7 @@ mod compare;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use crate::excuses::{Cause, Excuses, Scope};
 use crate::history::*;
 use crate::ids::*;
 use crate::linearizable::{Cover, Linearizable};
@@ -37,6 +38,9 @@ pub const NAME: &str = "watch";
 /// The time that the client library may need to notice a half-open connection and to reconnect. It checks the member's
 /// health every 5 s, and waits for up to 1 s after a check and before a new connection.
 const RECONNECT_NANOS: u64 = 7 * NANOS_PER_SECOND;
+
+/// The longest time that a login waits for a forwarded proposal that was lost, before it is repeated.
+const LOST_LOGIN_NANOS: u64 = 10 * NANOS_PER_SECOND;
 
 /// The time limits of the liveness checks.
 #[derive(Clone, Copy, Debug)]
@@ -120,6 +124,9 @@ pub struct Watches {
     shown: Vec<(Cover, Vec<Event>)>,
     /// Whether a member has lost power, which leaves its connections half-open.
     pub(crate) has_power_loss: bool,
+    /// Whether the run uses authentication, so that clients may have to log in.
+    pub(crate) has_users: bool,
+    pub(crate) excuses: Excuses,
 }
 
 /// The number of ended watches that are kept, so that a watch that resumes one of them can be checked. The start
@@ -166,6 +173,8 @@ impl Watches {
             forgotten: None,
             shown: Vec::new(),
             has_power_loss: false,
+            has_users: false,
+            excuses: Excuses::default(),
         }
     }
 
@@ -453,6 +462,10 @@ impl Watches {
             self.over.push_back(key);
             if OVER_KEPT < self.over.len() {
                 let oldest = self.over.pop_front().expect("the queue of ended watches is not empty");
+                let stream = self.watches[&oldest].stream;
+                if !self.streams.contains_key(&stream) {
+                    self.excuses.forget(Cause::SlowReader, Scope::Stream(stream));
+                }
                 if self.watches[&oldest].claims.is_empty() {
                     self.watches.remove(&oldest);
                     self.forgotten = self.forgotten.max(Some(oldest));
@@ -496,7 +509,8 @@ impl Watches {
             Some(truth.first_seen(truth.model().head())).filter(|at| *at != Moment::NEVER).map_or(0, |at| at.nanos);
         let open = self.watches.values().filter(|watch| watch.state != State::Over);
         let deadline = |watch: &Watch| {
-            let usual = watch.opened.nanos.max(healed_at.nanos).max(newest) + late;
+            let read_since = self.excuses.end_of(Cause::SlowReader, Scope::Stream(watch.stream)).unwrap_or(0);
+            let usual = watch.opened.nanos.max(healed_at.nanos).max(newest).max(read_since) + late;
             let is_overdue = |_: &u64| {
                 let is_silent = watch.progress_due(healed_at, &self.config).is_some_and(|(_, due)| due < usual);
                 is_silent || watch.first_missing(truth, |_| true).is_some()
@@ -516,11 +530,14 @@ impl Watches {
     pub fn finish(&mut self, at: Moment, healed_at: Option<Moment>, truth: &Linearizable) -> Verdict {
         self.settle(at, truth)?;
         let Some(healed_at) = healed_at else { return Ok(()) };
-        let timeout = self.config.delivery_nanos;
+        let late = self.config.delivery_nanos + self.config.reader_nanos;
         for (&key, watch) in &self.watches {
             // Recently opened watches and recent events are not due yet. Other responses do not extend the deadline.
-            let late = timeout + self.config.reader_nanos;
-            if watch.state == State::Over || at.nanos < watch.opened.nanos.max(healed_at.nanos) + late {
+            if watch.state == State::Over || at.nanos < watch.opened.nanos + late {
+                continue;
+            }
+            let excuse = self.excuse(watch, at.nanos - late, healed_at);
+            if !self.excuses.judges("watch: final delivery", excuse) {
                 continue;
             }
             if let Some(asked) = watch.cancel_asked {
@@ -536,9 +553,6 @@ impl Watches {
             if watch.state == State::Opening {
                 return Err(fail(at, key, "was never created".to_string()));
             }
-            if self.reconnected_by(watch, healed_at).is_some_and(|deadline| at.nanos < deadline) {
-                continue;
-            }
             let due = |revision| truth.first_seen(revision).nanos.saturating_add(late) <= at.nanos;
             if let Some(write) = watch.first_missing(truth, due) {
                 let (revision, lost) = (write.0, watch.next < watch.compacted_at_open);
@@ -551,6 +565,20 @@ impl Watches {
             watch.idle(at, key, healed_at, &self.config).or_else(|late| self.unless_behind(at, stream, truth, late))?;
         }
         Ok(())
+    }
+
+    /// Returns why the watch could not make progress for the whole time since `since`.
+    fn excuse(&self, watch: &Watch, since: u64, healed_at: Moment) -> Option<Cause> {
+        let late = self.config.delivery_nanos + self.config.reader_nanos;
+        // The library logs in to create or resume a watch.
+        let is_silent = watch.idle_since.is_none_or(|heard| heard.nanos < since);
+        let may_log_in = self.has_users && watch.member == MemberId::ANY && is_silent;
+        let lost_since = since.saturating_sub(LOST_LOGIN_NANOS).max(watch.opened.nanos);
+        let is_half_open = self.reconnected_by(watch, healed_at).is_some_and(|deadline| since + late < deadline);
+        ((since < healed_at.nanos).then_some(Cause::Fault))
+            .or(self.excuses.find(&[Cause::SlowReader], Scope::Stream(watch.stream), since + 1))
+            .or(self.excuses.find(&[Cause::MessageLoss], Scope::Cluster, lost_since).filter(|_| may_log_in))
+            .or((is_half_open && watch.state == State::Created).then_some(Cause::DeadConnection))
     }
 
     /// After a power loss, returns the later deadline of a watch of the client library that has received nothing since the

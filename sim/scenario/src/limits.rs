@@ -3,6 +3,7 @@
 //! This crate does not know the names or the valid values of the limits. The caller passes them to [`Limits::check`].
 
 use crate::field::{Plain, Scalar, plain_fields};
+use crate::flags;
 use crate::problem::{Problem, Source, unknown};
 use crate::read::Cx;
 use crate::renamed::LIMITS;
@@ -19,6 +20,13 @@ struct Limited {
     span: Range<usize>,
 }
 
+impl Limited {
+    /// Returns the server's flag by which the file sets this limit, as it is spelled there.
+    fn flag<'s>(&self, source: &'s Source) -> Option<&'s str> {
+        source.text.get(self.span.clone()).filter(|key| flags::find(key).is_some())
+    }
+}
+
 impl PartialEq for Limited {
     fn eq(&self, other: &Limited) -> bool {
         self.name == other.name && self.value == other.value
@@ -33,6 +41,11 @@ impl Limits {
     /// Returns the names and values. A renamed limit has its old name, which is the name of the server's field.
     pub fn iter(&self) -> impl Iterator<Item = (&str, u64)> {
         self.0.iter().map(|limit| (limit.name.as_str(), limit.value))
+    }
+
+    /// Returns the flag by which the file sets the first limit, as it is spelled there.
+    pub(crate) fn first_flag<'s>(&self, source: &'s Source) -> Option<&'s str> {
+        self.0.first()?.flag(source)
     }
 
     /// Adds the limits of `other`.
@@ -55,7 +68,8 @@ impl Limits {
         let wrong = |limit: &Limited| match known.iter().find(|(name, _)| LIMITS.old(name) == limit.name) {
             None => Some(unknown("limit", &limit.name, known.iter().map(|(name, _)| LIMITS.current(name)))),
             Some((name, least)) if limit.value < *least => {
-                Some(format!("{} = {} is below the minimum of {least}", LIMITS.current(name), limit.value))
+                let name = limit.flag(source).unwrap_or(LIMITS.current(name));
+                Some(format!("{name} = {} is below the minimum of {least}", limit.value))
             }
             Some(_) => None,
         };

@@ -7,6 +7,7 @@ use crate::field::{Field, ResolveContext, Scalar, quote};
 use crate::flags::table::Target;
 use crate::flags::timing::{self, Timing};
 use crate::flags::{self, LIMITS_KEY, Section};
+use crate::problem::Source;
 use crate::read::{Cx, Reader, is_ident};
 use crate::registry::{Kind, find_function, find_probe};
 use crate::renamed::KEYS;
@@ -105,8 +106,8 @@ pub(crate) struct Matrix {
     pub params: Vec<Param>,
     /// The parameters that are settings, by name.
     overlays: BTreeMap<String, Overlay>,
-    /// Why the parameters that have the names of flags do not set them, if they do not.
-    pub flag_problem: Option<String>,
+    /// The parameters that have the names of flags but do not set them, each with the reason.
+    pub flag_problems: BTreeMap<String, String>,
     /// The timing flags of `[cluster]`.
     timing: Timing,
 }
@@ -144,6 +145,17 @@ impl Matrix {
                 None => self.timing_in(cell).apply(spec),
             }
         }
+    }
+
+    /// Makes a parameter such as `max_leases` a free one if one of its values is below the limit's minimum. See [`read`].
+    pub fn free_invalid_limits(&mut self, source: &Source, known: &[(&str, u64)]) {
+        self.overlays.retain(|name, overlay| {
+            let was_free = |spec: &&ClusterSpec| spec.limits.first_flag(source).is_some_and(is_ident);
+            let specs = overlay.specs.iter().filter(|_| overlay.key == LIMITS_KEY).filter(was_free);
+            let problem = specs.flat_map(|spec| spec.limits.check(source, known)).next();
+            self.flag_problems.extend(problem.as_ref().map(|problem| (name.clone(), problem.message.clone())));
+            problem.is_none()
+        });
     }
 
     /// Adds a parameter that is a key of `[cluster]` or a flag.
@@ -199,7 +211,10 @@ pub(crate) fn read(cx: &mut Cx<'_>, node: &Node, base: Base<'_>) -> Option<Matri
     let fallback =
         read_with(cx, node, base, |name| flags::is_key(name) || flags::find(name).is_some() && !is_ident(name));
     if cx.problems.len() == before {
-        return fallback.map(|matrix| Matrix { flag_problem: Some(first.message.clone()), ..matrix });
+        let matrix = fallback?;
+        let flags = matrix.params.iter().filter(|param| flags::find(&param.name).is_some());
+        let flag_problems = flags.map(|param| (param.name.clone(), first.message.clone())).collect();
+        return Some(Matrix { flag_problems, ..matrix });
     }
     cx.problems.truncate(before);
     cx.problems.extend(problems);

@@ -120,6 +120,12 @@ impl Scenario {
         self.check_mutants(mutants, switches)
     }
 
+    /// Turns each matrix parameter that would set a limit below its minimum into one that sets nothing, and causes a warning.
+    /// Earlier releases ran such files. `known` is as for [`Scenario::check_limits`].
+    pub fn free_invalid_limits(&mut self, known: &[(&str, u64)]) {
+        self.matrix.free_invalid_limits(&self.source, known);
+    }
+
     /// Returns an error for each limit that is unknown or below its minimum. `known` lists the names and minimums.
     pub fn check_limits(&self, known: &[(&str, u64)]) -> Vec<Problem> {
         let specs = [&self.cluster].into_iter().chain(self.matrix.specs(LIMITS_KEY));

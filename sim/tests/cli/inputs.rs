@@ -46,3 +46,14 @@ pub fn lint_rejects_what_cannot_run() {
         assert_eq!(complaint(&Files::new(&[("a", file)]), "lint a.toml"), (0, String::new()));
     }
 }
+
+pub fn a_matrix_flag_below_its_minimum_warns_only_if_earlier_releases_ran_it() {
+    let files = Files::new(&[("old", "matrix.max_leases = [0, 100]"), ("new", "matrix.max-leases = [0, 100]")]);
+    let (code, said) = complaint(&files, "run old.toml --seed 0");
+    assert!(
+        code == 0 && said.contains("does not set the server's flag: max_leases = 0 is below the minimum"),
+        "{said}"
+    );
+    let (code, said) = complaint(&files, "run new.toml --seed 0");
+    assert!(code == 2 && said.contains("max-leases = 0 is below the minimum of 2"), "{said}");
+}

@@ -47,14 +47,33 @@ macro_rules! descriptions {
 
 const ELSEWHERE: &[(&str, &str, u64, u64)] = config_limits!(descriptions);
 
-/// Returns all limits and thresholds.
+/// Settings of the server that limit no resource, as in [`ELSEWHERE`]. Times are in milliseconds.
+const TUNABLES: &[(&str, &str, u64, u64)] = &[
+    ("keep_alive_interval", "interval at which a member pings an idle client", 7_200_000, 1_000),
+    ("keep_alive_timeout", "time after which a ping without a response closes the connection", 20_000, 1_000),
+    ("downgrade_check_interval", "interval between checks whether a downgrade is complete", 5_000, 50),
+    ("compaction_check_interval", "interval between comparisons of the hashes of compactions", 60_000, 200),
+    ("slow_request_warning", "duration from which a request is logged as slow", 100, 5),
+    ("read_cache", "size of the cache of values that are read repeatedly, in bytes", 8 << 20, 0),
+    ("backup_slice_versions", "key versions that a backup sorts at a time", 32, 2),
+    ("extensive_metrics", "1 keeps a latency histogram for each gRPC method", 0, 0),
+];
+
+fn described(rows: &[(&'static str, &str, u64, u64)]) -> Vec<Limit> {
+    rows.iter().map(|&(name, about, usual, least)| Limit { name, about: about.to_owned(), usual, least }).collect()
+}
+
+/// Returns all limits, tunable settings and thresholds.
 pub fn all() -> Vec<Limit> {
-    [of_member(), evenkeel_types::thresholds::all()].concat()
+    [of_member(), tunables(), evenkeel_types::thresholds::all()].concat()
+}
+
+/// Returns the settings that a scenario sets like limits, although they limit no resource.
+pub fn tunables() -> Vec<Limit> {
+    described(TUNABLES)
 }
 
 /// Returns the limits in a member's configuration.
 pub fn of_member() -> Vec<Limit> {
-    let elsewhere =
-        ELSEWHERE.iter().map(|&(name, about, usual, least)| Limit { name, about: about.to_owned(), usual, least });
-    Limits::all().into_iter().chain(elsewhere).collect()
+    [Limits::all(), described(ELSEWHERE)].concat()
 }

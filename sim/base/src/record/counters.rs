@@ -22,6 +22,14 @@ pub const UNAVAILABLE: &str = "figure unavailable us";
 /// Latencies of acknowledged operations, in microseconds: the median, and the 99th percentile.
 pub const LATENCIES: (&str, &str) = ("figure latency p50 us", "figure latency p99 us");
 
+/// The prefix of the counter, with the value 1, of each feature that a run's scenario has.
+pub const FEATURE: &str = "feature ";
+/// The prefix of the counters of a rule's observations. The rule's name follows, and for those that were excused also
+/// [`EXCUSED_BY`] and the cause.
+pub const RULE: &str = "rule ";
+/// See [`RULE`].
+pub const EXCUSED_BY: &str = " excused by ";
+
 /// Returns the name of a counter for one client group. A run with several groups has these counters for [`UNWRITTEN`],
 /// [`FAILED_CALLS`] and [`LATENCIES`].
 pub fn of_group(counter: &str, group: &str) -> String {

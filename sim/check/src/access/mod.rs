@@ -24,6 +24,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
+use crate::excuses::{self, Excuses, ONGOING, Scope};
 use crate::history::{Body, KeyRange, Outcome, Rejection, Request};
 use crate::ids::*;
 use crate::model::Model;
@@ -37,6 +38,9 @@ pub use rights::{Change, Fact, PermissionType};
 
 /// The checker's name.
 pub const NAME: &str = "access";
+
+/// A member keeps forwarding requests for at most this long after its disk has space again, or its data is repaired.
+const CATCH_UP_NANOS: u64 = 15 * NANOS_PER_SECOND;
 
 /// An `Authenticate` call, which also identifies the token that it returned.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,6 +100,8 @@ struct Call {
     era: usize,
     /// The era that the member had reached when the request was sent.
     local_era: usize,
+    /// Whether the member had not applied all committed entries then.
+    lags: bool,
     revision: Revision,
 }
 
@@ -110,8 +116,7 @@ pub struct Access {
     forgot: BTreeMap<MemberId, u64>,
     /// The newest entry that each member has applied since it started.
     applied_by: BTreeMap<MemberId, Index>,
-    /// Whether a member may have forwarded requests to the leader.
-    may_forward: bool,
+    pub(crate) excuses: Excuses,
     /// When the cluster was last rolled back. A signed token from before then may outlive its password.
     rolled_back: Option<u64>,
 }
@@ -127,7 +132,7 @@ impl Access {
             applied: Index(0),
             forgot: BTreeMap::new(),
             applied_by: BTreeMap::new(),
-            may_forward: false,
+            excuses: Excuses::default(),
             rolled_back: None,
         }
     }
@@ -147,7 +152,13 @@ impl Access {
 
     /// Records that members may now forward requests to the leader, whose tokens then count instead of their own.
     pub fn may_forward(&mut self) {
-        self.may_forward = true;
+        self.excuses.grant(excuses::Cause::FullDisk, Scope::Cluster, ONGOING);
+    }
+
+    /// Returns why the leader may have served a call instead of its member.
+    fn forwarding(&self, call: &Call) -> Option<excuses::Cause> {
+        let causes = [excuses::Cause::FullDisk, excuses::Cause::Corruption];
+        self.excuses.find(&causes, call.member.into(), call.sent.saturating_sub(CATCH_UP_NANOS))
     }
 
     /// Records and checks an event.
@@ -164,8 +175,8 @@ impl Access {
             AuthEvent::Calls(op, member, request, login) => {
                 let applied = self.applied_by.get(&member).copied().unwrap_or_default();
                 let local_era = self.eras.partition_point(|era| era.index <= applied) - 1;
-                let (sent, revision) = (at.nanos, truth.head());
-                self.calls.insert(op, Call { member, request, login, sent, era, local_era, revision });
+                let (sent, revision, lags) = (at.nanos, truth.head(), applied < self.applied);
+                self.calls.insert(op, Call { member, request, login, sent, era, local_era, lags, revision });
                 None
             }
             AuthEvent::WatchEnded(op, None) => {
@@ -264,6 +275,11 @@ impl Access {
         let Some(call) = is_known.then(|| self.calls.remove(&op)).flatten() else { return Ok(()) };
         let is_local = call.request.is_serializable() || call.request == Request::LeaseLeases;
         let mut eras = if is_local { self.local_era(&call) } else { call.era }..self.eras.len();
+        let forwarding = self.forwarding(&call);
+        self.excuses.judges("access: current permissions", forwarding.filter(|_| is_local));
+        // The revisions at which the call may have been authorized, if its response names none.
+        let revisions =
+            || (if is_local { truth.oldest() } else { call.revision }.0..=truth.head().0).rev().map(Revision);
         let (holds, what) = match outcome {
             Outcome::Ok(header, body) => {
                 let before = |wrote: bool| Some(Revision(header.revision.0 - i64::from(wrote)));
@@ -281,28 +297,32 @@ impl Access {
                             .iter()
                             .all(|key| rights.may(call.user(), PermissionType::Read, &KeyRange::one(key.clone())))
                 };
-                let fits = |era| {
-                    revision.is_none_or(|it| self.spans(era, it))
-                        && self.allows(era, &call, revision, truth)
-                        && shows(&self.eras[era].rights)
+                let allows_at =
+                    |era, revision| self.spans(era, revision) && self.allows(era, &call, Some(revision), truth);
+                let allows = |era| match revision {
+                    Some(revision) => allows_at(era, revision),
+                    None if self.white_box => revisions().any(|revision| allows_at(era, revision)),
+                    None => self.allows(era, &call, None, truth),
                 };
+                let fits = |era| allows(era) && shows(&self.eras[era].rights);
                 (eras.any(fits), "succeeded, but the user was not authorized")
             }
             Outcome::DefinitelyNot(Rejection::Denied) if self.white_box => {
-                let revisions = || (if is_local { truth.oldest() } else { call.revision }.0..=truth.head().0).rev();
-                let denies = |era| {
-                    revisions().any(|revision| {
-                        self.spans(era, Revision(revision)) && !self.allows(era, &call, Some(Revision(revision)), truth)
-                    })
+                // The leader may read the keys of a lease before or after this member checks the permissions for them.
+                let reads_remotely = matches!(call.request, Request::LeaseTimeToLive { keys: true, .. });
+                let denies_at = |era, revision| {
+                    (reads_remotely || self.spans(era, revision)) && !self.allows(era, &call, Some(revision), truth)
                 };
-                // The response does not reveal the revision at which the leader read the keys of the lease.
-                (
-                    eras.rev().any(denies) || matches!(call.request, Request::LeaseTimeToLive { keys: true, .. }),
-                    "was denied, but the user was authorized",
-                )
+                let denies = |era| revisions().any(|revision| denies_at(era, revision));
+                (eras.rev().any(denies), "was denied, but the user was authorized")
             }
-            Outcome::DefinitelyNot(Rejection::NotLoggedIn) if self.white_box && !is_local => {
-                let served = |member: &MemberId| self.may_forward || *member == call.member;
+            Outcome::DefinitelyNot(Rejection::NotLoggedIn) if self.white_box => {
+                // A token that was issued elsewhere is unknown to a member until it has applied the login.
+                let excuse = (is_local && call.lags).then_some(excuses::Cause::UnappliedEntry);
+                if !self.excuses.judges("access: rejected token", excuse) {
+                    return Ok(());
+                }
+                let served = |member: &MemberId| forwarding.is_some() || *member == call.member;
                 let forgot = self.forgot.iter().filter(|(member, _)| served(member)).map(|(_, at)| *at).max();
                 let is_over = |era| {
                     call.login.as_ref().is_none_or(|login| {
@@ -324,7 +344,7 @@ impl Access {
     /// Returns the oldest era from which a member may serve a call locally. After a restart, that can be any era.
     fn local_era(&self, call: &Call) -> usize {
         let has_restarted = self.forgot.get(&call.member).is_some_and(|forgot| call.sent <= *forgot);
-        if has_restarted || self.may_forward { 0 } else { call.local_era }
+        if has_restarted || self.forwarding(call).is_some() { 0 } else { call.local_era }
     }
 
     fn precedes_rollback(&self, nanos: u64) -> bool {

@@ -8,8 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::{NAME, PREFIX};
-use crate::history::{KeyRange, Request, TxnOp};
+use crate::excuses::{self, Excuses};
+use crate::history::{KeyRange, Outcome, Request, TxnOp};
 use crate::ids::*;
+use crate::model::Write;
 use crate::observation::{Applied, Cause};
 use crate::violation::{Related, Verdict, Violation};
 
@@ -19,9 +21,15 @@ pub(crate) struct Writes {
     values: BTreeMap<Bytes, BTreeSet<Bytes>>,
     /// The keys that a client deletes directly. Such a request can take effect at any later time.
     evicted: BTreeSet<Bytes>,
-    /// Whether an operation of the history puts a key of a queue, and whether one can delete such keys.
-    has_other_writers: bool,
-    has_other_deleters: bool,
+    /// The keys of queues that operations of the history put.
+    overwritten: BTreeSet<Bytes>,
+    /// The ranges with such keys that operations of the history may still delete.
+    deletes: BTreeMap<OpId, Vec<KeyRange>>,
+    /// The keys that such an operation has deleted since they were last put.
+    deleted: BTreeSet<Bytes>,
+    /// The newest revision that has been checked. Other members apply it later, when its operation may have returned.
+    pub(super) checked: Revision,
+    pub(crate) excuses: Excuses,
 }
 
 impl Writes {
@@ -35,11 +43,13 @@ impl Writes {
     }
 
     /// Records a request of the history.
-    pub fn recorded(&mut self, request: &Request) {
+    pub fn called(&mut self, op: OpId, request: &Request) {
         let prefix = PREFIX.as_bytes();
-        request.visit_puts(&mut |put| self.has_other_writers |= put.key.starts_with(prefix));
+        request.visit_puts(&mut |put| self.overwritten.extend(put.key.starts_with(prefix).then(|| put.key.clone())));
         let mut deletes = |keys: &KeyRange| {
-            self.has_other_deleters |= keys.contains(prefix) || keys.key.starts_with(prefix);
+            if keys.contains(prefix) || keys.key.starts_with(prefix) {
+                self.deletes.entry(op).or_default().push(keys.clone());
+            }
         };
         match request {
             Request::DeleteRange(delete) => deletes(&delete.keys),
@@ -52,23 +62,44 @@ impl Writes {
         }
     }
 
+    /// Records the outcome of such a request.
+    pub fn returned(&mut self, op: OpId, outcome: &Outcome) {
+        if !matches!(outcome, Outcome::Unknown(_)) {
+            self.deletes.remove(&op);
+        }
+    }
+
     /// Whether only a release or the end of its lease may delete the key of a holder.
     pub fn is_protected(&self, key: &Bytes) -> bool {
-        self.values.contains_key(key)
-            && !self.evicted.contains(key)
-            && !self.has_other_writers
-            && !self.has_other_deleters
+        let is_foreign = [&self.evicted, &self.overwritten, &self.deleted].iter().any(|keys| keys.contains(key));
+        self.values.contains_key(key) && !is_foreign
+    }
+
+    /// Records a write to a queue, and returns whether an operation of the history may have made it.
+    fn is_foreign(&mut self, write: &Write) -> bool {
+        if write.live.is_some() {
+            self.deleted.remove(&write.key);
+            return self.overwritten.contains(&write.key);
+        }
+        let is_covered = self.deletes.values().flatten().any(|keys| keys.contains(&write.key));
+        self.deleted.extend(is_covered.then(|| write.key.clone()));
+        is_covered
     }
 
     /// Checks the writes of an entry, if the clients announce their requests.
-    pub fn applied(&self, at: Moment, applied: &Applied) -> Verdict {
-        if self.values.is_empty() || self.has_other_writers || matches!(applied.cause, Cause::LeaseRevoked(_)) {
+    pub fn applied(&mut self, at: Moment, applied: &Applied) -> Verdict {
+        let Some(writes) = applied.writes.as_deref().filter(|_| self.checked < applied.revision) else { return Ok(()) };
+        if self.values.is_empty() || matches!(applied.cause, Cause::LeaseRevoked(_)) {
             return Ok(());
         }
-        let writes = applied.writes.as_deref().unwrap_or_default();
-        let Some(write) = writes.iter().find(|write| write.key.starts_with(PREFIX.as_bytes())) else { return Ok(()) };
+        let of_queues = || writes.iter().filter(|write| write.key.starts_with(PREFIX.as_bytes()));
+        let Some(write) = of_queues().next() else { return Ok(()) };
+        self.checked = applied.revision;
+        let foreign = of_queues().filter(|write| self.is_foreign(write)).count();
+        if !self.excuses.judges("locks: writes", (0 < foreign).then_some(excuses::Cause::ForeignWrite)) {
+            return Ok(());
+        }
         let wrong = match (self.values.get(&write.key), &write.live) {
-            (_, None) if self.has_other_deleters => return Ok(()),
             (None, _) => "no client has asked for that key".to_owned(),
             _ if 1 < writes.len() => "also another key".to_owned(),
             (Some(values), Some(live)) if !values.contains(&live.value) => {

@@ -107,7 +107,10 @@ impl Checkers {
         let old = std::mem::replace(self, fresh);
         (self.failed, self.violations, self.access, self.earlier) =
             (old.failed, old.violations, old.access, old.earlier);
-        (self.rejections, self.locks) = (old.rejections, old.locks);
+        (self.rejections, self.locks, self.excuses) = (old.rejections, old.locks, old.excuses);
+        (self.watches.excuses, self.leases.excuses) = (old.watches.excuses, old.leases.excuses);
+        self.watches.has_users = old.watches.has_users;
+        self.leases.tracks_revocations = old.leases.tracks_revocations;
         self.ledger.start_at(head);
         self.access.roll_back(at, index, compacted.is_some());
         self.rejections.iter_mut().for_each(|rejections| rejections.roll_back(at));

@@ -104,3 +104,36 @@ fn a_new_user_does_not_inherit_the_watch_of_a_deleted_one() {
     let events = [(1, 5), (1, 6), (2, 6)].map(|(op, revision)| AuthEvent::WatchDelivered(OpId(op), Revision(revision)));
     assert_eq!(events.map(|event| holds(oracle, 30, event)), [true, false, true]);
 }
+
+#[test]
+fn a_response_without_a_revision_is_judged_by_the_keys_of_its_lease() {
+    let lease = LeaseId(7);
+    let kept = Outcome::Ok(Header::default(), Body::LeaseKeepAlive { ttl: 5 });
+    let denied = Outcome::DefinitelyNot(Rejection::Denied);
+    for (key, request, outcome, is_right) in [
+        ("b", Request::LeaseKeepAlive { lease }, &kept, false),
+        ("b", Request::LeaseKeepAlive { lease: LeaseId(8) }, &kept, true),
+        ("b", Request::LeaseTimeToLive { lease, keys: true }, &denied, false),
+        ("z", Request::LeaseTimeToLive { lease, keys: true }, &denied, true),
+    ] {
+        let (mut oracle, mut model) = (oracle(), Model::default());
+        let live = model::Live { value: "v".into(), created: Revision(2), version: 1, lease };
+        model.commit(vec![model::Write { key: key.into(), live: Some(live) }]);
+        let calls = AuthEvent::Calls(OpId(1), MemberId(1), request.clone(), Some(login("one", 10)));
+        oracle.told(at(20), calls, &model).unwrap();
+        assert_eq!(oracle.returned(at(22), OpId(1), outcome, &model).is_ok(), is_right, "{key} {request}");
+    }
+}
+
+#[test]
+fn a_serializable_read_with_a_valid_token_is_not_rejected() {
+    let (mut oracle, read) = (oracle(), Range { serializable: true, ..Range::of(KeyRange::one("a")) });
+    oracle.reached(MemberId(1), Index(4));
+    assert!(holds(
+        &mut oracle,
+        20,
+        AuthEvent::Calls(OpId(1), MemberId(1), Request::Range(read), Some(login("one", 10)))
+    ));
+    let rejected = Outcome::DefinitelyNot(Rejection::NotLoggedIn);
+    assert!(oracle.returned(at(22), OpId(1), &rejected, &Model::default()).is_err());
+}

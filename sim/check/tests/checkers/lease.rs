@@ -378,3 +378,42 @@ fn a_renewal_that_came_in_time_holds_the_lease() {
         assert_eq!(told.is_empty(), may_end, "asked at {asked}, answered at {answered}: {told:?}");
     }
 }
+
+#[test]
+fn only_a_revocation_that_may_take_effect_excuses_an_early_expiry() {
+    for (outcome, is_excused) in
+        [(Outcome::DefinitelyNot(Rejection::Denied), false), (Outcome::Unknown(UnknownReason::Timeout), true)]
+    {
+        let mut story = Story::granted(0);
+        let op = story.call(2.0, Request::LeaseRevoke { lease: LEASE });
+        story.see(2.1, Observation::Return { op, outcome });
+        story.ended(5.0);
+        assert_eq!(story.finish(6.0).is_empty(), is_excused);
+    }
+}
+
+#[test]
+fn a_revocation_that_misses_a_live_lease_is_caught() {
+    let mut story = Story::granted(0);
+    story.refuse(2.0, Request::LeaseRevoke { lease: LEASE });
+    says(story.finish(3.0), "was reported as not found, but its TTL");
+}
+
+#[test]
+fn a_lease_must_expire_although_a_client_has_tried_to_revoke_it() {
+    let mut story = Story::granted(0);
+    story.oracles.track_revocations();
+    let op = story.call(2.0, Request::LeaseRevoke { lease: LEASE });
+    story.see(2.1, Observation::Return { op, outcome: Outcome::Unknown(UnknownReason::Timeout) });
+    says(story.finish(60.0), "still exists, but it should have expired");
+}
+
+#[test]
+fn a_grant_with_an_unknown_outcome_explains_only_one_lease() {
+    for (leases, is_explained) in [(vec![LEASE, LeaseId(8)], true), (vec![LEASE, LeaseId(8), LeaseId(9)], false)] {
+        let mut story = Story::granted(0);
+        story.call(2.0, Request::LeaseGrant { lease: LeaseId::NONE, ttl: TTL });
+        story.ok(3.0, Request::LeaseLeases, Body::LeaseLeases { leases });
+        assert_eq!(story.finish(4.0).contains("no client requested this lease"), !is_explained);
+    }
+}

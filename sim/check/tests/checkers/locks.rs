@@ -50,3 +50,23 @@ fn a_write_for_a_client_has_its_key_its_value_and_its_lease() {
         assert!(found.zip(wrong).is_none_or(|(found, wrong)| found.message.contains(wrong)), "{found:?}");
     }
 }
+
+#[test]
+fn a_range_delete_excuses_the_deletion_of_a_queue_only_until_it_has_returned() {
+    for has_returned in [false, true] {
+        let mut checkers = suite::Checkers::new(&suite::Config::default()).unwrap();
+        checkers
+            .note_unrecorded(&history::Request::Put(history::Put { key: "queue/a/7".into(), ..Default::default() }));
+        let delete = history::DeleteRange { keys: history::KeyRange::all(), prev_kv: false };
+        let (op, request) = (OpId(1), history::Request::DeleteRange(delete));
+        checkers.observe(second(1), Observation::Call { op, client: ClientId(0), member: MemberId(1), request });
+        if has_returned {
+            let outcome = history::Outcome::DefinitelyNot(history::Rejection::Denied);
+            checkers.observe(second(2), Observation::Return { op, outcome });
+        }
+        let writes = ["queue/a/7", "queue/a/8"].map(|key| model::Write { key: key.into(), live: None });
+        let applied = observation::Applied { revision: Revision(2), writes: Some(writes.into()), ..Default::default() };
+        checkers.observe(second(3), Observation::Applied { member: MemberId(1), applied });
+        assert_eq!(checkers.violations().iter().any(|it| it.oracle == "locks"), has_returned);
+    }
+}

@@ -7,6 +7,7 @@ mod black_box;
 mod corrupt;
 mod cross_check;
 mod durability;
+mod excuses;
 mod headers;
 mod lease;
 mod linearizable;

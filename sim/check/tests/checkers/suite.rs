@@ -112,3 +112,24 @@ fn who_waits_longer_than_anybody_should_is_named() {
     assert!(!waiting(Some(6 * NANOS_PER_SECOND)));
     assert!(!waiting(None));
 }
+
+#[test]
+fn a_linearizable_read_needs_messages_from_a_quorum_after_its_call() {
+    let violations = |voters, serializable, sent: [u64; 2]| {
+        let mut checkers = Checkers::new(&Config { voters, ..Config::default() }).unwrap();
+        checkers.note_message(MemberId(3), 1);
+        let request = Request::Range(Range { serializable, ..Range::of(KeyRange::all()) });
+        let (op, member) = (OpId(1), MemberId(1));
+        checkers.observe(Moment::new(10, 1), Observation::Call { op, client: ClientId(1), member, request });
+        checkers.note_message(MemberId(1), sent[0]);
+        checkers.note_message(MemberId(2), sent[1]);
+        let header = Header { member, id: 1, revision: Revision::FIRST, term: Term(1) };
+        let outcome = Outcome::Ok(header, Body::Range(RangeReply::default()));
+        checkers.observe(Moment::new(20, 2), Observation::Return { op, outcome });
+        checkers.violations().iter().map(ToString::to_string).collect::<String>()
+    };
+    assert_eq!(violations(3, false, [11, 12]), "");
+    assert!(violations(3, false, [11, 9]).contains("no quorum has exchanged messages"));
+    assert_eq!(violations(3, true, [9, 9]), "");
+    assert_eq!(violations(1, false, [9, 9]), "");
+}

@@ -569,3 +569,38 @@ fn who_ends_a_run_can_wait_until_watches_are_judged() {
     let lacks = |nanos: u64| !story.oracles.clone().finish(Moment::new(nanos, 1_000), &Finish::default()).is_empty();
     assert!(!lacks(at - 1_000_000) && lacks(at));
 }
+
+#[test]
+fn a_slow_reader_postpones_only_the_deadline_of_its_own_stream() {
+    for (slow_stream, seconds, is_late) in [(1, 5, false), (1, 7, true), (2, 5, true)] {
+        let mut story = Story::new(5);
+        story.see(Observation::Calm);
+        story.open(1, 2, None);
+        story.created(1, 0, 6);
+        let scope = excuses::Scope::Stream(StreamId(slow_stream));
+        story.oracles.excuse(excuses::Cause::SlowReader, scope, 4 * NANOS_PER_SECOND);
+        story.oracles.finish(Moment::new(seconds * NANOS_PER_SECOND, 5_000_000), &Finish::default());
+        if is_late { story.says("never received") } else { story.is_fine() }
+    }
+}
+
+#[test]
+fn a_lost_login_postpones_only_the_creation_of_a_watch_of_the_client_library() {
+    for (member, has_users, seconds, is_late) in [
+        (MemberId::ANY, true, 5, false),
+        (MemberId::ANY, true, 14, true),
+        (MemberId::ANY, false, 5, true),
+        (MemberId(1), true, 5, true),
+    ] {
+        let mut story = Story::new(5);
+        story.see(Observation::Calm);
+        if has_users {
+            story.see(Observation::Users(Box::new(access::AuthEvent::Saw(None, "a".into(), Revision(2)))));
+        }
+        let request = WatchRequest { keys: KeyRange::all(), ..WatchRequest::default() };
+        story.see(Observation::WatchOpen { watch: WatchKey(1), stream: StreamId(1), member, request, resumes: None });
+        story.oracles.note_loss(NANOS_PER_SECOND);
+        story.oracles.finish(Moment::new(seconds * NANOS_PER_SECOND, 5_000_000), &Finish::default());
+        if is_late { story.says("was never created") } else { story.is_fine() }
+    }
+}

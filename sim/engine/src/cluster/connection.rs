@@ -11,6 +11,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use evenkeel_check::excuses::{Cause, Scope};
 use evenkeel_check::history::*;
 use evenkeel_check::rejections::ClientError;
 use evenkeel_check::{LeaseId, MemberId, Observation};
@@ -31,6 +32,8 @@ use crate::observe::run_log::RunLog;
 /// [`Connection::open`] gives up at this time. If a member starts serving later, the first request connects to it.
 const OPEN_UNTIL: Duration = Duration::from_secs(3);
 const OPEN_AGAIN: Duration = Duration::from_millis(25);
+/// The longest time for which an error can be on its way to a client.
+const CALL_MAX: Duration = Duration::from_secs(15);
 /// A failure quotes at most this much of a request.
 const QUOTED_CHARS_MAX: usize = 1_000;
 
@@ -45,11 +48,7 @@ pub const WATCH: &str = path!("Watch/Watch");
 
 /// Describes an error that no member may return, or returns `None` for an expected error. The workload sends only valid
 /// requests, and no fault justifies an arbitrary error.
-fn unexpected_error(
-    request: &impl std::fmt::Debug,
-    status: &Status,
-    by: &Credentials,
-) -> Option<(tonic::Code, String)> {
+fn unexpected_error(request: &impl std::fmt::Debug, status: &Status, by: &Credentials) -> Option<String> {
     let odd = match convert::failed(status) {
         Outcome::DefinitelyNot(Rejection::Denied | Rejection::NotLoggedIn) => *by == Credentials::Root,
         outcome => {
@@ -57,9 +56,7 @@ fn unexpected_error(
         }
     };
     let (code, text) = (status.code(), status.message());
-    odd.then(|| {
-        (code, format!("to {:.QUOTED_CHARS_MAX$} no member may answer {code:?}: {text}", format!("{request:?}")))
-    })
+    odd.then(|| format!("to {:.QUOTED_CHARS_MAX$} no member may answer {code:?}: {text}", format!("{request:?}")))
 }
 
 /// The name of the root user, who has all permissions.
@@ -89,7 +86,7 @@ pub struct Connection {
     uses_rare_options: bool,
     /// The run, and the member that the connection leads to, unless the member belongs to another cluster.
     run: Option<(RunLog, MemberId)>,
-    odd: Arc<Mutex<Option<(tonic::Code, String)>>>,
+    odd: Arc<Mutex<Option<String>>>,
 }
 
 impl Connection {
@@ -144,7 +141,7 @@ impl Connection {
     }
 
     /// Returns the first error that no valid request may get, if there was one.
-    pub fn odd(&self) -> Option<(tonic::Code, String)> {
+    pub fn odd(&self) -> Option<String> {
         self.odd.lock().expect("one thread").clone()
     }
 
@@ -274,7 +271,7 @@ impl Connection {
         let sent = self.time.now();
         // Box the future. Inline, it would enlarge every enclosing future, some of them twice.
         let outcome = Box::pin(self.send(request, timeout, member)).await;
-        if self.run.as_ref().is_some_and(|(run_log, _)| run_log.divergence().excuses(sent)) {
+        if !self.judges_response(request, sent) {
             return (Outcome::Unknown(UnknownReason::Cancelled), false);
         }
         match outcome {
@@ -287,6 +284,25 @@ impl Connection {
             }
             Err(error) => (self.outcome_of(request, sent, &error), false),
         }
+    }
+
+    /// Returns false if the response may come from a state that has diverged.
+    fn judges_response(&self, request: &Request, sent: Duration) -> bool {
+        let Some((run_log, member)) = &self.run else { return true };
+        let asks_leader = matches!(request, Request::LeaseKeepAlive { .. } | Request::LeaseTimeToLive { .. });
+        let is_excused = match asks_leader || *member == MemberId::ANY {
+            true => run_log.divergence().excuses(sent),
+            false => run_log.divergence().excuses_member(member.0, sent),
+        };
+        run_log.judges("responses", is_excused.then_some(Cause::Divergence))
+    }
+
+    /// Returns whether no member that may have served a request has had corrupt data.
+    fn judges_data_loss(&self) -> bool {
+        let Some((run_log, member)) = &self.run else { return true };
+        let may_forward = run_log.recent_excuse(Cause::FullDisk, Scope::Cluster, CALL_MAX).is_some();
+        let scope = if may_forward { Scope::Cluster } else { (*member).into() };
+        run_log.judges("answers: data loss", run_log.recent_excuse(Cause::Corruption, scope, CALL_MAX))
     }
 
     fn outcome_of(&self, request: &Request, sent: Duration, error: &Error) -> Outcome {
@@ -330,10 +346,8 @@ impl Connection {
     /// Records the error of a request if no member may return that error.
     pub fn refused(&self, request: &impl std::fmt::Debug, status: &Status) {
         let Some(odd) = unexpected_error(request, status, &self.credentials) else { return };
-        // Any other error replaces `DataLoss`, because an injected disk fault may explain an unreadable value.
-        let mut first = self.odd.lock().expect("one thread");
-        if first.as_ref().is_none_or(|(known, _)| *known == tonic::Code::DataLoss) {
-            *first = Some(odd);
+        if status.code() != tonic::Code::DataLoss || self.judges_data_loss() {
+            self.odd.lock().expect("one thread").get_or_insert(odd);
         }
     }
 

@@ -13,6 +13,7 @@ mod machine;
 pub mod mutant_config;
 #[cfg(not(madsim))]
 pub mod process;
+pub mod settings;
 #[cfg(madsim)]
 pub mod simulated;
 

@@ -100,6 +100,21 @@ impl SimDisk {
         self.0.with(|store, _| change(store))
     }
 
+    /// See [`Store::has_corrupt_file`].
+    pub fn has_corrupt_file(&self) -> bool {
+        self.0.with(|store, _| store.has_corrupt_file())
+    }
+
+    /// Whether reads currently return flipped bits.
+    pub fn flips_bits(&self) -> bool {
+        self.0.with(|store, _| 0.0 < store.faults().rot)
+    }
+
+    /// See [`Store::mark_repaired`].
+    pub fn mark_repaired(&self, path: &str) {
+        self.0.with(|store, _| store.mark_repaired(path));
+    }
+
     /// Mounts the disk for a process that is starting.
     pub fn mount(&self) -> Arc<dyn Disk> {
         Arc::new(Mount { disk: self.0.clone(), epoch: self.0.with(|store, _| store.epoch()) })

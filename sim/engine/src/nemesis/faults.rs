@@ -29,7 +29,7 @@ impl Nemesis {
                 let members = self.members(&clock.node, id, &[]);
                 let is_trouble = clock.drift.is_some_and(|drift| DRIFT_TOLERATED < drift.abs());
                 if is_trouble {
-                    self.fault_started();
+                    self.fault_started_on(&members);
                 }
                 for number in &members {
                     let machine = self.cluster.machine(*number);
@@ -62,7 +62,7 @@ impl Nemesis {
                         self.run_log.aside("clock", || json!({"node": number, "drift": drift}));
                     }
                     if is_trouble {
-                        self.fault_ended();
+                        self.fault_ended_on(&members);
                     }
                 }
             }
@@ -104,9 +104,10 @@ impl Nemesis {
         let members = self.members(&step.node, id, &[]);
         let (share, by) = (self.draws.label(&format!("step/{id}/stalls")), self.draws.label(&format!("step/{id}/by")));
         let (draws, wanted, range) = (self.draws.clone(), step.share.0, step.by.low.to_std()..step.by.high.to_std());
+        let stalled = members.clone();
         let wait =
-            move |node| (members.contains(&node) && draws.chance(share, wanted)).then(|| draws.within(by, &range));
-        self.fault_started();
+            move |node| (stalled.contains(&node) && draws.chance(share, wanted)).then(|| draws.within(by, &range));
+        self.fault_started_on(&members);
         let stall = self.run_log.points().stall(&step.point.0, Box::new(wait));
         let Some(hold) = hold else { return };
         self.run_log.time().sleep(hold).await;
@@ -114,7 +115,7 @@ impl Nemesis {
             return;
         }
         self.run_log.points().end(stall);
-        self.fault_ended();
+        self.fault_ended_on(&members);
         self.run_log.happened("heal", None);
     }
 
@@ -142,7 +143,7 @@ impl Nemesis {
 
     async fn disk(&self, action: &Action, step: &DiskStep, id: &str) {
         let members = self.members(&step.node, id, &[]);
-        self.fault_started();
+        self.fault_started_on(&members);
         {
             let mut power = self.power.lock().expect("one thread");
             power.torn = step.torn.unwrap_or(power.torn);
@@ -213,7 +214,7 @@ impl Nemesis {
                     self.cluster.start(*number);
                 }
             }
-            self.fault_ended();
+            self.fault_ended_on(&members);
             self.run_log.happened("heal", None);
         }
     }
@@ -259,6 +260,7 @@ fn add_disk_faults(step: &DiskStep, faults: &mut Faults) {
         *slow = time.as_ref().map(|time| time.low.to_std()..time.high.to_std()).or(slow.take());
     }
     faults.bandwidth = step.bandwidth.map(|bytes| bytes.0).or(faults.bandwidth);
+    faults.stuck |= step.hangs == Some(true);
     if let Some(share) = step.rot {
         faults.rot = share.0;
     }

@@ -2,23 +2,34 @@
 //!
 //! Healing every fault hides a cluster that is stuck until one particular member returns. No fault ends during this check.
 //!
-//! A leader outside the quorum rightly stays as long as it commits, and a link that still delivers its heartbeats is not bypassed. If such a
-//! link keeps a member from serving, the quorum is disconnected from all others and must then serve alone. The same
-//! applies if only the expiry of leases is late, and that leader's clock, on which they count, is slow.
+//! Each member of the quorum is judged separately. If it has one of two excuses, the quorum is disconnected from all others,
+//! and must then serve alone:
+//!
+//! - It follows a leader outside the quorum over a link that is slow or lossy, but still delivers heartbeats.
+//! - Too little time has passed on the clock of such a leader, on which leases and its own timeouts count.
+//!
+//! [`balanced`] requires the same of clients that leave the choice of a member to the library.
 
+mod balanced;
+
+use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel::env::Clock;
-use evenkeel_check::history::{Body, KeyRange, Outcome, Put, Range, Request};
+use evenkeel_check::excuses::Cause;
+use evenkeel_check::history::{Body, Header, KeyRange, Outcome, Put, Range, Request};
 use evenkeel_check::{ClientId, LeaseId, MemberId, availability, locks};
 use evenkeel_proto::mvccpb::event::EventType;
 use evenkeel_proto::{etcdserverpb as pb, v3lockpb};
 use evenkeel_raft::NodeId;
-use evenkeel_scenario::verb::{Liveness, RestartKind};
+use evenkeel_scenario::Selector;
+use evenkeel_scenario::verb::{Action, Liveness, Quiesce, RestartKind};
 use evenkeel_sim_base::record::trace::Value;
 use futures_util::future::join_all;
 
-use super::steps::{DRIFT_TOLERATED, Nemesis, REQUEST_TIMEOUT};
+use self::balanced::BalancedClient;
+use super::steps::{Nemesis, REQUEST_TIMEOUT};
+use crate::cluster::connection::Connection;
 use crate::cluster::simulated::resources::inspector;
 use crate::cluster::{Cluster, Host};
 use crate::env::net::{Effect, Kinds, Rule};
@@ -30,23 +41,78 @@ const RECOVERED_WITHIN: Duration = Duration::from_nanos(Liveness::PHASE_MAX.0 as
 const SERVED_WITHIN: Duration = RECOVERED_WITHIN;
 /// A round starts again after this long, as a client's call would. It is also the TTL of the second lock holder.
 const ROUND_MAX: Duration = Duration::from_secs(20);
+/// The time that the first holder's lease may take to expire, by the leader's clock.
+const EXPIRY_MAX: Duration = Duration::from_secs(8);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-const AWAITS_EXPIRY: &str = "the call for a lock whose holder's lease has expired";
+
+/// A liveness check that has not begun yet.
+pub(super) struct Check {
+    liveness: Liveness,
+    faulty: Option<Selector>,
+    /// They connect before the faults begin, so that they may be using a member that fails.
+    clients: Vec<BalancedClient>,
+}
+
+impl Check {
+    /// Returns the check that this action asks for, if any.
+    pub fn prepare(nemesis: &Arc<Nemesis>, action: &Action) -> Option<Check> {
+        let Action::Quiesce(Quiesce { liveness: Some(liveness), faulty }) = action else { return None };
+        let clients =
+            if *liveness == Liveness::LastingFaults { BalancedClient::start_all(nemesis) } else { Vec::new() };
+        Some(Check { liveness: *liveness, faulty: faulty.clone(), clients })
+    }
+}
+
+/// The parts of a round, in order.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Service {
+    Read,
+    Write,
+    Watch,
+    FreeLock,
+    Expiry,
+    Event,
+}
+
+impl Service {
+    fn text(self) -> &'static str {
+        match self {
+            Service::Read => "a read",
+            Service::Write => "a write",
+            Service::Watch => "the creation of a watch",
+            Service::FreeLock => "the call for a free lock",
+            Service::Expiry => "the call for a lock whose holder's lease has expired",
+            Service::Event => "the delivery of a watch event",
+        }
+    }
+}
+
+/// The last failure of a member or a balanced client that has completed no round.
+struct Unserved {
+    /// The member, or [`MemberId::ANY`].
+    member: MemberId,
+    service: Service,
+    why: String,
+}
 
 impl Nemesis {
     /// Runs the check. The caller must end all faults afterwards.
-    pub(super) async fn check_liveness(&self, liveness: Liveness, id: &str) {
+    pub(super) async fn check_liveness(self: &Arc<Self>, check: Check, id: &str) {
+        let Check { liveness, faulty, mut clients } = check;
         self.freeze_faults();
-        if liveness != Liveness::LastingFaults && !self.recover_fully().await {
-            if !self.is_healed() {
+        if liveness != Liveness::LastingFaults {
+            if !self.recover_fully().await {
                 let message = format!(
                     "the cluster has not regained its fault tolerance {RECOVERED_WITHIN:?} after the last fault"
                 );
-                self.run_log.report(availability::NAME, message);
+                return self.report_outage(message);
             }
-            return;
+            clients = BalancedClient::start_all(self);
+            self.run_log.time().sleep(POLL_INTERVAL).await;
         }
         let mut quorum = self.shuffled(self.cluster.names().voters(), &format!("step/{id}/quorum"));
+        let faulty = faulty.map_or_else(Vec::new, |selector| self.meant(&selector, id, &[]));
+        quorum.sort_by_key(|number| faulty.contains(number));
         // Learners keep running, because one may be promoted meanwhile.
         let apart = (liveness == Liveness::Relayed && 3 <= quorum.len()).then(|| [quorum[0], quorum[1]]);
         let others = quorum.split_off((quorum.len() / 2 + 1).max(if apart.is_some() { 3 } else { 0 }));
@@ -58,9 +124,8 @@ impl Nemesis {
             if liveness != Liveness::LastingFaults {
                 self.cluster.kill(number, self.crash(RestartKind::PowerLoss));
             }
-            // The step that has stopped or paused this member will bring it back, so it is disconnected instead.
-            let machine = self.cluster.machine(number);
-            if !machine.is_up() || machine.is_paused() {
+            // A member that has exited is started again, so it is disconnected instead.
+            if !self.cluster.machine(number).is_up() {
                 self.isolate(number);
             }
         }
@@ -69,50 +134,100 @@ impl Nemesis {
             let cut = |(from, to)| self.cluster.net.add_rule(Rule { from, to, kinds: Kinds::ALL, effect: Effect::Cut });
             self.remember(&[(one, other), (other, one)].map(cut));
         }
-        let mut failures = self.unserved(&quorum, SERVED_WITHIN).await;
-        if liveness == Liveness::LastingFaults
-            && (self.follow_over_degraded_links(&failures).await || self.wait_for_slow_clock(&failures, &others).await)
-        {
-            others.iter().for_each(|number| _ = self.isolate(*number));
-            failures = self.unserved(&quorum, SERVED_WITHIN - REQUEST_TIMEOUT).await;
+        if let Some(Unserved { member, service, why }) = self.first_unserved(&quorum, &others, &clients).await {
+            let who = if member == MemberId::ANY { "a balanced client".to_owned() } else { format!("n{}", member.0) };
+            let failure = format!("{who} does not complete {}: {why}", service.text());
+            self.report_outage(format!("the quorum {names} has had no fault for {SERVED_WITHIN:?}, but {failure}"));
         }
-        if let Some((_, why)) = failures.first().filter(|_| !self.is_healed()) {
-            let message = format!("the quorum {names} has had no fault for {SERVED_WITHIN:?}, but {why}");
+    }
+
+    /// Reports a failure, unless the run has ended before the check.
+    fn report_outage(&self, message: String) {
+        if !self.is_healed() {
             self.run_log.report(availability::NAME, message);
         }
     }
 
-    /// Returns the members that do not serve in time, each with the reason.
-    async fn unserved(&self, quorum: &[u64], within: Duration) -> Vec<(u64, String)> {
-        let outcomes = join_all(quorum.iter().map(|number| self.require_service(*number, within))).await;
-        quorum.iter().zip(outcomes).filter_map(|(number, outcome)| Some((*number, outcome.err()?))).collect()
+    /// Returns the first failure that has no excuse.
+    async fn first_unserved(&self, quorum: &[u64], others: &[u64], clients: &[BalancedClient]) -> Option<Unserved> {
+        let mut must_serve_alone = false;
+        let outcomes = self.require_service(quorum, clients, SERVED_WITHIN).await;
+        // Finding an excuse takes time, in which the leader can change, so all are sought at once.
+        let excuses =
+            outcomes.iter().map(async |(_, outcome)| self.excuse(outcome.as_ref().err()?, quorum, others).await);
+        let excuses = join_all(excuses).await;
+        for ((member, outcome), excuse) in outcomes.into_iter().zip(excuses) {
+            let rule = if member == MemberId::ANY { "liveness: balanced client" } else { "liveness: member" };
+            if self.run_log.judges(rule, excuse) && outcome.is_err() {
+                return outcome.err();
+            }
+            must_serve_alone |= excuse.is_some_and(|cause| cause != Cause::MissingEntries);
+        }
+        if !must_serve_alone {
+            return None;
+        }
+        others.iter().for_each(|number| _ = self.isolate(*number));
+        let outcomes = self.require_service(quorum, &[], SERVED_WITHIN - 2 * REQUEST_TIMEOUT).await;
+        let excuse = self.misses_entries(quorum).then_some(Cause::MissingEntries);
+        let is_judged = self.run_log.judges("liveness: quorum alone", excuse);
+        outcomes.into_iter().find_map(|(_, outcome)| outcome.err()).filter(|_| is_judged)
     }
 
-    /// Whether there is a leader that commits, and whose route to each of these members has a link that is faulty but not cut.
-    async fn follow_over_degraded_links(&self, members: &[(u64, String)]) -> bool {
-        let Some(leader) = self.cluster.leader().filter(|_| !members.is_empty()) else { return false };
-        let is_affected = |from, to| {
+    async fn excuse(&self, failure: &Unserved, quorum: &[u64], others: &[u64]) -> Option<Cause> {
+        if self.misses_entries(quorum) {
+            return Some(Cause::MissingEntries);
+        }
+        let leader = self.cluster.leader().filter(|leader| others.contains(leader));
+        let is_hindered = |number: &u64| leader.is_some_and(|leader| self.has_degraded_route(leader, *number));
+        if failure.member == MemberId::ANY {
+            let is_misleading = |number: &u64| self.seems_healthy(*number);
+            return (quorum.iter().any(is_hindered) || others.iter().any(is_misleading))
+                .then_some(Cause::DegradedMember);
+        }
+        // A leader that commits nothing must step down, unless its links only need more time.
+        let (leader, member) = (leader?, failure.member.0);
+        let is_throttled = self.cluster.net.is_throttled(self.cluster.station(leader), self.cluster.station(member));
+        if is_hindered(&member) && (is_throttled || self.commits(leader).await) {
+            return Some(Cause::DegradedMember);
+        }
+        (self.round_on_clock_of(leader).await < EXPIRY_MAX).then_some(Cause::ClockDrift)
+    }
+
+    /// Whether the quorum has no leader of its own, and one of its members votes only once all voters have responded.
+    fn misses_entries(&self, quorum: &[u64]) -> bool {
+        let misses = |number: &u64| inspector(self.cluster.machine(*number)).is_some_and(|it| it.misses_entries());
+        !self.cluster.leader().is_some_and(|leader| quorum.contains(&leader)) && quorum.iter().any(misses)
+    }
+
+    /// Whether a member outside the quorum may pass the library's health checks, although it serves badly.
+    fn seems_healthy(&self, number: u64) -> bool {
+        let machine = self.cluster.machine(number);
+        let knows_leader = machine.is_up() && !machine.is_paused() && machine.observer.standing().leader.is_some();
+        knows_leader && !self.cluster.net.streams().is_cut(self.cluster.station(number))
+    }
+
+    /// Whether a route between two members has a link that is faulty but not cut.
+    fn has_degraded_route(&self, one: u64, other: u64) -> bool {
+        [(one, other), (other, one)].into_iter().any(|(from, to)| {
             let route = Vec::from_iter(self.route(from, to).into_iter().map(|number| self.cluster.station(number)));
             route.windows(2).any(|link| self.cluster.net.is_degraded(link[0], link[1]))
-        };
-        if !members.iter().all(|(number, _)| is_affected(leader, *number) || is_affected(*number, leader)) {
-            return false;
-        }
+        })
+    }
+
+    /// Whether the leader still commits entries.
+    async fn commits(&self, leader: u64) -> bool {
         let committed = || self.cluster.machine(leader).observer.with(|seen| seen.committed);
         let (before, write) = (committed(), Request::LeaseGrant { lease: LeaseId::NONE, ttl: 1 });
-        join_all(self.cluster.numbers().map(|number| self.recorded_call(number, write.clone()))).await;
+        join_all(self.cluster.numbers().map(|number| self.call_member(number, write.clone()))).await;
         before < committed()
     }
 
-    /// Whether these members only wait for a lease to expire, under a leader among `others` whose clock is slow.
-    async fn wait_for_slow_clock(&self, members: &[(u64, String)], others: &[u64]) -> bool {
-        let Some(leader) = self.cluster.leader().filter(|leader| others.contains(leader)) else { return false };
-        if members.is_empty() || !members.iter().all(|(_, why)| why.contains(AWAITS_EXPIRY)) {
-            return false;
-        }
-        let before = self.cluster.machine(leader).clock.monotonic();
+    /// Returns how long a round lasts by the member's clock.
+    async fn round_on_clock_of(&self, number: u64) -> Duration {
+        let clock = &self.cluster.machine(number).clock;
+        let before = clock.monotonic();
         self.run_log.time().sleep(POLL_INTERVAL).await;
-        self.cluster.machine(leader).clock.monotonic() - before < POLL_INTERVAL.mul_f64(1.0 - DRIFT_TOLERATED)
+        (clock.monotonic() - before).mul_f64(ROUND_MAX.div_duration_f64(POLL_INTERVAL))
     }
 
     /// The members that a message passes, including both ends.
@@ -149,12 +264,34 @@ impl Nemesis {
             && voters.iter().all(has_applied)
     }
 
-    async fn require_service(&self, number: u64, within: Duration) -> Result<(), String> {
+    /// Returns, for each member and each client, whether it has completed a round in time.
+    async fn require_service(
+        &self,
+        members: &[u64],
+        clients: &[BalancedClient],
+        within: Duration,
+    ) -> Vec<(MemberId, Result<(), Unserved>)> {
+        let members = members.iter().map(|number| (MemberId(*number), None));
+        let all = members.chain(clients.iter().map(|client| (MemberId::ANY, Some(client))));
+        join_all(all.map(async |(member, client)| (member, self.repeat_rounds(member, client, within).await))).await
+    }
+
+    async fn repeat_rounds(
+        &self,
+        member: MemberId,
+        client: Option<&BalancedClient>,
+        within: Duration,
+    ) -> Result<(), Unserved> {
         let give_up = self.run_log.now() + within;
-        let mut failure = String::new();
+        let mut failure = Unserved { member, service: Service::Read, why: String::new() };
         while let Some(left) = give_up.checked_sub(self.run_log.now()) {
-            let mut service = "";
-            let round = Box::pin(self.use_each_service(number, &mut service));
+            let mut service = Service::Read;
+            let round = Box::pin(async {
+                match client {
+                    Some(client) => client.round(self, &mut service).await,
+                    None => self.use_each_service(member.0, &mut service).await,
+                }
+            });
             let why = match self.connections[0].bounded(round, left.min(ROUND_MAX)).await {
                 Some(Ok(())) => return Ok(()),
                 Some(Err(why)) => why,
@@ -162,18 +299,18 @@ impl Nemesis {
                 None if left < ROUND_MAX => break,
                 None => "no response".to_owned(),
             };
-            failure = format!("n{number} does not complete {service}: {why}");
+            failure = Unserved { member, service, why };
             self.run_log.time().sleep(POLL_INTERVAL).await;
         }
         Err(failure)
     }
 
     /// Passes a lock from a lease that expires to another, and watches that. The member must have caught up to serve the read.
-    async fn use_each_service(&self, number: u64, service: &mut &'static str) -> Result<(), String> {
+    async fn use_each_service(&self, number: u64, service: &mut Service) -> Result<(), String> {
         let connection = &self.connections[number as usize - 1];
         let name = format!("{}liveness-n{number}-{}", locks::PREFIX, self.run_log.now().as_millis());
         let grant =
-            async |ttl| match self.recorded_call(number, Request::LeaseGrant { lease: LeaseId::NONE, ttl }).await? {
+            async |ttl| match self.call_member(number, Request::LeaseGrant { lease: LeaseId::NONE, ttl }).await? {
                 Body::LeaseGrant { lease, .. } => Ok(lease),
                 other => Err(format!("{other:?}")),
             };
@@ -183,12 +320,12 @@ impl Nemesis {
             let request = v3lockpb::LockRequest { name: name.clone().into(), lease: lease.0 };
             connection.lock(request).await.map_err(|status| status.message().to_owned())
         };
-        *service = "a read";
-        self.recorded_call(number, Request::Range(Range::of(KeyRange::one(name.clone())))).await?;
-        *service = "a write";
+        *service = Service::Read;
+        self.call_member(number, Request::Range(Range::of(KeyRange::one(name.clone())))).await?;
+        *service = Service::Write;
         let (second, first) = (grant(ROUND_MAX.as_secs() as i64).await?, grant(1).await?);
 
-        *service = "the creation of a watch";
+        *service = Service::Watch;
         let text = |error: evenkeel_client::Error| error.to_string();
         let (requests, mut responses) = connection.watch().await.map_err(text)?;
         let create = pb::WatchCreateRequest { key: format!("{name}/{:x}", first.0).into(), ..Default::default() };
@@ -199,29 +336,38 @@ impl Nemesis {
             _ => Err("the watch has ended".to_owned()),
         };
         next().await?;
-        *service = "the call for a free lock";
+        *service = Service::FreeLock;
         lock(first).await?;
-        *service = AWAITS_EXPIRY;
+        *service = Service::Expiry;
         lock(second).await?;
-        *service = "the delivery of a watch event";
+        *service = Service::Event;
         while !next().await?.iter().any(|event| event.r#type() == EventType::Delete) {}
-        _ = self.recorded_call(number, Request::LeaseRevoke { lease: second }).await;
+        _ = self.call_member(number, Request::LeaseRevoke { lease: second }).await;
         Ok(())
     }
 
-    /// Makes a call that is part of the history. It has its own task, so that its outcome is recorded even if the round ends.
-    async fn recorded_call(&self, number: u64, request: Request) -> Result<Body, String> {
-        let (run_log, names) = (self.run_log.clone(), self.cluster.names().clone());
+    async fn call_member(&self, number: u64, request: Request) -> Result<Body, String> {
         let connection = self.connections[number as usize - 1].clone();
+        self.recorded_call(connection, MemberId(number), request).await.map(|(_, body)| body)
+    }
+
+    /// Makes a call that is part of the history. It has its own task, so that its outcome is recorded even if the round ends.
+    async fn recorded_call(
+        &self,
+        connection: Connection,
+        member: MemberId,
+        request: Request,
+    ) -> Result<(Header, Body), String> {
+        let (run_log, names) = (self.run_log.clone(), self.cluster.names().clone());
         let call = tokio::spawn(async move {
-            let op = run_log.call(0, ClientId(0), MemberId(number), &request);
+            let op = run_log.call(0, ClientId(0), member, &request);
             names.called(op, &request);
             let outcome = connection.call(&request, REQUEST_TIMEOUT, &|header| names.responder(header)).await;
             run_log.returned(op, outcome.clone());
             outcome
         });
         match call.await.expect("the call is not aborted") {
-            Outcome::Ok(_, body) => Ok(body),
+            Outcome::Ok(header, body) => Ok((header, body)),
             Outcome::DefinitelyNot(rejection) => Err(format!("it is rejected ({rejection:?})")),
             Outcome::Unknown(reason) => Err(format!("its outcome is unknown ({reason:?})")),
         }

@@ -24,6 +24,7 @@ mod auth_admin;
 mod backup;
 #[cfg(madsim)]
 mod corrupt;
+mod excuses;
 #[cfg(madsim)]
 mod faults;
 #[cfg(not(madsim))]

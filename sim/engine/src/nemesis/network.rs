@@ -8,6 +8,7 @@ use evenkeel_scenario::verb::{Action, Swizzle, Way};
 use evenkeel_scenario::{Bytes, Link, Messages, Nanos, Selector, Spread, Word};
 use serde_json::json;
 
+use super::excuses::ALL_MEMBERS;
 use super::steps::Nemesis;
 use crate::cluster::Cluster;
 use crate::env::net::{ClientFault, Effect, Kinds, Rule, RuleId, Side};
@@ -28,7 +29,14 @@ impl Nemesis {
     pub(super) async fn network_fault(&self, action: &Action, id: &str) {
         let hold = action.hold().map(|hold| hold.to_std());
         match action {
-            Action::Cut(cut) => self.network(&cut.link, cut.matching.as_ref(), &[Effect::Cut], hold, id).await,
+            Action::Cut(cut) => {
+                let effect = match (cut.larger_than, cut.connections) {
+                    (Some(bytes), _) => Effect::CutLarge(bytes.0 as usize),
+                    (_, Some(fraction)) => Effect::Hang(fraction.0),
+                    (None, None) => Effect::Cut,
+                };
+                self.network(&cut.link, cut.matching.as_ref(), &[effect], hold, id).await;
+            }
             Action::Slow(slow) => {
                 let delay = delay(&slow.add, slow.bandwidth).map(Effect::Slow);
                 let throttle = slow.bandwidth.map(|bytes| Effect::Throttle(bytes.0));
@@ -50,6 +58,7 @@ impl Nemesis {
             Action::Reset(reset) => {
                 let links = self.links(&reset.link, id);
                 self.hits(id, !links.is_empty());
+                self.disturbed(&self.ends_to_blame(&links));
                 for (from, to) in links {
                     let (from, to) = (self.cluster.station(from), self.cluster.station(to));
                     self.cluster.net.break_connection(from, to);
@@ -82,7 +91,7 @@ impl Nemesis {
     /// Starts faults between members and their clients, and ends them after the step's duration.
     async fn clients(&self, action: &Action, troubles: Vec<ClientFault>, id: &str) {
         let (members, streams) = (self.members(action.selectors()[0], id, &[]), self.cluster.net.streams());
-        self.fault_started();
+        self.fault_started_on(&members);
         let mut begun = Vec::new();
         for number in &members {
             self.run_log.aside("clients_trouble", || json!({"node": number, "what": action.verb()}));
@@ -103,8 +112,24 @@ impl Nemesis {
                 self.run_log.aside("clients_relief", || json!({"node": number, "what": action.verb()}));
             }
         }
-        self.fault_ended();
+        self.fault_ended_on(&members);
         self.run_log.happened("heal", None);
+    }
+
+    /// Returns few members without which the others have none of these links. A fault of the links affects them.
+    fn ends_to_blame(&self, links: &[(u64, u64)]) -> Vec<u64> {
+        if self.workload.processes.has_located_clients() {
+            return ALL_MEMBERS.to_vec();
+        }
+        let (mut left, mut blamed) = (links.to_vec(), Vec::new());
+        loop {
+            let degree = |number: &u64| left.iter().filter(|(from, to)| [from, to].contains(&number)).count();
+            // A member that cannot reach the leader has an outage, so the leader is the last choice.
+            let rank = |number: &u64| (degree(number), Some(*number) != self.cluster.leader());
+            let Some(worst) = left.iter().flat_map(|(from, to)| [*from, *to]).max_by_key(rank) else { return blamed };
+            left.retain(|(from, to)| ![*from, *to].contains(&worst));
+            blamed.push(worst);
+        }
     }
 
     fn links(&self, link: &Link, label: &str) -> Vec<(u64, u64)> {
@@ -146,8 +171,9 @@ impl Nemesis {
                 Kinds::named(names).expect("scenarios and the network use the same message kinds")
             }
         };
-        let rules: Vec<RuleId> = self
-            .links(link, label)
+        let links = self.links(link, label);
+        let blamed = self.ends_to_blame(&links);
+        let rules: Vec<RuleId> = links
             .into_iter()
             .flat_map(|(from, to)| {
                 let (from, to) = (self.cluster.station(from), self.cluster.station(to));
@@ -156,7 +182,7 @@ impl Nemesis {
             .map(|rule| self.cluster.net.add_rule(rule))
             .collect();
         self.hits(label, !rules.is_empty());
-        self.fault_started();
+        self.fault_started_on(&blamed);
         self.remember(&rules);
         if let Some(hold) = hold {
             self.run_log.time().sleep(hold).await;
@@ -166,7 +192,7 @@ impl Nemesis {
             for rule in rules {
                 self.cluster.net.remove_rule(rule);
             }
-            self.fault_ended();
+            self.fault_ended_on(&blamed);
             self.run_log.happened("heal", None);
         }
     }

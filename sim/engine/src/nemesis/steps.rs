@@ -2,6 +2,7 @@
 //!
 //! The steps that require a simulated cluster are in `faults`.
 
+mod selectors;
 mod triggers;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +20,7 @@ use futures_util::future::BoxFuture;
 use serde_json::json;
 use tokio::sync::oneshot;
 
+use super::excuses::{ALL_MEMBERS, Affected};
 use super::overlaps::Overlaps;
 use super::probes::RunProbes;
 use crate::cluster::connection::Connection;
@@ -82,6 +84,7 @@ pub struct Nemesis {
     #[cfg(madsim)]
     pub(super) operations: super::operator::Operations,
     troubles: Mutex<ActiveFaults>,
+    pub(super) affected: Mutex<Affected>,
     pub(super) overlaps: Overlaps,
     /// The member that triggered each step, by step ID.
     subjects: Mutex<BTreeMap<String, u64>>,
@@ -129,8 +132,10 @@ struct ActiveFaults {
     #[cfg(madsim)]
     full_disks: u64,
     quiesced: bool,
-    /// Whether the liveness check keeps faults active after `quiesced` was set.
-    is_frozen: bool,
+    /// Since when the liveness check has kept faults active, although `quiesced` is set.
+    frozen_since: Option<Duration>,
+    /// The members whose faults that check has not ended.
+    kept_faulty: Vec<u64>,
 }
 
 impl Nemesis {
@@ -160,6 +165,7 @@ impl Nemesis {
             #[cfg(madsim)]
             operations: Default::default(),
             troubles: Mutex::default(),
+            affected: Mutex::default(),
             subjects: Mutex::default(),
             acting: Mutex::default(),
             announced: Mutex::default(),
@@ -171,8 +177,20 @@ impl Nemesis {
         }
     }
 
-    /// Records the start of a fault.
+    /// Records the start of a fault that may affect all members.
     pub(super) fn fault_started(&self) {
+        self.fault_started_on(ALL_MEMBERS);
+    }
+
+    /// Records the end of such a fault.
+    pub(super) fn fault_ended(&self) {
+        self.fault_ended_on(ALL_MEMBERS);
+    }
+
+    /// Records the start of a fault of these members.
+    pub(super) fn fault_started_on(&self, members: &[u64]) {
+        self.affected.lock().expect("one thread").begin(members);
+        self.update_excuses();
         let mut troubles = self.troubles.lock().expect("one thread");
         troubles.count += 1;
         if troubles.count == 1 {
@@ -180,12 +198,14 @@ impl Nemesis {
         }
     }
 
-    /// Records the end of a fault.
-    pub(super) fn fault_ended(&self) {
+    /// Records the end of such a fault.
+    pub(super) fn fault_ended_on(&self, members: &[u64]) {
+        self.update_excuses();
+        self.affected.lock().expect("one thread").end(members);
         let mut troubles = self.troubles.lock().expect("one thread");
         troubles.count = troubles.count.saturating_sub(1);
         let all_run = self.cluster.members().all(|machine| machine.is_meant_to_run());
-        if troubles.count == 0 && all_run && !troubles.is_frozen {
+        if troubles.count == 0 && all_run && troubles.frozen_since.is_none() {
             self.run_log.observe(Observation::Calm);
         }
     }
@@ -217,7 +237,25 @@ impl Nemesis {
     /// Returns whether `quiesce` has ended all faults permanently.
     pub fn is_healed(&self) -> bool {
         let troubles = self.troubles.lock().expect("one thread");
-        troubles.quiesced && !troubles.is_frozen
+        troubles.quiesced && troubles.frozen_since.is_none()
+    }
+
+    /// Returns when the liveness check began, while it lasts.
+    pub fn frozen_since(&self) -> Option<Duration> {
+        self.troubles.lock().expect("one thread").frozen_since
+    }
+
+    /// Returns whether the liveness check keeps this member's faults active.
+    fn is_kept_faulty(&self, number: u64) -> bool {
+        let troubles = self.troubles.lock().expect("one thread");
+        troubles.frozen_since.is_some() && troubles.kept_faulty.contains(&number)
+    }
+
+    /// Returns whether all faults have ended, even if the liveness check is going to start others.
+    #[cfg(madsim)]
+    pub(super) fn is_fault_free(&self) -> bool {
+        let troubles = self.troubles.lock().expect("one thread");
+        troubles.quiesced && (troubles.frozen_since.is_none() || troubles.kept_faulty.is_empty())
     }
 
     /// Keeps steps from starting or ending faults, until [`Nemesis::quiesce`].
@@ -225,7 +263,7 @@ impl Nemesis {
     pub(super) fn freeze_faults(&self) {
         self.fault_started();
         let mut troubles = self.troubles.lock().expect("one thread");
-        (troubles.quiesced, troubles.is_frozen) = (true, true);
+        (troubles.quiesced, troubles.frozen_since) = (true, Some(self.run_log.now()));
     }
 
     /// Returns whether a step is running that `quiesce` does not end.
@@ -237,7 +275,11 @@ impl Nemesis {
     /// Ends the faults that do not affect the members `spared`.
     #[cfg(madsim)]
     pub(super) fn end_faults_except(&self, spared: &[u64]) {
-        let rules = std::mem::take(&mut self.troubles.lock().expect("one thread").rules);
+        let rules = {
+            let mut troubles = self.troubles.lock().expect("one thread");
+            spared.clone_into(&mut troubles.kept_faulty);
+            std::mem::take(&mut troubles.rules)
+        };
         self.heal_all(rules, spared);
         self.run_members_except(spared);
     }
@@ -247,83 +289,17 @@ impl Nemesis {
         self.troubles.lock().expect("one thread").quiesced
     }
 
-    /// Returns the members that `selector` matches now, and logs the choice. `others` matches those not in `against`.
-    pub fn members(&self, selector: &Selector, label: &str, against: &[u64]) -> Vec<u64> {
-        let members = self.meant(selector, label, against);
-        self.chosen(label, selector, &members);
-        members
-    }
-
-    fn meant(&self, selector: &Selector, label: &str, against: &[u64]) -> Vec<u64> {
-        let all: Vec<u64> = self.cluster.numbers().collect();
-        let leader = self.cluster.leader();
-        let followers = || all.iter().copied().filter(|n| Some(*n) != leader).collect::<Vec<u64>>();
-        let draw = |mut from: Vec<u64>, count: usize| {
-            let label = self.draws.label(&format!("step/{label}/members"));
-            let mut chosen = Vec::new();
-            while chosen.len() < count && !from.is_empty() {
-                chosen.push(from.remove(self.draws.below(label, from.len() as u64) as usize));
-            }
-            chosen.sort_unstable();
-            chosen
-        };
-        match selector {
-            Selector::Node(number) => vec![*number],
-            Selector::Leader => leader.into_iter().collect(),
-            Selector::Follower => followers().into_iter().take(1).collect(),
-            Selector::Followers => followers(),
-            Selector::Others => all.into_iter().filter(|n| !against.contains(n)).collect(),
-            Selector::All => all,
-            Selector::Any => draw(all, 1),
-            Selector::SelfNode => self.subjects.lock().expect("one thread").get(label).copied().into_iter().collect(),
-            Selector::Random(count) => draw(all, *count as usize),
-            Selector::RandomFollower => draw(followers(), 1),
-            Selector::Minority => {
-                let count = self.cluster.names().voters().len().saturating_sub(1) / 2;
-                draw(all, count)
-            }
-            Selector::Bound(bound) => {
-                self.bound.lock().expect("one thread").get(&bound.name).cloned().unwrap_or_default()
-            }
-            Selector::Several(parts) => {
-                let all: BTreeSet<u64> = parts.iter().flat_map(|part| self.meant(part, label, against)).collect();
-                all.into_iter().collect()
-            }
-        }
-    }
-
-    /// Records whether a step has found a target. A step without a target does nothing, and does not count as an event.
-    pub(super) fn hits(&self, label: &str, somebody: bool) {
-        let acting = self.acting.lock().expect("one thread");
-        for place in acting.get(label).into_iter().flat_map(|step| &step.places) {
-            self.run_log.misses(*place, !somebody);
-        }
-    }
-
-    /// Logs the members that a step has selected.
-    fn chosen(&self, label: &str, selector: &Selector, members: &[u64]) {
-        if [WHEN, AFTER].contains(&label) {
-            return;
-        }
-        self.hits(label, !members.is_empty());
-        let (selector, members) = (selector.to_string(), members.iter().map(|n| format!("n{n}")).collect::<Vec<_>>());
-        let fields = [
-            ("step", Value::Text(label)),
-            ("selector", Value::Text(&selector)),
-            ("members", Value::Text(&members.join(" "))),
-        ];
-        self.run_log.log("chosen", &fields);
-    }
-
     /// Ends all faults: heals links and disks, stops clock drift, and restarts or resumes members that are down or
     /// paused.
     pub fn quiesce(&self) {
         let rules = {
             let mut troubles = self.troubles.lock().expect("one thread");
             troubles.quiesced = true;
-            troubles.count -= u64::from(std::mem::take(&mut troubles.is_frozen) && 0 < troubles.count);
+            troubles.count -= u64::from(troubles.frozen_since.take().is_some() && 0 < troubles.count);
             std::mem::take(&mut troubles.rules)
         };
+        self.update_excuses();
+        self.affected.lock().expect("one thread").end_all();
         self.heal_all(rules, &[]);
         self.programs.get().into_iter().for_each(|programs| programs.heal());
         self.run_log.healed();
@@ -455,7 +431,7 @@ impl Nemesis {
                 if stage.is_quiesced() {
                     return;
                 }
-                stage.fault_started();
+                stage.fault_started_on(&[number]);
                 let place = stage.run_log.note(Event {
                     name: "restart".to_owned(),
                     at: stage.run_log.nanos(),
@@ -483,12 +459,12 @@ impl Nemesis {
                 if !stage.is_quiesced() {
                     stage.run_log.time().sleep(down).await;
                 }
-                if !stage.cluster.machine(number).is_meant_to_run() {
+                if !stage.cluster.machine(number).is_meant_to_run() && !stage.is_kept_faulty(number) {
                     stage.boot(boot, number, &id);
                     stage.cluster.start(number);
                 }
                 stage.run_log.mark(place, GOES_ON, evenkeel_scenario::Value::Duration(stage.run_log.nanos()));
-                stage.fault_ended();
+                stage.fault_ended_on(&[number]);
             }));
         }
         for task in tasks {
@@ -501,18 +477,18 @@ impl Nemesis {
             Action::Restart(restart) => self.restart(restart, id).await,
             Action::Pause(pause) => {
                 let members = self.members(&pause.node, id, &[]);
-                self.fault_started();
+                self.fault_started_on(&members);
                 for &number in &members {
                     self.overlaps.begin(id, action, number);
                     self.cluster.pause(number);
                 }
                 self.run_log.time().sleep(pause.hold.to_std()).await;
-                for number in members {
-                    if self.overlaps.end(id, action, number).is_empty() {
+                for &number in &members {
+                    if self.overlaps.end(id, action, number).is_empty() && !self.is_kept_faulty(number) {
                         self.cluster.resume(number);
                     }
                 }
-                self.fault_ended();
+                self.fault_ended_on(&members);
             }
             Action::Quiesce(_) => self.quiesce(),
             Action::Bind(bind) => {
@@ -535,7 +511,7 @@ impl Nemesis {
                     if self.is_quiesced() {
                         return;
                     }
-                    self.fault_started();
+                    self.fault_started_on(&[number]);
                     self.stop(number).await;
                     // `quiesce` did not restart this member, because it was still running then.
                     if self.is_quiesced() {
@@ -551,7 +527,11 @@ impl Nemesis {
                     self.run_log.time().sleep(hold.to_std()).await;
                 }
             }
-            Action::Transfer(step) => self.transfer(step, id).await,
+            Action::Transfer(step) => {
+                // A leader accepts no proposals until a transfer has succeeded or timed out.
+                self.disturbed(ALL_MEMBERS);
+                self.transfer(step, id).await;
+            }
             Action::Member(step) => self.member(step, id).await,
             Action::Roll(step) => self.roll(step, id).await,
             Action::Downgrade(step) => self.downgrade(step, id).await,
@@ -593,6 +573,8 @@ impl Nemesis {
     }
 
     async fn run(self: Arc<Self>, step: Step, arrival: Option<oneshot::Receiver<Arrived>>) {
+        #[cfg(madsim)]
+        let mut liveness = super::liveness::Check::prepare(&self, &step.action);
         match arrival {
             None => self.wait_for(&step.trigger, &step.id).await,
             Some(arrival) => self.wait_for_arrival(arrival, &step).await,
@@ -607,10 +589,8 @@ impl Nemesis {
                 return;
             }
             #[cfg(madsim)]
-            if let Action::Quiesce(quiesce) = &step.action
-                && let Some(liveness) = quiesce.liveness
-            {
-                Box::pin(self.check_liveness(liveness, &step.id)).await;
+            if let Some(check) = liveness.take() {
+                Box::pin(self.check_liveness(check, &step.id)).await;
             }
             let began = self.run_log.now();
             let verb = step.action.verb();

@@ -75,9 +75,9 @@ impl Divergence {
         self.excused_until.is_some_and(|until| sent <= until)
     }
 
-    /// Like [`Divergence::excuses`], for a watch that this member serves.
-    pub fn excuses_watch(&self, member: u64, opened: Duration) -> bool {
-        self.member == Some(member) && self.excuses(opened)
+    /// Like [`Divergence::excuses`], for a request or a watch that this member serves from its own state.
+    pub fn excuses_member(&self, member: u64, sent: Duration) -> bool {
+        self.member == Some(member) && self.excuses(sent)
     }
 
     /// Returns whether the member's state has diverged at any time in this run.

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use evenkeel_check::access::{AuthEvent, Fact};
+use evenkeel_check::excuses::{Cause, Scope};
 use evenkeel_check::history::{Body, Outcome, QuorumRequest, Request};
 use evenkeel_check::observation::Observation;
 use evenkeel_check::suite::RECOVERY;
@@ -199,7 +200,30 @@ impl RunLog {
     /// Returns whether the response to a request that was sent at `sent` must be right. It need not be if a member had
     /// an undetected divergence, or if the cluster has been rolled back.
     pub fn is_checked(&self, sent: Duration) -> bool {
-        !self.divergence().excuses(sent) && !self.was_rolled_back_since(sent)
+        let divergence = self.divergence().excuses(sent).then_some(Cause::Divergence);
+        let rollback = self.was_rolled_back_since(sent).then_some(Cause::Rollback);
+        self.judges("responses outside the history", divergence.or(rollback))
+    }
+
+    /// Counts an observation for `rule`, and returns whether it must be judged. See [`evenkeel_check::excuses`].
+    pub fn judges(&self, rule: &'static str, excuse: Option<Cause>) -> bool {
+        self.lock().oracles.excuses().judges(rule, excuse)
+    }
+
+    /// Records an excuse that lasts until `until`.
+    pub fn excuse(&self, cause: Cause, scope: Scope, until: Duration) {
+        self.lock().oracles.excuse(cause, scope, until.as_nanos() as u64);
+    }
+
+    /// Ends an excuse now.
+    pub fn end_excuse(&self, cause: Cause, scope: Scope) {
+        self.lock().oracles.end_excuse(cause, scope, self.now().as_nanos() as u64);
+    }
+
+    /// Returns `cause` if such an excuse has covered `scope` within the last `period`.
+    pub fn recent_excuse(&self, cause: Cause, scope: Scope, period: Duration) -> Option<Cause> {
+        let since = self.now().saturating_sub(period).as_nanos() as u64;
+        self.lock().oracles.excuses().find(&[cause], scope, since)
     }
 
     /// Records a violation of the check `name` that was found outside the checkers.

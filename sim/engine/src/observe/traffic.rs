@@ -2,6 +2,7 @@
 //! acknowledgement before the state that it confirms is durable.
 
 use bytes::Bytes;
+use evenkeel_check::excuses::Cause;
 use evenkeel_check::observation::{DurableMessage, Observation};
 use evenkeel_check::{Index, MemberId, Term};
 use evenkeel_scenario::renamed::KEYWORDS;
@@ -59,9 +60,11 @@ pub fn report(run_log: &RunLog, names: &Names, event: &NetEvent<'_>) {
     if let NetEvent::Arrived { kind, taken: true, .. } = event {
         run_log.coverage().message(numbers.0, numbers.1, *kind);
     }
-    if name == "lost" && !matches!(kind, MessageKind::Heartbeat | MessageKind::Append) {
-        let now = run_log.now();
-        run_log.lock().oracles.note_loss(now.as_nanos() as u64);
+    let is_lost_by_chance = matches!(event, NetEvent::Sent { delivery: Delivery::Lost, .. });
+    if is_lost_by_chance && !matches!(kind, MessageKind::Heartbeat | MessageKind::Append) {
+        for end in [numbers.0, numbers.1] {
+            run_log.excuse(Cause::MessageLoss, MemberId(end).into(), run_log.now());
+        }
     }
     if name == "lost" && *kind == MessageKind::Propose {
         for (key, is_lost) in &mut run_log.lock().lost_proposals {
@@ -69,6 +72,7 @@ pub fn report(run_log: &RunLog, names: &Names, event: &NetEvent<'_>) {
         }
     }
     if let NetEvent::Sent { kind, bytes, .. } = event {
+        run_log.lock().oracles.note_message(MemberId(numbers.0), run_log.now().as_nanos() as u64);
         promised(run_log, names, MemberId(numbers.0), *kind, bytes);
         if run_log.wants(SENT) {
             let kind = evenkeel_scenario::Value::text(KEYWORDS.current(kind.name()));

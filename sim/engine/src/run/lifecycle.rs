@@ -11,14 +11,14 @@ use evenkeel_check::{Checkers, MemberId, Violation};
 use evenkeel_scenario::cluster::Release;
 use evenkeel_scenario::expr::{Expr, STEP_EVENT, eval};
 use evenkeel_scenario::step::Step;
-use evenkeel_scenario::verb::Corruption;
 use evenkeel_scenario::{Action, Decisions, Monitor, Resolved, RunLength, Value, monitor};
+use evenkeel_sim_base::record::counters::FEATURE;
 pub use evenkeel_sim_base::record::{CLIENT_OUTCOME, STEP_CLAIM, UNDECIDED};
 use evenkeel_sim_base::record::{INCONCLUSIVE, STEP_MISSED, STEP_NEVER_FIRED, SharedRecorder, Terms};
 use serde_json::json;
 
 use self::setup::{not_simulated, oracle_config};
-use super::summary;
+use super::{features, summary};
 use crate::cluster::connection::Connection;
 use crate::cluster::{ActiveCluster, ActiveMachine, Cluster, ClusterEnv, Host};
 use crate::env::rng::Draws;
@@ -39,6 +39,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const REVIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the cluster must have worked before clients change to their `recovered_rate`.
 const RECOVERED_RATE_AFTER: Duration = Duration::from_millis(500);
+/// They also change to it once a liveness check has lasted this long, because the check makes calls of its own.
+const LIVENESS_LOAD_MAX: Duration = Duration::from_secs(5);
 
 /// The maximum number of members with an audit watch, in runs that do not rely on the members' internal state.
 const AUDITS_MAX: usize = 3;
@@ -139,11 +141,12 @@ pub async fn run(
         None => run.close().await.filter(|broken| run.is_checked(&broken.what)),
     };
     let cluster = Arc::clone(&run.cluster);
-    let audit = run.audit.clone();
+    let (audit, run_log) = (run.audit.clone(), run.run_log.clone());
     let mut ended = run.end(broken, metrics);
     if ended.broken.is_none() {
         ended.broken = audit.find_leak().await;
     }
+    ended.counters.extend(summary::rules(&run_log.lock().oracles.tally()));
     cluster.end().await;
     ended
 }
@@ -274,6 +277,8 @@ impl Run {
         // Start the steps before the members, because a step may wait for a failpoint that a member reaches during
         // startup. The steps run on the client machine, because some of them send requests.
         let mut script = self.start_steps();
+        self.run_log.lock().oracles.scope_faults();
+        self.run_log.lock().oracles.track_revocations();
         for number in self.cluster.numbers() {
             self.cluster.start(number);
             self.cluster.spawn(self.shared.processes.connections()[number as usize - 1].clone().open());
@@ -332,7 +337,8 @@ impl Run {
                 return self.never_quiesced(now);
             }
             let recovered_for = self.recovered_for(now);
-            self.shared.has_recovered.store(RECOVERED_RATE_AFTER <= recovered_for, Ordering::Relaxed);
+            let is_waiting = self.nemesis.frozen_since().is_some_and(|since| since + LIVENESS_LOAD_MAX <= now);
+            self.shared.has_recovered.store(is_waiting || RECOVERED_RATE_AFTER <= recovered_for, Ordering::Relaxed);
             let is_operated = self.nemesis.anybody_leaves() || self.nemesis.is_operated();
             if over || !is_operated && self.resolved.settle.is_some_and(|settle| settle.to_std() <= recovered_for) {
                 return None;
@@ -431,20 +437,9 @@ impl Run {
         if let Some(violation) = self.run_log.violation() {
             return Some(RunFailure::by(&violation));
         }
-        // `DataLoss` is the correct response for a corrupt value, so allow it if the scenario corrupts a disk.
-        let rots = |step: &Step| match &step.action {
-            Action::DiskStep(disk) => disk.rot.is_some() || disk.damaged.is_some(),
-            Action::Corrupt(corrupt) => corrupt.what == Corruption::Value,
-            _ => false,
-        };
-        let told =
-            self.shared.processes.connections().iter().find_map(Connection::odd).filter(|_| self.is_checked("answers"));
-        if let Some((code, message)) = told
-            && !(code == tonic::Code::DataLoss && self.resolved.steps.iter().any(rots))
-        {
-            return Some(RunFailure { what: "answers".into(), at: self.run_log.now(), message });
-        }
-        None
+        let odd = self.shared.processes.connections().iter().find_map(Connection::odd);
+        let message = odd.filter(|_| self.is_checked("answers"))?;
+        Some(RunFailure { what: "answers".into(), at: self.run_log.now(), message })
     }
 
     /// Returns whether the check with this name is enabled.
@@ -454,6 +449,7 @@ impl Run {
 
     fn poll(&mut self) -> Option<RunFailure> {
         self.cluster.sample_syncs();
+        self.nemesis.update_excuses();
         if let Some(broken) = self.judged() {
             return Some(broken);
         }
@@ -615,6 +611,7 @@ impl Run {
         let highest_term = terms.max().unwrap_or(0);
         let inner = self.run_log.lock();
         counters.insert(summary::NEW_TERMS.to_owned(), summary::new_terms(&inner.happenings, highest_term));
+        counters.extend(features::of(&self.resolved).map(|name| (format!("{FEATURE}{name}"), 1)));
         let until = self.loaded.unwrap_or_else(|| self.run_log.now());
         counters.extend(summary::figures(&inner.happenings, &inner.stats, &self.view.groups, until));
         for event in inner.happenings.iter() {

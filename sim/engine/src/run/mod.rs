@@ -7,6 +7,7 @@
 //! - `simulated` is the entry point under `--cfg madsim`.
 //! - `real` is the entry point otherwise, and `real_support` removes from a scenario what real servers cannot run.
 
+mod features;
 pub mod lifecycle;
 #[cfg(not(madsim))]
 pub mod real;

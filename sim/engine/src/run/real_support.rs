@@ -205,7 +205,8 @@ pub fn unsupported(action: &Action, env: &ProcessEnv, programs: Option<&Spec>) -
     let why = match action {
         _ if store.lacks.iter().any(|verb| verb == action.verb()) => Some("the store does not support it"),
         _ if action.instance().is_some() && programs.is_none() => Some("it needs a program under test"),
-        Action::Cut(Cut { matching: Some(_), .. })
+        Action::Cut(Cut { connections: Some(_), .. }) => Some("the proxies act on all connections of a link"),
+        Action::Cut(Cut { matching: Some(_), .. } | Cut { larger_than: Some(_), .. })
         | Action::Slow(Slow { matching: Some(_), .. })
         | Action::Drop(_)
         | Action::Dup(_)

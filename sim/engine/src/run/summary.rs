@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use evenkeel_check::excuses::Tally;
 use evenkeel_scenario::verb::RestartKind;
 use evenkeel_scenario::{Event, Nanos, Value, Word};
 pub use evenkeel_sim_base::record::counters::*;
@@ -125,6 +126,14 @@ fn client_figures(totals: &Totals, groups: &[&Group], until: Duration) -> Vec<(&
         figures.push((LATENCIES.1, latencies[last * 99 / 100].as_micros() as u64));
     }
     figures
+}
+
+/// Returns the counters of the observations that each rule has judged and excused.
+pub fn rules(tally: &Tally) -> impl Iterator<Item = (String, u64)> {
+    tally.iter().map(|((rule, excuse), count)| match excuse {
+        None => (format!("{RULE}{rule}"), *count),
+        Some(cause) => (format!("{RULE}{rule}{EXCUSED_BY}{}", cause.name()), *count),
+    })
 }
 
 #[cfg(test)]

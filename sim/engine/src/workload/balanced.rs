@@ -11,14 +11,14 @@ use std::time::Duration;
 
 use evenkeel_check::history::WatchRequest;
 use evenkeel_check::{MemberId, Observation, Revision, StreamId, WatchKey};
+use evenkeel_client::Error;
 use evenkeel_client::raw::{Call, Channel};
-use evenkeel_client::{ConnectOptions, Error};
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_types::error::RequestError;
 use serde_json::json;
 
 use super::client::Client;
-use crate::cluster::convert;
+use crate::cluster::{convert, settings};
 
 /// A balanced channel of the client library, and the members that are its endpoints.
 pub(super) struct Balancer {
@@ -41,7 +41,8 @@ impl Client {
         let mut balancer = self.balancer.lock().expect("one thread");
         let balancer = balancer.get_or_insert_with(|| {
             let (options, password) = self.library_options();
-            let options = if self.is_rare() { self.tuned(options) } else { options };
+            let below = |label, limit| self.below(label, limit);
+            let options = if self.is_rare() { settings::of_client(options, &below) } else { options };
             let options = options.with_seed(self.below("library", u64::MAX));
             let channel = match self.proxy(&urls()) {
                 Some(proxy) => {
@@ -61,17 +62,6 @@ impl Client {
             balancer.members = members;
         }
         balancer.channel.clone()
-    }
-
-    /// Changes one of the library's options, in a way that does not slow its failover.
-    fn tuned(&self, options: ConnectOptions) -> ConnectOptions {
-        let second = Duration::from_secs(1);
-        match self.below("options", 4) {
-            0 => options.with_gzip(),
-            1 => options.with_backoff(second / 200, second / 2).with_connect_timeout(2 * second),
-            2 => options.with_health_check(second, second),
-            _ => options.with_max_decoding_message_size(1 << 30),
-        }
     }
 
     /// Makes the library replace an expired token. It does that for a unary call, but does not read the messages of a raw stream.
@@ -195,7 +185,7 @@ impl Client {
                     _ = watcher.request_progress().await;
                 }
             }
-            run_log.time().sleep(self.at("watch-pause", &self.group.knobs.watch_pause).to_std()).await;
+            self.pause_reading(StreamId(watch.0)).await;
         };
         run_log.happened("watch_cancelled", None);
         if compacted != 0 {

@@ -8,6 +8,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use evenkeel_check::StreamId;
+use evenkeel_check::excuses::{Cause, Scope};
 use evenkeel_check::history::*;
 use evenkeel_check::{ClientId, MemberId, OpId, Revision, WatchKey};
 use evenkeel_scenario::client::{Client as Group, KeyForm, KeyShape, Operation, ValueForm};
@@ -218,6 +220,16 @@ impl Client {
             _ = stop.wait_for(|stop| *stop) => {}
             () = self.shared.run_log.time().sleep(duration) => {}
         }
+    }
+
+    /// Makes the pause of a slow reader after a response. The pauses end with the load, so that the watch can catch up.
+    pub(super) async fn pause_reading(&self, stream: StreamId) {
+        let (run_log, pause) = (&self.shared.run_log, self.at("watch-pause", &self.group.knobs.watch_pause).to_std());
+        if pause.is_zero() || self.stopped() {
+            return run_log.time().sleep(Duration::ZERO).await;
+        }
+        run_log.excuse(Cause::SlowReader, Scope::Stream(stream), run_log.now() + pause);
+        self.pause(pause).await;
     }
 
     /// Waits until `is_ready` holds, or until all faults have ended, because the group must be served from then on.

@@ -84,6 +84,16 @@ impl Processes {
         &self.0[&(None, None)].connections
     }
 
+    /// Returns the options of root's balanced channels.
+    pub fn library(&self) -> ConnectOptions {
+        self.0[&(None, None)].library[0].clone()
+    }
+
+    /// Returns whether some clients reach the members over the links between them.
+    pub fn has_located_clients(&self) -> bool {
+        self.0.keys().any(|(_, machine)| machine.is_some())
+    }
+
     /// Returns whether a step pauses the group with this index.
     pub fn is_paused(&self, group: usize) -> bool {
         self.0.contains_key(&(Some(group), None))
@@ -110,7 +120,7 @@ impl Client {
     /// Returns the proxy of this client's group, if it uses one. The proxy starts with the endpoints `urls`.
     pub(super) fn proxy(&self, urls: &[String]) -> Option<Arc<Sidecar>> {
         let process = self.group.knobs.proxy.then(|| self.process())?;
-        let start = || process.launcher.start(urls, process.library[1].clone(), &self.shared.run_log);
+        let start = || process.launcher.start(urls, process.library[1].clone(), &self.shared);
         Some(process.proxies.lock().expect("one thread").entry(self.group_index).or_insert_with(start).clone())
     }
 

@@ -387,7 +387,7 @@ impl<'a> WatchStream<'a> {
                         }
                         let own = &self.client.group.knobs.watch_pause;
                         if !self.audits && Nanos::ZERO < own.high {
-                            time.sleep(self.client.at("watch-pause", own).to_std()).await;
+                            self.client.pause_reading(self.stream).await;
                             continue;
                         }
                         let may_pause = !self.audits && self.pace.pause <= self.pace.left;
@@ -421,7 +421,7 @@ impl<'a> WatchStream<'a> {
     /// Whether the stream may be served from the state of a member that has diverged.
     fn may_be_diverged(&self) -> bool {
         let divergence = self.client.shared.run_log.divergence();
-        divergence.excuses_watch(self.member.0, self.opened)
+        divergence.excuses_member(self.member.0, self.opened)
             || self.member == MemberId::ANY && divergence.excuses(self.opened)
     }
 

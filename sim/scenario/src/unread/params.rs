@@ -22,7 +22,7 @@ pub(super) fn check(found: &mut Findings<'_>) {
             continue;
         }
         let name = &param.name;
-        if let Some(why) = scenario.matrix.flag_problem.as_ref().filter(|_| flags::find(name).is_some()) {
+        if let Some(why) = scenario.matrix.flag_problems.get(name) {
             found.warn(entry, format!("the matrix parameter `{name}` does not set the server's flag: {why}"));
         } else if !is_read(found, name) {
             let advice = advice(name);

@@ -171,6 +171,11 @@ section! {
         link: Link = needed(),
         /// The affected message types. By default, all peer messages are affected.
         matching as "match": Option<Messages> = unset(),
+        /// Drops only messages above this size, as a link with a wrong MTU does. A connection stalls at its first larger write.
+        larger_than: Option<Bytes> = unset(),
+        /// Affects only this fraction of the existing connections, which hang while new ones work. They are reset when the fault
+        /// ends. Members have connections only with `transport = "connections"`.
+        connections: Option<Share> = unset(),
         /// Duration of the fault. By default, it lasts until `quiesce`.
         hold as "for": Option<Nanos> = unset(),
     }
@@ -330,6 +335,8 @@ section! {
         node: Selector = needed(),
         /// Latency of fsync, sampled for each call.
         fsync: Option<Spread<Nanos>> = unset(),
+        /// Whether no fsync completes until the fault ends.
+        hangs: Option<bool> = unset(),
         /// Latency of a read that misses the cache, sampled for each read.
         read: Option<Spread<Nanos>> = unset(),
         /// Latency of listing a directory, or of opening, creating, renaming or removing a file, sampled for each call.
@@ -381,12 +388,15 @@ section! {
     /// The arguments of `quiesce`, which ends all faults and starts the phase in which the cluster must recover.
     QuiesceSpec => Quiesce, "the step `quiesce`" {
         /// Requires full service from a random quorum first: writes, reads, watches, lease expiry and locks on each of its members.
+        /// Clients of the library that know all members must be served too.
         /// With `lasting_faults`, only the faults within that quorum end, and all others stay as they are. With `minority_loss`,
         /// all faults end, and the members outside the quorum lose power once the cluster has converged. With `relayed`, that
         /// quorum has at least three members if possible, two of which can reach each other only through the others.
         /// The step's event follows this check, which can take two minutes. The quota must leave room for its writes, and
         /// `lasting_faults` assumes that the membership is not changing and that no member of the quorum has lost data.
         liveness: Option<Liveness> = unset(),
+        /// The members that `liveness` leaves out of its quorum, as far as they are a minority. By default, they are random.
+        faulty: Option<Selector> = unset(),
     }
 }
 words! {

@@ -238,9 +238,22 @@ fn check(cx: &mut Cx<'_>, node: &Node, reader: &mut Reader<'_>, action: &ActionS
                 cx.problem(span, "`bandwidth` limits the whole link: remove `match`, or use a separate step");
             }
         }
+        ActionSpec::Cut(CutSpec { matching, larger_than, connections, .. }) => {
+            let given = [matching.is_some(), larger_than.is_some(), connections.is_some()];
+            if 1 < given.into_iter().filter(|is_given| *is_given).count() {
+                cx.problem(
+                    span,
+                    "`match`, `larger_than` and `connections` exclude each other: use a separate step for each",
+                );
+            }
+        }
+        ActionSpec::Quiesce(QuiesceSpec { liveness: None, faulty: Some(_) }) => {
+            cx.problem(span, "`faulty` needs the key `liveness`");
+        }
         ActionSpec::DiskStep(disk) => {
             crate::cluster::check_bandwidth(cx, reader, "bandwidth", disk.bandwidth.as_ref());
             let effects = disk.fsync.is_some()
+                || disk.hangs.is_some()
                 || disk.read.is_some()
                 || disk.names.is_some()
                 || disk.bandwidth.is_some()
@@ -256,7 +269,7 @@ fn check(cx: &mut Cx<'_>, node: &Node, reader: &mut Reader<'_>, action: &ActionS
             if !effects {
                 cx.problem(
                     span,
-                    "this step has no effect: set at least one of fsync, read, metadata, error, torn, lose_unsynced, \
+                    "this step has no effect: set at least one of fsync, hangs, read, metadata, error, torn, lose_unsynced, \
                      wiped, bit_rot, corrupt_bytes, save_copy, restore_copy, corrupt_tail, bandwidth",
                 );
             }

@@ -358,7 +358,7 @@ fn verbs_and_their_arguments() {
     check_step(
         "at = \"1s\"\ndo = \"disk\"\nnode = \"n1\"",
         expect![[r#"
-            x.toml:5:6: this step has no effect: set at least one of fsync, read, metadata, error, torn, lose_unsynced, wiped, bit_rot, corrupt_bytes, save_copy, restore_copy, corrupt_tail, bandwidth
+            x.toml:5:6: this step has no effect: set at least one of fsync, hangs, read, metadata, error, torn, lose_unsynced, wiped, bit_rot, corrupt_bytes, save_copy, restore_copy, corrupt_tail, bandwidth
              5 | do = "disk"
                |      ^^^^^^"#]],
     );

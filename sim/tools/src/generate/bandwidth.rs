@@ -59,7 +59,8 @@ const WINDOW_BYTES: f64 = 131_072.0;
 /// Adds large values, bandwidth limits and client locations to some of the finished drafts.
 pub(super) fn add(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
     let has_fixed_members = !frame.has(Family::Membership) && !frame.has(Family::Releases);
-    if frame.has(Family::Mess) && has_fixed_members && choices.chance("bandwidth/congested", CONGESTED) {
+    let may_congest = frame.has(Family::Mess) && has_fixed_members && frame.liveness.is_none();
+    if may_congest && choices.chance("bandwidth/congested", CONGESTED) {
         return congest(draft, frame, choices);
     }
     let rate: f64 = draft.clients.iter().filter_map(|group| group.number("rate")).sum();
@@ -91,7 +92,7 @@ pub(super) fn add(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
     reconcile(draft);
 }
 
-/// Makes the bandwidth of the healthy cluster sufficient for the workload, whether it was generated or mutated.
+/// Makes the bandwidth of the healthy cluster sufficient for the workload.
 pub(super) fn keep_recoverable(draft: &mut Draft) {
     let Draft { cluster, clients, steps, .. } = draft;
     let (large, written) = (large_bytes(clients), load::bytes_per_second(clients));

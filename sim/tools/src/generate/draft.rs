@@ -1,6 +1,6 @@
 //! A scenario under construction, represented as tables of typed values.
 //!
-//! The generator fills a draft, mutations modify it, and [`Draft::text`] prints it as an ordinary scenario file, which
+//! The generator fills a draft, and [`Draft::text`] prints it as an ordinary scenario file, which
 //! `Scenario::parse` validates.
 //!
 //! A draft keeps the old spelling of renamed keys, as the labels of random choices do. Its text has the current spelling.

@@ -1,7 +1,7 @@
 //! The combinations that generated runs exclude, and therefore never test. Only a written scenario can cover them.
 //!
-//! The parts of a scenario are drawn independently, and a guided search mixes the parts of several scenarios. A correct
-//! cluster would fail some of the results, so [`reconcile`] changes them:
+//! The parts of a scenario are drawn independently. A correct cluster would fail some of the results, so [`reconcile`] changes
+//! them, or the generator does not draw them:
 //!
 //! | Excluded combination | Reason | Change |
 //! |---|---|---|
@@ -19,12 +19,11 @@
 //! | A move, and an upgrade or a downgrade | Older releases have no import | No moves |
 //! | A move that rewrites entries, and authentication | The rewritten entries have no logins | No rewriting |
 //! | A move without authentication, and lease checkpoints | An import drops etcd's lease checkpoints | No checkpoints |
-//! | A liveness check, and a quota or a low limit on watches or leases | Its calls would be rejected | No check, or default limits |
-//! | Lasting faults, and a membership change, a restore, a move, a rolling upgrade or corruption | The quorum may need another member's data | A minority is lost after the recovery |
-//! | Lasting faults or a relayed quorum, without pre-vote or relaying | Another member can depose every leader, or lead only a part of the quorum | The same |
+//! | A liveness check, and a quota or a low limit on watches or leases | Its calls would be rejected | No quota, and default limits |
+//! | Lasting faults, and a membership change, a restore, a move, a rolling upgrade or corruption | The quorum may need another member's data | Those steps are not drawn |
+//! | Lasting faults or a relayed quorum, without pre-vote or relaying | Another member can depose every leader, or lead only a part of the quorum | Both are enabled |
 //! | A step at or after `quiesce` | The step would never fire | An earlier step |
 //! | Clients of particular members, and the removal of a member | The clients may have no endpoint left | Any member |
-//! | Strict expectations, and a mutation of their scenario | They hold only for the original fault | General ones only |
 //! | A ban on all failed exits, and a disk failure or a membership change | Both are valid reasons to exit | Each exit needs its own cause |
 //! | The previous release, and the features that it cannot be checked with | See `builds.rs` of the scenario crate | Not drawn |
 //!
@@ -34,12 +33,12 @@
 use evenkeel_scenario::Selector::{Any, Node, Several};
 
 use super::draft::{Draft, Table, table};
-use super::scenario::{CONVERGED, ENDS, HEALS, IDLE, quiesce_ms, until_ms};
+use super::scenario::{ENDS, quiesce_ms, until_ms};
 use super::value::{Unit, ms, secs};
 use super::verb::Verb;
 use super::{bandwidth, corruption, load};
 
-/// Removes the excluded combinations from a generated or mutated draft. Later rules see the changes of earlier ones.
+/// Removes the excluded combinations from a draft. Later rules see the changes of earlier ones.
 pub(super) fn reconcile(draft: &mut Draft) {
     allow_library_watches(draft);
     keep_writes_within_timeouts(draft);
@@ -52,7 +51,7 @@ pub(super) fn reconcile(draft: &mut Draft) {
     start_before_quiesce(draft);
     keep_an_endpoint(draft);
     keep_snapshots_fast(draft);
-    keep_general_expectations(draft);
+    forbid_exits(draft);
 }
 
 /// Returns whether any step has one of these verbs or one of these keys.
@@ -118,15 +117,9 @@ fn keep_moves_possible(Draft { cluster, steps, .. }: &mut Draft) {
 }
 
 fn keep_a_quorum_able_to_serve(draft: &mut Draft) {
-    let operations = [Verb::Member, Verb::Restore, Verb::Move, Verb::Roll, Verb::Corrupt];
-    let needs_others = any_step(&draft.steps, &operations, &["rot", "put_back", corruption::KEY]);
-    let Some(quiesce) = draft.steps.iter_mut().find(|step| step.has("liveness")) else { return };
-    if draft.cluster.has("quota") {
-        return quiesce.remove("liveness");
-    }
-    let is_impossible = if quiesce.is("liveness", "relayed") { draft.cluster.has("direct_only") } else { needs_others };
-    if is_impossible || draft.cluster.is("pre_vote", false) || draft.cluster.is("indirect_paths", false) {
-        quiesce.set("liveness", "minority_loss");
+    let Some(quiesce) = draft.steps.iter().find(|step| step.has("liveness")) else { return };
+    if !quiesce.is("liveness", "minority_loss") {
+        ["pre_vote", "indirect_paths", "direct_only"].into_iter().for_each(|key| draft.cluster.remove(key));
     }
     draft.lift_limits(&["watch_streams", "watchers", "leases"]);
 }
@@ -153,8 +146,8 @@ fn keep_snapshots_fast(Draft { cluster, clients, steps, .. }: &mut Draft) {
 }
 
 /// A member may exit if its disk fails or is corrupt, or if it is not part of the cluster. A full disk is no reason to exit.
-fn keep_general_expectations(Draft { steps, expects, .. }: &mut Draft) {
-    expects.retain(|expect| [IDLE, CONVERGED, HEALS].iter().any(|id| expect.is("id", *id)));
+fn forbid_exits(Draft { steps, expects, .. }: &mut Draft) {
+    expects.retain(|expect| !expect.is("id", ENDS));
     let disk_fails = steps.iter().any(|step| step.is("error", "eio") || step.is("what", "value"));
     let may_exit = disk_fails || any_step(steps, &[Verb::Member], &["rot", corruption::KEY]);
     expects.push(table! { id = ENDS, never = if may_exit { "unexplained_exit" } else { "exit(code != 0)" } });

@@ -31,6 +31,10 @@ const CRAWL_ELECTIONS_MIN: f64 = 4.0;
 const PRIORITIES_MAX: u64 = 4;
 /// The fraction of the runs with cuts in which the leader's entries are lost for a long time.
 const LOSES_ENTRIES: f64 = 0.04;
+/// The fraction of cuts that are gray failures, and of slow disks that hang.
+const GRAY: f64 = 0.25;
+/// The range of the size up to which such a cut passes messages. Heartbeats are smaller, and most requests are too.
+const SMALL_BYTES: (u64, u64) = (200, 4_000);
 
 /// Returns the steps of all enabled fault families.
 pub(super) fn steps(frame: &Frame, swarm: bool, choices: &mut Choices) -> Vec<Table> {
@@ -66,11 +70,13 @@ pub(super) fn steps(frame: &Frame, swarm: bool, choices: &mut Choices) -> Vec<Ta
         } else {
             PLAIN
         };
-        let count = (frame.strength * strength * (frame.until_ms - frame.from_ms) / typical).round() as u64;
+        let phase_ms = (frame.until_ms - frame.from_ms) / frame.time_scale;
+        let count = (frame.strength * strength * phase_ms / typical).round() as u64;
         for number in 0..count.clamp(1, FAULTS_MAX) {
             let label = format!("{name}/{number}");
             let lasts = typical * choices.log(&format!("{label}/lasts"), 0.4, 2.5);
             let at = frame.moment(&format!("{label}/at"), choices);
+            let lasts = frame.stretched(at, lasts);
             let own = choices.range(&format!("{label}/own"), 1, frame.nodes);
             let crawls = *family == Family::Clock && choices.chance(&format!("{label}/crawl"), CRAWLS);
             let fault = Fault { label, at, lasts, own, crawls };
@@ -150,7 +156,7 @@ fn link(frame: &Frame, label: &str, choices: &mut Choices) -> Link {
 }
 
 /// With probability `share`, restricts a step to some kinds of message.
-fn kinds(mut step: Table, label: &str, share: f64, choices: &mut Choices) -> Table {
+pub(super) fn kinds(mut step: Table, label: &str, share: f64, choices: &mut Choices) -> Table {
     const KINDS: [&str; 8] = [
         "raft.vote",
         "raft.heartbeat",
@@ -173,7 +179,18 @@ fn cut(frame: &Frame, fault: &Fault, choices: &mut Choices) -> Table {
         return fault.step(Verb::Swizzle).with("gap", gap).with("for", ms(fault.lasts));
     }
     let step = fault.step(Verb::Cut).with("link", link(frame, &fault.at("link"), choices)).with("for", ms(fault.lasts));
+    if frame.has_gray_failures && choices.chance(&fault.at("gray"), GRAY) {
+        return gray(step, frame, &fault.at("gray"), choices);
+    }
     kinds(step, &fault.at("kinds"), 0.25, choices)
+}
+
+/// Turns a cut into one that passes small messages, or that affects only some of the existing connections.
+pub(super) fn gray(cut: Table, frame: &Frame, label: &str, choices: &mut Choices) -> Table {
+    if frame.uses_connections && choices.chance(&format!("{label}/hangs"), 0.5) {
+        return cut.with("connections", choices.pick(&format!("{label}/connections"), &[0.3, 0.6, 1.0]));
+    }
+    cut.with("larger_than", choices.log_int(&format!("{label}/bytes"), SMALL_BYTES.0, SMALL_BYTES.1))
 }
 
 /// In some runs, all messages to one member arrive only after its timeouts, so that it gets responses to requests that it has retried.
@@ -254,6 +271,9 @@ fn pause(frame: &Frame, fault: &Fault, choices: &mut Choices) -> Table {
 fn slow_disk(frame: &Frame, fault: &Fault, choices: &mut Choices) -> Table {
     let slow = choices.log(&fault.at("fsync"), 10.0, 3.0 * frame.election_ms);
     let node = members(frame, &fault.at("node"), choices);
+    if frame.has_gray_failures && choices.chance(&fault.at("hangs"), GRAY) {
+        return fault.step(Verb::Disk).with("node", node).with("hangs", true).with("for", ms(fault.lasts));
+    }
     // One request may read many values, and a start opens many files.
     let (what, slow) = choices.weighted(
         &fault.at("what"),

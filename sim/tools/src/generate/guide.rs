@@ -1,4 +1,4 @@
-//! Coverage-guided search, in which every second run is a mutation of earlier runs.
+//! Coverage-guided search, in which every second run repeats an earlier scenario with another seed.
 //!
 //! A run depends only on sequence numbers, never on the order in which runs finish. Run `n` uses the coverage of
 //! exactly the runs up to `n - WINDOW`, even if later ones have already finished. The same seeds therefore produce the
@@ -20,7 +20,7 @@ pub struct Guided {
     pub number: u64,
     /// The scenario to run.
     pub draft: Draft,
-    /// Whether the scenario is a mutation of earlier ones, in which case its seed alone does not reproduce it.
+    /// Whether the scenario is an earlier one, in which case its seed alone does not reproduce it.
     pub is_child: bool,
 }
 

@@ -1,6 +1,9 @@
 //! Generates the `[cluster]` section. Most sizes and thresholds are far below production values, so that rare code
 //! paths run often.
 
+use std::ops::Range;
+
+use evenkeel_scenario::verb::Liveness;
 use evenkeel_types::limits::Limit;
 
 use super::choice::Choices;
@@ -13,6 +16,14 @@ use super::value::{Unit, Value, decimal, fraction, micros, ms, ms_range, secs};
 const LARGE: f64 = 0.08;
 /// The range of the length of the fault phase, in a small run and in a large one.
 const FAULT_PHASE_MS: [(f64, f64); 2] = [(2_000.0, 6_000.0), (4_000.0, 12_000.0)];
+/// The fraction of the small runs whose faults are stretched, and the range of the factor. The longest such faults outlast
+/// every timeout of the server and of the client library, the longest of which is two minutes.
+const STRETCHED: f64 = 0.35;
+const TIME_SCALES: (f64, f64) = (2.0, 40.0);
+/// The shortest election timeout of a stretched run, whose cost consists mostly of ticks.
+const STRETCHED_ELECTION_MIN_MS: f64 = 500.0;
+/// The probability that a tunable setting is varied.
+const TUNED: f64 = 0.15;
 /// The most ticks per second, of all members together, that a small run prefers. Each tick causes heartbeats or probes.
 const TICK_RATE_MAX: f64 = 50.0;
 
@@ -35,6 +46,14 @@ pub(super) struct Frame {
     pub families: Vec<Family>,
     /// A multiplier for the fraction of time during which faults are active. The normal value is 1.
     pub strength: f64,
+    /// The factor by which the fault phase and the faults are longer than usual.
+    pub time_scale: f64,
+    /// Whether links may also have gray failures, and disks may hang.
+    pub has_gray_failures: bool,
+    /// Whether the members use the server's peer transport.
+    pub uses_connections: bool,
+    /// The liveness check of `quiesce`, if there is one.
+    pub liveness: Option<Liveness>,
 }
 
 impl Frame {
@@ -61,7 +80,47 @@ impl Frame {
             families.push(choices.pick("forced", &possible));
         }
         let until_ms = from_ms + choices.log("length", shortest, longest);
-        Frame { nodes, election_ms, from_ms, until_ms, light_load, is_large, families, strength: 1.0 }
+        Frame { light_load, is_large, ..Frame::plain(nodes, election_ms, from_ms..until_ms, families) }
+    }
+
+    /// Returns the frame of a large run whose faults start in the period `faults_ms`, and have their usual length.
+    pub fn plain(nodes: u64, election_ms: f64, faults_ms: Range<f64>, families: Vec<Family>) -> Frame {
+        Frame {
+            nodes,
+            election_ms,
+            from_ms: faults_ms.start,
+            until_ms: faults_ms.end,
+            light_load: false,
+            is_large: true,
+            families,
+            strength: 1.0,
+            time_scale: 1.0,
+            has_gray_failures: false,
+            uses_connections: false,
+            liveness: None,
+        }
+    }
+
+    /// Draws the time scale.
+    pub fn stretch(&mut self, choices: &mut Choices) {
+        if self.is_large || !choices.chance("stretched", STRETCHED) {
+            return;
+        }
+        self.time_scale = choices.log("stretched/by", TIME_SCALES.0, TIME_SCALES.1);
+        let (election_ms, length_ms) = (self.election_ms.max(STRETCHED_ELECTION_MIN_MS), self.until_ms - self.from_ms);
+        self.from_ms *= election_ms / self.election_ms;
+        (self.election_ms, self.until_ms) = (election_ms, self.from_ms + self.time_scale * length_ms);
+    }
+
+    /// Returns the duration of a fault that begins at `at_ms`, and would last for `usual_ms` without the time scale. Some faults
+    /// outlive `quiesce`, so the time scale stretches them only until then.
+    pub fn stretched(&self, at_ms: f64, usual_ms: f64) -> f64 {
+        (self.time_scale * usual_ms).min(self.until_ms - at_ms + usual_ms)
+    }
+
+    /// Whether some members keep their faults during the liveness check.
+    pub fn has_lasting_faults(&self) -> bool {
+        self.liveness == Some(Liveness::LastingFaults)
     }
 
     /// Whether a family is enabled.
@@ -100,7 +159,8 @@ const LIMIT_MAX: u64 = 1 << 16;
 pub(super) fn cluster(frame: &Frame, swarm: bool, choices: &mut Choices) -> Table {
     let mut ticks = choices.pick("ticks", &[3_u64, 5, 10, 15]);
     if !frame.is_large {
-        ticks = ticks.min((TICK_RATE_MAX * frame.election_ms / 1_000.0) as u64 / frame.nodes).max(3);
+        let rate = TICK_RATE_MAX / frame.time_scale.sqrt();
+        ticks = ticks.min((rate * frame.election_ms / 1_000.0) as u64 / frame.nodes).max(3);
     }
     let tick_ms = (frame.election_ms / ticks as f64).round().max(10.0);
     let mut table = Table::new()
@@ -189,13 +249,18 @@ pub(super) fn limits(table: &mut Table, choices: &mut Choices) {
     }
 }
 
-/// Lowers some of the server's thresholds, so that a small run takes the code paths for large work.
+/// Lowers some of the server's thresholds, so that a small run takes the code paths for large work, and varies its tunable settings.
 pub(super) fn thresholds(draft: &mut Draft, choices: &mut Choices) {
     let share = choices.pick("thresholds", &[0.0, 0.1, 0.4, 0.8]);
     for Limit { name, usual, least, .. } in evenkeel_types::thresholds::all() {
         if choices.chance(name, share) {
             // Workloads reach about the square root of a default.
             draft.set_limit(name, least + choices.log_int(name, 1, 1 + usual.isqrt()) - 1);
+        }
+    }
+    for Limit { name, usual, least, .. } in evenkeel_sim_base::catalog::limits::tunables() {
+        if choices.chance(name, TUNED) {
+            draft.set_limit(name, choices.log_int(name, least + 1, usual.clamp(1, LIMIT_MAX) + 1) - 1);
         }
     }
     // Most production stores have incremental checkpoints, but frequent compactions keep a simulated one tiny.

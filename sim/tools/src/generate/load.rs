@@ -67,7 +67,8 @@ const MEMBER_REQUESTS_MAX: f64 = 500.0;
 /// Lowers a rate in a small run, so that its clients send at most this `fraction` of what the main workload may send.
 pub(super) fn limit_rate(rate: f64, fraction: f64, frame: &Frame) -> f64 {
     let most = fraction * MEMBER_REQUESTS_MAX / frame.nodes as f64 * 1_000.0 / frame.until_ms;
-    if frame.is_large { rate } else { rate.min(most.round().max(10.0)) }
+    let least = (10.0 / frame.time_scale).max(4.0);
+    if frame.is_large { rate } else { rate.min(most.max(least).round()) }
 }
 
 /// Generates one or two client groups, and a separate group of readers if reads are rare.
@@ -161,6 +162,15 @@ fn group(
     table
 }
 
+/// Lowers the rates of the groups that a stretched run has for one feature, so that they do not dominate its cost.
+pub(super) fn thin_out(draft: &mut Draft, frame: &Frame) {
+    for group in draft.clients.iter_mut().filter(|_| 1.0 < frame.time_scale) {
+        if let Some(rate) = group.number("rate").filter(|_| group.is("id", "l") || group.is("id", "n")) {
+            group.set("rate", limit_rate(rate, 0.5, frame));
+        }
+    }
+}
+
 /// The probability that a group of any kind is paused once, and that it reads its watches slowly.
 const SLOW: (f64, f64) = (0.1, 0.05);
 
@@ -168,8 +178,11 @@ const SLOW: (f64, f64) = (0.1, 0.05);
 pub(super) fn slow_clients(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
     for group in &mut draft.clients {
         if let Some(id) = group.get("id").filter(|_| choices.chance("slow/paused", SLOW.0)) {
-            let pause = Table::step(frame.moment("slow/at", choices), Verb::PauseClients).with("client", id.clone());
-            draft.steps.insert(0, pause.with("for", ms(choices.log("slow/for", 200.0, 5_000.0))));
+            let at = frame.moment("slow/at", choices);
+            let lasts = frame.stretched(at, choices.log("slow/for", 200.0, 5_000.0));
+            draft
+                .steps
+                .insert(0, Table::step(at, Verb::PauseClients).with("client", id.clone()).with("for", ms(lasts)));
         }
         if choices.chance("slow/reader", SLOW.1) {
             group.set("watch_pause", ms(1.0)..ms(choices.log("slow/pause", 10.0, 500.0)));

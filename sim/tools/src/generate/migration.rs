@@ -18,7 +18,7 @@ const PENDING_CHANGES: [u64; 3] = [2, 5, 8];
 /// Moves all members to etcd and later back in some runs, and single members in either direction in between.
 pub(super) fn add(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
     let changes_members = draft.steps.iter().any(|step| step.does(Verb::Member));
-    if !choices.chance("move", SHARES[usize::from(changes_members)]) {
+    if frame.has_lasting_faults() || !choices.chance("move", SHARES[usize::from(changes_members)]) {
         return;
     }
     let window = frame.until_ms - frame.from_ms;

@@ -12,13 +12,13 @@
 //! - `exclusions` lists and removes the combinations that generated runs never test.
 //! - [`choice`] provides the random distributions.
 //! - [`profile`] defines the fault families and cluster sizes that a fuzzing run favors.
-//! - [`corpus`] keeps the scenarios that reached new coverage, and mutates them. `saved` defines their file format.
+//! - [`corpus`] keeps the scenarios that reached new coverage. `saved` defines their file format.
 //! - [`guide`] runs a coverage-guided search whose results do not depend on the degree of parallelism.
 //! - [`program`] generates the faults for a program under test.
 //! - `swarm` adds random faults to a written scenario, as its `[swarm]` section requests.
 //! - `sequences` adds the faults that follow a particular event.
 //! - `single_fault` generates runs with at most one fault and strict expectations.
-//! - `knobs`, `load`, `bandwidth`, `faults`, `corruption`, `operations`, `users`, `locks`, `quota` and `recovery` generate the
+//! - `knobs`, `load`, `bandwidth`, `faults`, `corruption`, `operations`, `users`, `locks`, `quota`, `liveness` and `recovery` generate the
 //!   parts of a scenario.
 
 mod bandwidth;

@@ -22,7 +22,7 @@ pub(super) fn steps(frame: &Frame, choices: &mut Choices) -> Vec<Table> {
         let both = choices.pick(&label("arrow"), &[true, true, false]);
         // The leader's links matter most.
         let (from, to) = if number == 0 { (Leader, RandomFollower) } else { (Node(from), Node(to)) };
-        let lasts = frame.election_ms * choices.log(&label("lasts"), 0.6, 6.0);
+        let lasts = frame.time_scale * frame.election_ms * choices.log(&label("lasts"), 0.6, 6.0);
         let every = lasts * choices.log(&label("every"), 1.1, 3.0);
         let at = frame.from_ms + choices.unit(&label("at")) * every.min((frame.until_ms - frame.from_ms) / 2.0);
         let times = ((frame.until_ms - at) / every).ceil().clamp(1.0, FLAPS_MAX);

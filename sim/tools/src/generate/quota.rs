@@ -6,7 +6,7 @@ use super::knobs::Frame;
 use super::load::largest_value;
 use super::verb::Verb;
 
-/// The fraction of runs with a small quota.
+/// The fraction of the runs without a liveness check that have a small quota.
 const SHARE: f64 = 0.12;
 /// The time that the operator may need to clear an alarm, if one of its requests went to a member that was down.
 const CLEAR_MS: f64 = 10_000.0;
@@ -20,7 +20,7 @@ const SPARE_PUTS: (f64, f64) = (24.0, 100.0);
 /// Lowers the quota in some runs. It always has room for all keys, so that a compaction makes the cluster writable.
 pub(super) fn add(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
     let largest: Option<Vec<f64>> = draft.clients.iter().map(largest_value).collect();
-    let Some(largest) = largest.filter(|_| choices.chance("quota", SHARE)) else { return };
+    let Some(largest) = largest.filter(|_| frame.liveness.is_none() && choices.chance("quota", SHARE)) else { return };
     let first = &draft.clients[0];
     let key = if first.is("key_form", "long") { KEY_BYTES.0 } else { KEY_BYTES.1 };
     let keys = first.number("keys").expect("every generated group has keys");

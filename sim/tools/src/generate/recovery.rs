@@ -44,7 +44,7 @@ const KEEP_RUNNING: [Family; 10] = {
 
 /// Decides whether one member's data is corrupted, and if so disables the families that end processes.
 pub(super) fn plan_divergence(frame: &mut Frame, choices: &mut Choices) -> bool {
-    let diverges = 3 <= frame.nodes && choices.chance("diverges", DIVERGES);
+    let diverges = 3 <= frame.nodes && !frame.has_lasting_faults() && choices.chance("diverges", DIVERGES);
     if diverges {
         frame.families.retain(|family| KEEP_RUNNING.contains(family));
         frame.families.extend(frame.families.is_empty().then_some(Family::Transfer));
@@ -78,7 +78,7 @@ pub(super) fn add(draft: &mut Draft, frame: &Frame, diverges: bool, choices: &mu
     // A backup is worth more with users in it.
     let (backs_up, restores) = (choices.chance("backup", BACKUPS), choices.chance("restore", RESTORES));
     // A restored cluster has the newest storage version, which an older release cannot open.
-    let restores = restores && !diverges && !frame.has(Family::Releases);
+    let restores = restores && !diverges && !frame.has(Family::Releases) && !frame.has_lasting_faults();
     if (backs_up || restores) && choices.chance("backup/users", 0.3) {
         users::add_always(draft, frame, choices);
     }

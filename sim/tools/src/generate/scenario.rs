@@ -12,7 +12,7 @@ use super::profile::{Family, Focus, PLAIN, Profile, SPECIAL, STAGED};
 use super::single_fault;
 use super::value::{Value, list, ms, secs};
 use super::verb::Verb;
-use super::{faults, load, locks, misbehavior, operations, proxy, quota, recovery, sequences, users};
+use super::{faults, liveness, load, locks, misbehavior, operations, proxy, quota, recovery, sequences, users};
 
 /// The ID, and failure signature, of the expectation that a run did a minimum amount of work.
 pub const IDLE: &str = "idle";
@@ -21,8 +21,8 @@ pub const IDLE: &str = "idle";
 pub const ENDS: &str = "ends";
 
 /// The IDs of the default expectations about the recovery after `quiesce`.
-pub(super) const CONVERGED: &str = "converged";
-pub(super) const HEALS: &str = "heals";
+const CONVERGED: &str = "converged";
+const HEALS: &str = "heals";
 
 /// The base length of the fault-free phase, in election timeouts. It matches how long the default expectations wait.
 const RECOVERY_ELECTIONS: f64 = 10.0;
@@ -34,12 +34,12 @@ const SETTLE: Value = secs(1.5);
 const FULL_RECOVERY_FRACTION: f64 = 0.125;
 /// The fraction of runs whose clients keep their full rate after the cluster has recovered. In the others, time passes with a light load.
 const FULL_LOAD_FRACTION: f64 = 0.05;
-/// The fraction of the default profile's random runs that require service while faults last.
-const LIVENESS_FRACTION: f64 = 0.2;
+/// The fraction of the default profile's random runs that require service while faults last, if their cluster is large enough.
+const LIVENESS_FRACTION: f64 = 0.68;
 /// The fraction of the others that change the cluster version, which most of the profiles that it uses never do.
-const RELEASES_FRACTION: f64 = 0.07;
+const RELEASES_FRACTION: f64 = 0.12;
 /// The fraction of random runs that use the server's peer transport.
-const CONNECTIONS: f64 = 0.15;
+const CONNECTIONS: f64 = 0.55;
 /// The maximum time that a joining member spends looking for its peers before it is restarted.
 const JOIN_MS: f64 = 12_000.0;
 /// The time allowed for a rolling upgrade.
@@ -79,9 +79,9 @@ pub fn draft(profile: &Profile, seed: u64, mutants: &MutantList) -> Draft {
     if let Some(draft) = single_fault::generate(profile, empty, choices) {
         return draft;
     }
-    let profile = if is_default && choices.chance("liveness", LIVENESS_FRACTION) {
-        Profile::find("liveness").expect("it is one of the profiles")
-    } else if is_default && choices.chance("releases", RELEASES_FRACTION) {
+    let checks_liveness =
+        profile.focus == Some(Focus::Liveness) || is_default && choices.chance("liveness", LIVENESS_FRACTION);
+    let profile = if is_default && !checks_liveness && choices.chance("releases", RELEASES_FRACTION) {
         Profile::find("releases").expect("it is one of the profiles")
     } else if choices.chance("plain", profile.plain) {
         &PLAIN
@@ -93,6 +93,15 @@ pub fn draft(profile: &Profile, seed: u64, mutants: &MutantList) -> Draft {
     let mut frame = Frame::draw(profile, choices);
     let has_features = profile.focus != Some(Focus::Faults);
     let has_all_features = has_features && profile.focus != Some(Focus::Upgrades);
+    if !is_staged {
+        frame.stretch(choices);
+        frame.has_gray_failures = true;
+        frame.uses_connections =
+            profile.focus == Some(Focus::Connections) || has_all_features && choices.chance("connections", CONNECTIONS);
+    }
+    if checks_liveness {
+        liveness::plan(&mut frame, choices);
+    }
     let diverges = has_all_features && recovery::plan_divergence(&mut frame, choices);
     let stalls = has_all_features && misbehavior::plan_stall(&mut frame, choices);
     let mut cluster = cluster(&frame, profile.swarm, choices);
@@ -102,11 +111,13 @@ pub fn draft(profile: &Profile, seed: u64, mutants: &MutantList) -> Draft {
     steps.extend(operations::steps(&frame, choices));
     let recovery_ms = RECOVERY_ELECTIONS * frame.election_ms * 1.1
         + RECOVERY_MARGIN_MS.max(load::slowest_calls_ms(&clients) + 1_000.0);
-    let rolls_ms = if frame.has(Family::Releases) { ROLL_MS } else { 0.0 };
+    let usual_ms = frame.until_ms / frame.time_scale;
+    // A rolling upgrade may wait for the end of the faults, and `quiesce` waits for the upgrade.
+    let rolls_ms = if frame.has(Family::Releases) { ROLL_MS + frame.until_ms - usual_ms } else { 0.0 };
     let joins_ms = if frame.has(Family::Membership) { JOIN_MS } else { 0.0 };
     let mut run = table! { for = ms(frame.until_ms + rolls_ms + recovery_ms + joins_ms) };
     let within_ms = (recovery_ms + joins_ms - 1_000.0).round();
-    let mut expects = vec![load::minimum(&clients, &cluster, &timed_verbs(&steps), frame.until_ms, within_ms)];
+    let mut expects = vec![load::minimum(&clients, &cluster, &timed_verbs(&steps), usual_ms, within_ms)];
     steps.push(quiesce(&frame, &steps));
     if frame.has(Family::Membership) {
         expects.extend(recovery_expects(within_ms));
@@ -138,9 +149,9 @@ pub fn draft(profile: &Profile, seed: u64, mutants: &MutantList) -> Draft {
     if profile.focus == Some(Focus::Upgrades) {
         super::upgrades::add(&mut draft, &frame, choices);
     }
-    if profile.focus == Some(Focus::Liveness) {
+    if let Some(check) = frame.liveness {
         draft.run.set("settle", SETTLE);
-        super::liveness::add(&mut draft, choices);
+        liveness::add(&mut draft, &frame, check, choices);
     }
     if !is_staged {
         super::knobs::thresholds(&mut draft, choices);
@@ -148,9 +159,10 @@ pub fn draft(profile: &Profile, seed: u64, mutants: &MutantList) -> Draft {
             faults::outlast_timeouts(&mut draft, &frame, choices);
             users::narrow(&mut draft, &frame, choices);
         }
+        load::thin_out(&mut draft, &frame);
         load::slow_clients(&mut draft, &frame, choices);
         draft.clients.iter_mut().filter(|it| it.has("lock_services")).for_each(|it| it.set("rare_options", 0.3));
-        if profile.focus == Some(Focus::Connections) || has_all_features && choices.chance("connections", CONNECTIONS) {
+        if frame.uses_connections {
             draft.cluster.set("transport", "connections");
             draft.mention("connections");
         }
@@ -205,7 +217,7 @@ fn quiesce(frame: &Frame, steps: &[Table]) -> Table {
 }
 
 /// Returns the verbs of the steps that are certain to fire.
-pub(super) fn timed_verbs(steps: &[Table]) -> Vec<Verb> {
+fn timed_verbs(steps: &[Table]) -> Vec<Verb> {
     let shrinks = steps.iter().any(|step| step.is("change", "remove"));
     // A role may have no member. After a removal, the first side of a link may be the whole cluster, so there are no others.
     let may_be_empty = |members: &Selector| {
@@ -284,6 +296,16 @@ mod tests {
             let with = drafts.iter().filter(|draft| draft.about.contains(&name)).count();
             assert!((1..drafts.len()).contains(&with), "{with} seeds have {name}");
         }
+    }
+
+    #[test]
+    fn a_third_of_the_default_seeds_has_lasting_faults_and_a_third_the_peer_transport() {
+        let drafts = Vec::from_iter((0..1_500).map(|seed| draft(&Profile::default(), seed, &nothing())));
+        let lasting =
+            drafts.iter().filter(|draft| draft.steps.iter().any(|step| step.is("liveness", "lasting_faults")));
+        let connected = drafts.iter().filter(|draft| draft.cluster.is("transport", "connections"));
+        let counts = [lasting.count(), connected.count()];
+        assert!(counts.iter().all(|count| drafts.len() <= 3 * count), "{counts:?} of {}", drafts.len());
     }
 
     #[test]

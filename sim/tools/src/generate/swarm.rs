@@ -112,16 +112,7 @@ fn frame(script: &Resolved, swarm: &Swarm, choices: &mut Choices) -> Frame {
         }
     }
     let strength = swarm.strength.0 / USUAL_STRENGTH;
-    Frame {
-        nodes: cluster.nodes,
-        election_ms,
-        from_ms,
-        until_ms,
-        light_load: false,
-        is_large: true,
-        families,
-        strength,
-    }
+    Frame { strength, ..Frame::plain(cluster.nodes, election_ms, from_ms..until_ms, families) }
 }
 
 /// Maps a `[swarm]` fault family to the generator's families. Membership and release changes are left to the scenario.

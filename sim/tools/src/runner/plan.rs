@@ -60,7 +60,7 @@ impl PlannedFile {
         self.seeds = own.start..own.end.min(own.start.saturating_add(count));
     }
 
-    /// Returns the seed that runs in the place of `planned`. The rotation permutes the file's own seeds, and leaves those
+    /// Returns the seed that runs instead of `planned`. The rotation permutes the file's own seeds, and leaves those
     /// unchanged that sampling adds beyond them.
     pub fn seed(&self, planned: u64) -> u64 {
         let own = self.own_seeds();
@@ -273,10 +273,11 @@ pub fn read(path: &str) -> Result<(String, Option<Decisions>), Error> {
 
 /// Parses and validates the text of a scenario.
 pub fn check(text: &str, path: &str, world: &World) -> Checked {
-    let scenario = Scenario::parse(text, path)?;
+    let mut scenario = Scenario::parse(text, path)?;
     let mut problems = scenario.check_mutants(&(world.mutants)(), &(world.switches)());
     let limits = (world.limits)();
     let limits: Vec<(&str, u64)> = limits.iter().map(|limit| (limit.name, limit.least)).collect();
+    scenario.free_invalid_limits(&limits);
     problems.extend(scenario.check_limits(&limits));
     let points: Vec<&str> = world.points.iter().map(|(name, _)| *name).collect();
     problems.extend(scenario.check_failpoints(&points));

@@ -209,7 +209,7 @@ pub fn configure_trial(resolved: &mut Resolved, info: Option<&MutantInfo>, judge
         // Locks and elections can be checked only with the white-box checks.
         for step in &mut resolved.steps {
             if let Action::Quiesce(quiesce) = &mut step.action {
-                quiesce.liveness = None;
+                (quiesce.liveness, quiesce.faulty) = (None, None);
             }
         }
         for (operation, _) in resolved.clients.iter_mut().flat_map(|group| &mut group.knobs.mix.0) {

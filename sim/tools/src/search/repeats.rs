@@ -138,6 +138,7 @@ mod tests {
             hash: hash.repeat(32),
             operations: 3,
             seen: [].into(),
+            rules: Default::default(),
             places: Vec::new(),
         }
     }

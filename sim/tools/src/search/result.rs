@@ -12,6 +12,7 @@ use std::rc::Rc;
 
 use evenkeel_scenario::renamed::FAILPOINTS;
 use evenkeel_sim_base::os::program::SIM;
+use evenkeel_sim_base::record::counters::{EXCUSED_BY, RULE};
 use evenkeel_sim_base::record::signature::Signature;
 use evenkeel_sim_base::record::{RunReport, Verdict};
 use serde::{Deserialize, Serialize};
@@ -48,6 +49,9 @@ pub struct Line {
     pub operations: u64,
     /// The event kinds and failpoints that the run reached.
     pub seen: BTreeSet<String>,
+    /// The observations that each rule has judged or excused, by the name of the counter without its prefix [`RULE`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub rules: BTreeMap<String, u64>,
     /// The coverage features that the run reached; see `observe::coverage`.
     #[serde(default)]
     pub places: Vec<u32>,
@@ -92,8 +96,11 @@ impl Line {
             seen: report
                 .counters
                 .iter()
-                .filter(|(name, count)| name.contains(' ') && **count > 0)
+                .filter(|(name, count)| name.contains(' ') && !name.starts_with(RULE) && **count > 0)
                 .map(|(name, _)| name.clone())
+                .collect(),
+            rules: (report.counters.iter())
+                .filter_map(|(name, count)| Some((name.strip_prefix(RULE)?.to_owned(), *count)))
                 .collect(),
             places: report.coverage.clone(),
         }
@@ -184,12 +191,22 @@ pub struct GrowthPoint {
     pub failures: usize,
 }
 
+/// The observations of one rule of a check.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RuleCounts {
+    /// Those that it has judged.
+    pub judged: u64,
+    /// Those that it has excused, by cause.
+    pub excused: BTreeMap<String, u64>,
+}
+
 /// A campaign as a whole.
 #[derive(Clone, Debug, Default)]
 pub struct Summary {
     runs: BTreeMap<Rc<Campaign>, BTreeSet<u64>>,
     sums: Sums,
     seen: BTreeMap<String, u64>,
+    rules: BTreeMap<String, RuleCounts>,
     groups: BTreeMap<String, Group>,
     /// The first run that reached each coverage feature.
     places: BTreeMap<u32, Key>,
@@ -214,6 +231,15 @@ impl Summary {
             let point = name.strip_prefix("point ").map(|point| format!("point {}", FAILPOINTS.current(point)));
             let name = point.unwrap_or(name);
             *self.seen.entry(name).or_default() += 1;
+        }
+        for (name, count) in line.rules {
+            match name.split_once(EXCUSED_BY) {
+                Some((rule, cause)) => {
+                    *self.rules.entry(rule.to_owned()).or_default().excused.entry(cause.to_owned()).or_default() +=
+                        count;
+                }
+                None => self.rules.entry(name).or_default().judged += count,
+            }
         }
         for place in line.places {
             let first = self.places.entry(place).or_insert_with(|| key.clone());
@@ -289,6 +315,11 @@ impl Summary {
         (1..).zip(keys).filter(|(number, _)| number % every == 0 || *number == runs).map(grown).collect()
     }
 
+    /// The observations of each rule.
+    pub fn rules(&self) -> &BTreeMap<String, RuleCounts> {
+        &self.rules
+    }
+
     /// The number of runs that reached each event kind and each failpoint.
     pub fn seen(&self) -> &BTreeMap<String, u64> {
         &self.seen
@@ -313,6 +344,7 @@ mod tests {
             hash: format!("{seed:x}"),
             operations: 3,
             seen: [format!("event {}", seed % 2)].into(),
+            rules: [("lease".to_owned(), 2), ("lease excused by fault".to_owned(), 1)].into(),
             places: vec![seed as u32 / 2],
         }
     }
@@ -330,6 +362,7 @@ mod tests {
         assert_eq!((groups[0].signature.as_str(), groups[0].runs, groups[0].first.seed), ("b", 2, 3));
         assert_eq!(groups[0].message, "b 3");
         assert_eq!(there.seen(), &[("event 0".to_owned(), 2), ("event 1".to_owned(), 2)].into());
+        assert_eq!(there.rules()["lease"], RuleCounts { judged: 8, excused: [("fault".to_owned(), 4)].into() });
         let grown = |runs, places, failures| GrowthPoint { runs, places, failures };
         assert_eq!(there.growth(10), [grown(1, 1, 0), grown(2, 2, 1), grown(3, 2, 2), grown(4, 3, 2)]);
         assert_eq!(there.growth(2), [grown(2, 2, 1), grown(4, 3, 2)]);

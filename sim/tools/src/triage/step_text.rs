@@ -32,7 +32,7 @@ pub(super) fn planned(arguments: &str) -> Option<(u64, String)> {
 /// Returns the longest delay that a step adds to a message or a disk operation, in nanoseconds, if it has no other effect.
 pub(super) fn delay(verb: &str, arguments: &str) -> Option<u64> {
     let given = Arguments { text: arguments, chosen: &[] };
-    let has_other_effect = ["bandwidth", "error", "rot", "damaged", "wiped", "put_back", "corrupt_tail"]
+    let has_other_effect = ["bandwidth", "hangs", "error", "rot", "damaged", "wiped", "put_back", "corrupt_tail"]
         .into_iter()
         .any(|key| given.of(key).is_some());
     if has_other_effect || !matches!(verb, "slow" | "slow_clients" | "disk") {
@@ -51,6 +51,10 @@ pub(super) fn as_executed(verb: &str, arguments: &str, chosen: &[(&str, &str)], 
     let (node, are) = given.members("node");
     let s = if are { "" } else { "s" };
     match verb {
+        "cut" if given.of("larger_than").is_some() => {
+            format!("messages{} are dropped {}{hold}", given.told("larger_than", " larger than "), link())
+        }
+        "cut" if given.of("connections").is_some() => format!("existing connections hang {}{hold}", link()),
         "cut" => format!("messages are dropped {}{kinds}{hold}", link()),
         "slow" | "slow_clients" if given.of("bandwidth").is_some() => {
             let (bytes, place) =
@@ -201,6 +205,7 @@ impl<'a> Arguments<'a> {
         let share = share.map_or_else(String::new, |share| format!(" in {} % of its calls", percent(share)));
         let all = [
             self.of("fsync").map(|time| format!("takes {} per fsync", lasting(time))),
+            self.of("hangs").filter(|it| *it == "true").map(|_| "completes no fsync".to_owned()),
             self.of("read").map(|time| format!("takes {} per read", lasting(time))),
             self.of("names").map(|time| format!("takes {} to open, rename or remove a file", lasting(time))),
             self.of("bandwidth").map(|bytes| format!("writes {bytes} bytes per second")),

@@ -10,6 +10,7 @@ use evenkeel::config::Config;
 use evenkeel::env::Env;
 use evenkeel::error::ServeError;
 use evenkeel::integrity::rejoin::ASIDE;
+use evenkeel_check::excuses::{Cause, ONGOING};
 use evenkeel_check::observation::Observation;
 use evenkeel_check::{MemberId, availability, rejections};
 use evenkeel_client::{ConnectOptions, Duplex};
@@ -44,7 +45,7 @@ use crate::observe::names::Names;
 use crate::observe::run_log::RunLog;
 use crate::observe::traffic;
 
-mod config;
+pub mod config;
 mod programs;
 mod rejoin;
 mod restore;
@@ -246,6 +247,11 @@ impl Cluster for SimCluster {
         super::resources::problems(self.machine(number))
     }
 
+    fn checker_config(config: evenkeel_check::Config) -> evenkeel_check::Config {
+        // Unlike etcd, a leader confirms its leadership before it responds to `LeaseTimeToLive`.
+        evenkeel_check::Config { stale_leader_nanos: 0, ..config }
+    }
+
     fn limits(&self) -> Option<rejections::Limits> {
         let config = &self.machines[0].config;
         let settles = config.election_timeout * availability::ELECTIONS_MAX as u32 + config.limits.healthy_for;
@@ -294,7 +300,9 @@ impl Cluster for SimCluster {
         );
         if is_previous {
             self.run_log.happened("previous_build", Some(number));
-            self.run_log.lock().oracles.note_older_build();
+            self.run_log.lock().oracles.excuse(Cause::OlderBuild, MemberId(number).into(), ONGOING);
+        } else {
+            self.run_log.end_excuse(Cause::OlderBuild, MemberId(number).into());
         }
         machine.observer.starting();
         let (stop, stop_wanted) = oneshot::channel();
@@ -331,13 +339,13 @@ impl Cluster for SimCluster {
                 }
                 Err(ServeError::Refused(reason)) if reason == REMOVED => observer.exited_after_removal(),
                 Err(error) => {
-                    match &error {
-                        ServeError::Data(reason) | ServeError::Damaged(reason) => observer.reported_corruption(reason),
-                        ServeError::Refused(_) | ServeError::Config(_) | ServeError::Listen(_) => {}
-                    }
                     // A cluster that cannot be reached, or has changed, turns a joining member away.
                     if !(joins && matches!(error, ServeError::Refused(_) | ServeError::Config(_))) {
                         observer.require_cause_of_exit();
+                    }
+                    match &error {
+                        ServeError::Data(reason) | ServeError::Damaged(reason) => observer.reported_corruption(reason),
+                        ServeError::Refused(_) | ServeError::Config(_) | ServeError::Listen(_) => {}
                     }
                     observer.refused(&error.to_string());
                     if let (ServeError::Damaged(_), Some(rejoin)) = (error, &mut *rejoin.lock().expect("one thread")) {

@@ -8,9 +8,11 @@ use bytes::Bytes;
 use evenkeel::config::Config;
 use evenkeel::integrity::{DIFFERS_FROM_PEERS, NO_MAJORITY};
 use evenkeel_check::configurations::Configuration;
+use evenkeel_check::excuses::Cause;
 use evenkeel_check::observation::{Observation, Stored};
 use evenkeel_check::rejections::Condition;
 use evenkeel_check::{Index, MemberId, Revision, Term};
+use evenkeel_disk_model::Counters;
 use evenkeel_mvcc::ValueRef;
 use evenkeel_raft::HardState;
 use evenkeel_sim_base::record::trace::Value;
@@ -43,8 +45,8 @@ pub struct MemberObserver {
     rewrites_entries: std::sync::atomic::AtomicBool,
     /// The highest commit index that any of the member's processes has reported.
     pub highest_commit: std::sync::atomic::AtomicU64,
-    /// The number of errors that the disk had returned when the current process started.
-    earlier_disk_errors: std::sync::atomic::AtomicU64,
+    /// The disk's counters when the current process started.
+    disk_at_start: Mutex<Counters>,
     /// Reads the resources of the running process.
     pub(super) resources: super::resources::Probe,
 }
@@ -78,7 +80,7 @@ impl MemberObserver {
             backlog_max: config.limits.apply_backlog as u64,
             rewrites_entries: false.into(),
             highest_commit: 0.into(),
-            earlier_disk_errors: 0.into(),
+            disk_at_start: Mutex::default(),
             resources: Default::default(),
         })
     }
@@ -102,13 +104,24 @@ impl MemberObserver {
 
     /// Records that a process starts.
     pub(super) fn starting(&self) {
-        self.earlier_disk_errors.store(self.disk.counters().errors, std::sync::atomic::Ordering::Relaxed);
+        *self.disk_at_start.lock().expect("one thread") = self.disk.counters();
     }
 
-    /// Records an unexplained exit, unless the disk has returned an error to this process or has corrupted data.
+    /// Returns an excuse if a corrupt file exists, or if the disk has silently corrupted data since the current process started.
+    pub fn corruption(&self) -> Option<Cause> {
+        let earlier = self.disk_at_start.lock().expect("one thread").silent_faults;
+        (earlier < self.disk.counters().silent_faults || self.disk.has_corrupt_file()).then_some(Cause::Corruption)
+    }
+
+    /// Works like [`MemberObserver::corruption`], and also excuses a process to which the disk has returned an error.
+    fn disk_fault(&self) -> Option<Cause> {
+        let earlier = self.disk_at_start.lock().expect("one thread").errors;
+        (earlier < self.disk.counters().errors).then_some(Cause::DiskError).or(self.corruption())
+    }
+
+    /// Records an unexplained exit, unless a fault of the disk excuses it.
     pub(super) fn require_cause_of_exit(&self) {
-        let (counters, earlier) = (self.disk.counters(), &self.earlier_disk_errors);
-        if counters.silent_faults == 0 && counters.errors == earlier.load(std::sync::atomic::Ordering::Relaxed) {
+        if self.run_log.judges("ends: exit", self.disk_fault()) {
             self.run_log.note_quietly("unexplained_exit", Some(self.number.0), Default::default());
         }
     }
@@ -121,11 +134,11 @@ impl MemberObserver {
     }
 
     /// Handles a member's report that its own data, or data from a peer, is corrupt or unusable. This is a violation
-    /// unless its disk has had a fault. A full disk is not a valid reason.
+    /// unless a fault of its disk excuses it. A full disk is not a valid reason.
     pub fn reported_corruption(&self, reason: &str) {
+        let excuse = self.disk_fault().filter(|_| !is_out_of_space(reason));
         self.undo_corruption();
-        let counters = self.disk.counters();
-        if is_out_of_space(reason) || counters.errors + counters.silent_faults == 0 {
+        if self.run_log.judges("trust: report of corruption", excuse) {
             let unexplained_failure = format!("does not trust what it has, and its disk never failed: {reason}");
             self.change(|seen| _ = seen.unexplained_failure.get_or_insert(unexplained_failure));
         }

@@ -28,7 +28,7 @@ mod disk;
 mod metrics;
 mod rules;
 
-pub use disk::agrees_with_disk;
+pub use disk::compare_with_disk;
 
 /// The name of the resource that garbage collection releases.
 pub const GARBAGE: &str = "mostly dead WAL segments";

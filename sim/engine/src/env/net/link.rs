@@ -161,8 +161,18 @@ impl Link {
         self.rules.iter().any(|(_, rule)| rule.kinds == Kinds::ALL && rule.effect == Effect::Cut)
     }
 
+    /// Returns whether the link has a fault that a new connection would meet too.
     pub(super) fn has_rules(&self) -> bool {
-        !self.rules.is_empty()
+        self.rules.iter().any(|(_, rule)| !matches!(rule.effect, Effect::Hang(_)))
+    }
+
+    pub fn is_throttled(&self) -> bool {
+        self.rules.iter().any(|(_, rule)| matches!(rule.effect, Effect::Throttle(_)))
+    }
+
+    /// Returns whether the link drops a message, or a write to a connection, because of its size.
+    pub fn drops_size(&self, bytes: usize) -> bool {
+        self.rules.iter().any(|(_, rule)| matches!(rule.effect, Effect::CutLarge(most) if most < bytes))
     }
 
     /// Draws the latency of a transport packet, such as one of a connection attempt.
@@ -191,7 +201,8 @@ impl Link {
                     let begun = *self.slow_since.entry(*id).or_insert(now);
                     under_way += draws.within(labels.slow, add).min((now - begun) / GROWTH);
                 }
-                Effect::Throttle(_) => {}
+                Effect::CutLarge(most) => lost |= *most < bytes,
+                Effect::Throttle(_) | Effect::Hang(_) => {}
                 Effect::Drop(share) => lost |= draws.chance(labels.drop, *share),
                 Effect::Duplicate(share) => twice |= draws.chance(labels.duplicate, *share),
                 Effect::Reorder(share, by) => {

@@ -98,6 +98,12 @@ impl Pipe {
         self.bytes.truncate(self.pieces.iter().map(|(_, len)| len).sum());
     }
 
+    /// Returns the size of the largest write that has not arrived by `now`.
+    pub fn largest_in_flight(&self, now: Duration) -> usize {
+        let in_flight = self.pieces.iter().filter(|(due, _)| now < *due).chain(&self.queued);
+        in_flight.map(|(_, len)| *len).max().unwrap_or(0)
+    }
+
     pub fn has_ended(&self) -> bool {
         self.ending.is_some()
     }

@@ -357,10 +357,15 @@ impl Router {
         self.link(from, to).has_rules() && !self.is_cut(from, to)
     }
 
-    /// Draws the latency of bytes that a client connection sends over a link. Returns `None` if the link is cut.
-    pub fn travel(&mut self, from: NodeId, to: NodeId) -> Option<Duration> {
-        let draws = self.draws.clone();
-        Some(self.link(from, to)).filter(|link| !link.is_dead()).map(|link| link.travel(&draws))
+    /// Returns whether a fault limits the bandwidth of a link.
+    pub fn is_throttled(&mut self, from: NodeId, to: NodeId) -> bool {
+        self.link(from, to).is_throttled()
+    }
+
+    /// Draws the latency of `bytes` that a connection sends over a link. Returns `None` if the link drops them.
+    pub fn travel(&mut self, from: NodeId, to: NodeId, bytes: usize) -> Option<Duration> {
+        let (draws, link) = (self.draws.clone(), self.link(from, to));
+        (!link.is_dead() && !link.drops_size(bytes)).then(|| link.travel(&draws))
     }
 
     /// Decides whether and when a message arrives, and schedules its delivery.

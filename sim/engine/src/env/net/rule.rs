@@ -71,6 +71,10 @@ impl Default for Quality {
 pub enum Effect {
     /// No message arrives.
     Cut,
+    /// No message of more than this many bytes arrives. A connection stalls at such a write.
+    CutLarge(usize),
+    /// This fraction of the existing connections silently stops carrying data. They are reset when the fault ends.
+    Hang(f64),
     /// Each message is delayed by a duration in this range.
     Slow(Range<Duration>),
     /// The link carries at most this many bytes per second, whatever kinds the rule names.
@@ -87,7 +91,7 @@ impl Effect {
     /// Returns the effect's name in traces.
     pub const fn name(&self) -> &'static str {
         match self {
-            Effect::Cut => "cut",
+            Effect::Cut | Effect::CutLarge(_) | Effect::Hang(_) => "cut",
             Effect::Slow(_) | Effect::Throttle(_) => "slow",
             Effect::Drop(_) => "drop",
             Effect::Duplicate(_) => "dup",

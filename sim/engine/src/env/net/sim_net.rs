@@ -247,6 +247,9 @@ impl SimNet {
         if rule.kinds == Kinds::ALL && rule.effect == Effect::Cut {
             self.0.streams.wires().reschedule_link(rule.from, rule.to);
         }
+        if let Effect::Hang(fraction) = rule.effect {
+            self.0.streams.wires().hang(id, (rule.from, rule.to), fraction);
+        }
         (self.0.tap)(&NetEvent::Troubled { id, rule: &rule });
         id
     }
@@ -266,13 +269,19 @@ impl SimNet {
         self.0.with(|state, _| state.board.is_degraded(from, to))
     }
 
+    /// See [`Router::is_throttled`].
+    pub fn is_throttled(&self, from: NodeId, to: NodeId) -> bool {
+        self.0.with(|state, _| state.board.is_throttled(from, to))
+    }
+
     /// See [`Router::remove_rule`].
     pub fn remove_rule(&self, id: RuleId) -> bool {
         let Some(rule) = self.0.with(|state, _| state.board.rule(id).cloned()) else { return false };
         self.change(|router| router.remove_rule(id));
-        if rule.kinds == Kinds::ALL && matches!(rule.effect, Effect::Cut | Effect::Slow(_)) {
+        if rule.kinds == Kinds::ALL && matches!(rule.effect, Effect::Cut | Effect::CutLarge(_) | Effect::Slow(_)) {
             self.0.streams.wires().reschedule_link(rule.from, rule.to);
         }
+        self.0.streams.wires().end_hang(id);
         (self.0.tap)(&NetEvent::Relieved { id });
         true
     }

@@ -89,6 +89,16 @@ impl Streams {
         self.wires().limit_bandwidth(member, bandwidth);
     }
 
+    /// Returns whether a client has not yet closed a connection whose other end was a process of `member`.
+    pub fn has_dead_connection(&self, member: NodeId) -> bool {
+        self.wires().has_dead_connection(member)
+    }
+
+    /// Returns whether a fault blocks the traffic between a member and its clients, in either direction.
+    pub fn is_cut(&self, member: NodeId) -> bool {
+        self.wires().is_cut(member)
+    }
+
     /// Starts a fault between a member and its clients, and returns the fault's ID.
     pub fn start_fault(&self, member: NodeId, trouble: ClientFault) -> u64 {
         self.wires().start_fault(member, trouble)

@@ -6,13 +6,14 @@
 //! | A machine loses power | Silence, also for new connections. After the restart, a reset if it has sent anything. |
 //! | A process is paused | The kernel keeps accepting connections, and bytes until the buffers are full. |
 //! | A direction is cut | Silence. The bytes that were held back arrive when the cut is healed. |
+//! | A link drops large packets | Silence from the first large write on. New connections work until theirs. |
 //! | Connections are lost | Silence until they are reset. New connections work. |
 //!
 //! One random draw per write (`net/clients>n1/bytes`) decides its latency and how many bytes it accepts. A write sets
 //! the reader's alarm itself, unless it must first wait for bandwidth in the router. If both the member's client port
 //! and a link limit the bandwidth, the write waits only for the narrower one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
 use std::task::{Poll, Waker};
@@ -24,7 +25,7 @@ use tokio::io::ReadBuf;
 
 use super::pipe::{Ending, NEVER, Pipe};
 use super::router::{End, Path, Segment};
-use super::rule::{ClientFault, Side};
+use super::rule::{ClientFault, RuleId, Side};
 use super::sim_net::SharedRouter;
 use crate::env::rng::{Draws, spread};
 use crate::env::timer::SimTime;
@@ -151,11 +152,24 @@ struct Wire {
     origin: Origin,
     member: NodeId,
     sockets: [Socket; 2],
-    /// The ID of the [`ClientFault::Lost`] fault that affects this connection, if any.
-    lost: Option<u64>,
+    /// The fault that has silenced this connection, if any.
+    lost: Option<Loss>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Loss {
+    /// The [`ClientFault::Lost`] with this ID.
+    AtPort(u64),
+    /// This rule of a link.
+    OnLink(RuleId),
 }
 
 impl Wire {
+    fn silence(&mut self, now: Duration, loss: Loss) {
+        self.lost = Some(loss);
+        self.sockets.iter_mut().for_each(|socket| socket.incoming.put_off(now, NEVER));
+    }
+
     fn is_client_of(&self, member: NodeId) -> bool {
         self.member == member && self.origin.uses_client_port()
     }
@@ -194,11 +208,15 @@ impl Connections {
         }
     }
 
-    /// Draws the arrival time of bytes that `from` sends at `now`.
+    /// Draws the arrival time of a small packet that `from` sends at `now`.
     fn due(&self, origin: Origin, member: NodeId, from: Side, now: Duration) -> Duration {
+        self.due_of(0, origin, member, from, now)
+    }
+
+    fn due_of(&self, bytes: usize, origin: Origin, member: NodeId, from: Side, now: Duration) -> Duration {
         let machine = &self.machines[&member];
         let due = machine.due(origin, from, now, self.draws.draw(machine.labels[from as usize]));
-        across(&self.router, origin.exposed_to(member, from), due)
+        across(&self.router, origin.exposed_to(member, from), due, bytes)
     }
 
     /// Returns the time at which a connection attempt gets its response, or `None` if the machine is unreachable.
@@ -263,7 +281,8 @@ impl Connections {
         let count = taken(drawn, bytes.len().min(to.incoming.room()).min(most));
         let now = self.time.now();
         let due = if wire.lost.is_some() { NEVER } else { machine.due(wire.origin, side, now, drawn) };
-        to.incoming.write(now, across(&self.router, wire.origin.exposed_to(wire.member, side), due), &bytes[..count]);
+        let due = across(&self.router, wire.origin.exposed_to(wire.member, side), due, count);
+        to.incoming.write(now, due, &bytes[..count]);
         match narrowest {
             Some(path) => {
                 let segment = Segment { connection: id, is_request: side == Side::Client };
@@ -346,10 +365,7 @@ impl Connections {
             match trouble {
                 ClientFault::Cut(side) => wire.sockets[side.other() as usize].incoming.put_off(now, NEVER),
                 ClientFault::Slow(..) | ClientFault::Throttle(..) => {}
-                ClientFault::Lost => {
-                    wire.lost = Some(self.last_id);
-                    wire.sockets.iter_mut().for_each(|socket| socket.incoming.put_off(now, NEVER));
-                }
+                ClientFault::Lost => wire.silence(now, Loss::AtPort(self.last_id)),
             }
         }
         let id = self.last_id;
@@ -367,7 +383,7 @@ impl Connections {
             let lost = &mut self.wires.get_mut(&id).expect("the ID was collected above").lost;
             match trouble {
                 ClientFault::Cut(side) | ClientFault::Slow(side, _) if lost.is_none() => self.reschedule(id, *side),
-                ClientFault::Lost if *lost == Some(*name) => {
+                ClientFault::Lost if *lost == Some(Loss::AtPort(*name)) => {
                     *lost = None;
                     self.reset(id);
                 }
@@ -381,6 +397,35 @@ impl Connections {
     /// Reschedules the bytes that are in flight on a link, after the link was cut or healed.
     pub fn reschedule_link(&mut self, from: NodeId, to: NodeId) {
         self.writers_on(from, to).into_iter().for_each(|(id, side)| self.reschedule(id, side));
+    }
+
+    /// Silences a fraction of the connections that use a link, until [`Connections::end_hang`].
+    pub fn hang(&mut self, rule: RuleId, (from, to): (NodeId, NodeId), fraction: f64) {
+        let ids = BTreeSet::from_iter(self.writers_on(from, to).into_iter().map(|(id, _)| id));
+        let (now, label) = (self.time.now(), self.draws.label("net/hang"));
+        for id in ids.into_iter().filter(|_| self.draws.chance(label, fraction)) {
+            self.wires.get_mut(&id).expect("the ID was collected above").silence(now, Loss::OnLink(rule));
+        }
+    }
+
+    /// Resets the connections that this rule has silenced.
+    pub fn end_hang(&mut self, rule: RuleId) {
+        let hung = self.wires.iter_mut().filter(|(_, wire)| wire.lost == Some(Loss::OnLink(rule)));
+        let ids = Vec::from_iter(hung.map(|(id, wire)| {
+            wire.lost = None;
+            *id
+        }));
+        ids.into_iter().for_each(|id| self.reset(id));
+    }
+
+    pub fn is_cut(&self, member: NodeId) -> bool {
+        Side::BOTH.into_iter().any(|side| self.machines[&member].is_cut(side))
+    }
+
+    /// Returns whether a client has not yet closed a connection whose other end was a process of `member`.
+    pub fn has_dead_connection(&self, member: NodeId) -> bool {
+        let is_dead = |wire: &Wire| wire.sockets[Side::Member as usize].gone.is_some();
+        self.wires.values().any(|wire| wire.is_client_of(member) && is_dead(wire))
     }
 
     /// Resets the connections that use a link.
@@ -399,7 +444,8 @@ impl Connections {
     /// Draws a new arrival time for the bytes of `side` that are in flight.
     fn reschedule(&mut self, id: u64, side: Side) {
         let (now, wire) = (self.time.now(), &self.wires[&id]);
-        let due = self.due(wire.origin, wire.member, side, now);
+        let bytes = wire.sockets[side.other() as usize].incoming.largest_in_flight(now);
+        let due = self.due_of(bytes, wire.origin, wire.member, side, now);
         self.change(id, side.other(), |to| to.incoming.put_off(now, due));
     }
 
@@ -432,10 +478,10 @@ impl Connections {
     }
 }
 
-/// Adds the latency of `link`, if there is one, to the arrival time `due`.
-fn across(router: &SharedRouter, link: Option<(NodeId, NodeId)>, due: Duration) -> Duration {
+/// Adds the latency of `link`, if there is one, to the arrival time `due` of `bytes`.
+fn across(router: &SharedRouter, link: Option<(NodeId, NodeId)>, due: Duration, bytes: usize) -> Duration {
     let Some((from, to)) = link else { return due };
-    router.with(|router| router.travel(from, to)).map_or(NEVER, |latency| due.saturating_add(latency))
+    router.with(|router| router.travel(from, to, bytes)).map_or(NEVER, |latency| due.saturating_add(latency))
 }
 
 /// Returns the connection, or an error if the socket of `side` is closed.

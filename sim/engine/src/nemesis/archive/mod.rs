@@ -19,12 +19,14 @@ use evenkeel_archive::format::{Kind, Object, Point, TimelineId};
 use evenkeel_archive::reader::Reader;
 use evenkeel_archive::{Archive, Error};
 use evenkeel_check::backup::NAME;
+use evenkeel_check::excuses::Cause;
 use evenkeel_scenario::verb;
 use futures_util::future::join_all;
 
 use super::steps::Nemesis;
 use crate::cluster::Cluster;
 use crate::cluster::connection::ROOT;
+use crate::cluster::settings::{self, SNAPSHOT_INTERVAL};
 use crate::observe::copies::{Contents, States};
 use clock::true_time;
 use env::Environment;
@@ -36,8 +38,6 @@ const CRASH_ODDS: u64 = 30;
 const HEAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long an agent may take to catch up with a healthy cluster.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(40);
-/// The shortest snapshot interval, which all agents use if their clock jumps.
-const SNAPSHOT_INTERVAL: Duration = Duration::from_millis(300);
 /// A restore to a time must have all writes that are older than this, or warn. It is three of the longest intervals.
 const LATENESS_MAX: Duration = Duration::from_millis(540);
 
@@ -80,7 +80,8 @@ impl Nemesis {
             Some(error) => Err(error),
         };
         let has_diverged = self.cluster.numbers().any(|number| self.run_log.divergence().has_ever_diverged(number));
-        if let Some(error) = verdict.err().filter(|_| !has_diverged) {
+        let is_judged = self.run_log.judges("backup: archive", has_diverged.then_some(Cause::Divergence));
+        if let Some(error) = verdict.err().filter(|_| is_judged) {
             self.run_log.report(NAME, format!("the continuous backup is wrong: {error}"));
         }
         self.ended(id, None);
@@ -92,18 +93,14 @@ impl Trial<'_> {
         let (cluster, env) = (&self.nemesis.cluster, &self.env);
         let mut endpoints = Vec::from_iter((1..=cluster.machines().len() as u64).map(|it| cluster.client_url(it)));
         endpoints.rotate_left(env.below(cluster.machines().len() as u64) as usize);
+        let drawn = settings::of_agent(&|_, limit| env.below(limit));
         let settings = Settings {
             endpoints,
             options: cluster.client_options(Some(ROOT)),
-            interval: Duration::from_millis(30 + env.below(150)),
-            snapshot_interval: SNAPSHOT_INTERVAL * if env.jumps.is_empty() { 1 << env.below(5) } else { 1 },
-            snapshot_now: false,
-            hash_interval: Duration::from_millis(400),
+            snapshot_interval: if env.jumps.is_empty() { drawn.snapshot_interval } else { SNAPSHOT_INTERVAL },
             retention: Some(self.retention),
-            expires_other_clusters: true,
-            segment_bytes: 4_096 << env.below(6),
-            id: env.below(1 << 32) as u32,
             mutants: cluster.machine(1).config.mutants,
+            ..drawn
         };
         Agent::new(self.archive.clone(), settings, env.clone())
     }
@@ -127,19 +124,20 @@ impl Trial<'_> {
                 }
                 self.reported.lock().expect("one thread").extend(status.restorable);
                 if status.restorable.is_some_and(|it| env.faults_until <= true_time(it.1.time)) {
-                    return Ok(());
+                    return self.caught_up(None);
                 }
-                let leader = nemesis.cluster.leader().filter(|_| nemesis.is_healed());
+                let leader = nemesis.cluster.leader().filter(|_| nemesis.is_fault_free());
                 match leader {
-                    // The liveness check waits for all steps before it ends the faults.
-                    None if env.faults_until + HEAL_TIMEOUT < now => return Ok(()),
+                    None if env.faults_until + HEAL_TIMEOUT < now && !nemesis.is_quiesced() => {
+                        return self.caught_up(Some(Cause::Fault));
+                    }
                     None => healthy_since = now.max(env.faults_until),
                     // Limits or corrupt values may rule out any snapshot.
                     Some(leader) if healthy_since + CATCH_UP_TIMEOUT < now => {
-                        return nemesis
-                            .save(leader)
-                            .await
-                            .map_or(Ok(()), |_| Err(format!("the agent is stuck at {status:?}").into()));
+                        return match nemesis.save(leader).await {
+                            Ok(_) => Err(format!("the agent is stuck at {status:?}").into()),
+                            Err(_) => self.caught_up(Some(Cause::NoBackup)),
+                        };
                     }
                     Some(_) => {}
                 }
@@ -147,6 +145,12 @@ impl Trial<'_> {
             drop(running);
             env.time.sleep(Duration::from_millis(env.below(500))).await;
         }
+    }
+
+    /// Counts an agent that has caught up, or that need not.
+    fn caught_up(&self, excuse: Option<Cause>) -> Verdict {
+        self.nemesis.run_log.judges("backup: agent catches up", excuse);
+        Ok(())
     }
 
     fn reader(&self, timeline: &Timeline) -> Reader<'_> {
@@ -255,7 +259,8 @@ impl Trial<'_> {
             |index, is: &dyn Fn(&(Contents, Duration)) -> bool| !at(index).is_empty() && at(index).into_iter().all(is);
         // States from before the step are unknown, and after a rollback their indexes are used again.
         let was_rolled_back = self.nemesis.run_log.was_rolled_back_since(self.began);
-        let is_known = !was_rolled_back || first.index < point.index;
+        let rollback = (was_rolled_back && point.index <= first.index).then_some(Cause::Rollback);
+        let is_known = self.nemesis.run_log.judges("backup: restored state", rollback);
         if is_known && all_at(point.index, &|state| contents.difference(&state.0, false).is_some()) {
             let difference = contents.difference(&at(point.index)[0].0, false).unwrap_or_default();
             return Err(format!("the restore of r{} {difference}", point.revision).into());
@@ -270,8 +275,10 @@ impl Trial<'_> {
             Some(Target::Time(time)) => {
                 let is_last = reader.timeline.ranges().iter().any(|range| range.1.index == point.index);
                 let is_exact = !reader.is_inexact && !is_last && !was_rolled_back && self.env.jumps.is_empty();
+                let is_timed =
+                    self.nemesis.run_log.judges("backup: restored time", has_drifted.then_some(Cause::ClockDrift));
                 is_exact && all_at(point.index + 1, &|it| it.1 + LATENESS_MAX < true_time(time))
-                    || !has_drifted && !is_first && all_at(point.index, &|it| true_time(time) < it.1)
+                    || is_timed && !is_first && all_at(point.index, &|it| true_time(time) < it.1)
             }
             _ => false,
         };

@@ -12,6 +12,7 @@ use evenkeel::integrity::contradiction::LEADER_LACKS_ENTRIES;
 use evenkeel::member::incarnation::SUPERSEDED;
 use evenkeel::offline::Directory as Offline;
 use evenkeel::{Inspect, Inspector, ServeError, Server};
+use evenkeel_check::excuses::Cause;
 use evenkeel_disk_model::{Crash, Keep};
 use evenkeel_raft::{NodeId, Role, Term};
 use evenkeel_sim_base::record::trace::Value;
@@ -292,14 +293,15 @@ impl<'a> Site<'a> {
         let Some(Err(reason)) = ended else { return };
         self.kill(machine);
         self.log(&format!("{} exits: {reason}", name(machine)));
-        self.report(machine, require(self.may_exit(machine, &reason), || format!("exits without a cause: {reason}")));
+        let excuse = [REMOVED, NOT_A_MEMBER].contains(&reason.as_str()).then_some(Cause::Recovery);
+        let is_explained = !self.nemesis.run_log.judges("recovery: exit", excuse) || self.may_exit(machine, &reason);
+        self.report(machine, require(is_explained, || format!("exits without a cause: {reason}")));
     }
 
     fn may_exit(&self, machine: usize, reason: &str) -> bool {
         let (own, state) = (self.lineage(machine).history, self.state());
         let histories = &state.histories;
         match reason {
-            REMOVED | NOT_A_MEMBER => true,
             SUPERSEDED => histories.has_recovery(own) || histories.has_lost_race(own),
             LEADER_LACKS_ENTRIES => {
                 (own + 1..histories.0.len()).any(|later| histories.incarnation(later) == histories.incarnation(own))

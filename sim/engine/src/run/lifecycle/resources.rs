@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_check::excuses::Cause;
 use evenkeel_disk_model::Latencies;
 use evenkeel_scenario::Resolved;
 use evenkeel_scenario::defaults::RESOURCES;
@@ -89,19 +90,31 @@ impl Audit {
     }
 
     async fn compare_disks(&self) -> Result<(), RunFailure> {
-        let intact = self.cluster.numbers().filter(|number| !self.run_log.divergence().has_diverged(*number));
-        for number in Vec::from_iter(intact) {
-            let machine = self.cluster.machine(number);
-            let instant = Duration::ZERO..Duration::ZERO;
-            let copy =
-                machine.disk.fork("audit", Latencies { sync: instant.clone(), read: instant.clone(), name: instant });
-            let wrong =
-                |why| self.failure(format!("the checkpoint and the WAL of n{number} do not match its memory: {why}"));
-            if resources::agrees_with_disk(machine, copy).await.map_err(wrong)? {
+        for number in self.cluster.numbers() {
+            let mut excuse = self.compare_disk(number).await?;
+            // A lease may just have expired.
+            if excuse == Some(Cause::UnappliedEntry) {
+                self.run_log.time().sleep(PAUSES.1).await;
+                excuse = self.compare_disk(number).await?;
+            }
+            if self.run_log.judges("resources: disk matches memory", excuse) {
                 self.run_log.aside("disk_matches_memory", || json!({"node": number}));
             }
         }
         Ok(())
+    }
+
+    /// Returns the excuse if the member's disk cannot be compared with its memory now.
+    async fn compare_disk(&self, number: u64) -> Result<Option<Cause>, RunFailure> {
+        if self.run_log.divergence().has_diverged(number) && self.run_log.divergence().is_unrepaired() {
+            return Ok(Some(Cause::Divergence));
+        }
+        let (machine, instant) = (self.cluster.machine(number), Duration::ZERO..Duration::ZERO);
+        let copy =
+            machine.disk.fork("audit", Latencies { sync: instant.clone(), read: instant.clone(), name: instant });
+        let wrong =
+            |why| self.failure(format!("the checkpoint and the WAL of n{number} do not match its memory: {why}"));
+        resources::compare_with_disk(machine, copy).await.map_err(wrong)
     }
 
     async fn await_release(&self, clients: Clients, event: &str) -> Result<(), RunFailure> {

@@ -2,7 +2,7 @@
 
 use evenkeel_check::suite::Config as OracleConfig;
 use evenkeel_scenario::cluster::Cluster as Settings;
-use evenkeel_scenario::{Action, Nanos, Resolved};
+use evenkeel_scenario::{Action, Resolved};
 use evenkeel_sim_base::catalog::unsupported;
 
 use crate::cluster::{ActiveCluster, Cluster};
@@ -57,11 +57,7 @@ pub(super) fn oracle_config(resolved: &Resolved) -> OracleConfig {
         election_timeout_nanos: tick.times(*election_ticks as f64).0 as u64,
         fast_ppm: (farthest(1.0) * 1e6) as u64,
         slow_ppm: (farthest(-1.0) * 1e6) as u64,
-        // A watcher that always reads slowly can fall arbitrarily far behind.
-        watch_reader_nanos: match resolved.clients.iter().any(|group| Nanos::ZERO < group.knobs.watch_pause.high) {
-            true => u64::MAX / 4,
-            false => watcher::PAUSES_MAX.as_nanos() as u64,
-        },
+        watch_reader_nanos: watcher::PAUSES_MAX.as_nanos() as u64,
         watch_progress_nanos: watch_progress.0 as u64,
         black_box_only: resolved.is_black_box(),
         off: resolved.opt_out.iter().filter_map(|out| oracle_of(out)).chain(unseen).map(str::to_owned).collect(),

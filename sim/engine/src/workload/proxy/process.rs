@@ -17,6 +17,7 @@ use crate::cluster::ActiveCluster;
 use crate::cluster::process::child::Process;
 use crate::cluster::process::{ports, proxy};
 use crate::observe::run_log::RunLog;
+use crate::workload::client::Shared;
 
 /// How often a client tries to connect while the proxy starts, and how long it waits in between.
 const CONNECT_ATTEMPTS: u32 = 500;
@@ -33,14 +34,14 @@ impl Launcher {
         Launcher { binary: cluster.env.store.proxy_binary(), logs: cluster.directory().to_owned() }
     }
 
-    pub(crate) fn start(&self, urls: &[String], _: ConnectOptions, run_log: &RunLog) -> Arc<Sidecar> {
+    pub(crate) fn start(&self, urls: &[String], _: ConnectOptions, shared: &Shared) -> Arc<Sidecar> {
         let binary = self.binary.clone().expect("a run without the binary skips its proxies");
         Arc::new(Sidecar {
             binary,
             logs: self.logs.clone(),
             endpoints: urls.join(",").into(),
             running: Mutex::default(),
-            run_log: run_log.clone(),
+            run_log: shared.run_log.clone(),
         })
     }
 }

@@ -13,15 +13,13 @@ use evenkeel_scenario::Resolved;
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
-use crate::cluster::{ActiveCluster, mutant_config};
+use crate::cluster::{ActiveCluster, mutant_config, settings};
 use crate::env::clock::RunClock;
 use crate::env::timer::Time;
-use crate::observe::run_log::RunLog;
+use crate::workload::client::Shared;
 
 /// The bytes that a connection between a client and its proxy buffers in each direction.
 const CONNECTION_BYTES: usize = 16 << 10;
-/// The proxy's memory budget.
-const BUDGET_BYTES: usize = 256 << 20;
 
 /// What a client process needs to start proxies.
 pub(crate) struct Launcher(Mutants);
@@ -31,9 +29,10 @@ impl Launcher {
         Launcher(mutant_config::of(&resolved.cluster, 0))
     }
 
-    pub(crate) fn start(&self, urls: &[String], options: ConnectOptions, run_log: &RunLog) -> Arc<Sidecar> {
-        let config = ProxyConfig { mutants: self.0, budget_bytes: BUDGET_BYTES, ..ProxyConfig::default() };
-        Sidecar::new(config, Channel::balanced(urls, options), run_log.time())
+    pub(crate) fn start(&self, urls: &[String], options: ConnectOptions, shared: &Shared) -> Arc<Sidecar> {
+        let below = |label: &str, limit| shared.draws.below(shared.draws.label(&format!("proxy/{label}")), limit);
+        let config = ProxyConfig { mutants: self.0, ..settings::of_proxy(&below) };
+        Sidecar::new(config, Channel::balanced(urls, options), shared.run_log.time())
     }
 }
 

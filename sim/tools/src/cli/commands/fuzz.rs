@@ -114,7 +114,7 @@ pub struct FuzzArgs {
     /// Stop at the first failure
     #[arg(long)]
     stop: bool,
-    /// Use coverage guidance: derive every second scenario from an earlier one that reached new coverage
+    /// Use coverage guidance: every second run repeats, with another seed, a scenario that reached rare coverage
     #[arg(long)]
     guided: bool,
     /// Start from the corpus of an earlier --guided run (corpus/ in its --out directory); can be repeated

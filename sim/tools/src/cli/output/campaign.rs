@@ -1,12 +1,14 @@
-//! Prints the summary of a campaign: its totals, its coverage and its failures.
+//! Prints the summary of a campaign: its totals, its features, the work of its checks, its coverage and its failures.
 
+use std::cmp::Reverse;
 use std::io::{self, Write};
 use std::time::Duration;
 
 use evenkeel_sim_base::record::World;
+use evenkeel_sim_base::record::counters::FEATURE;
 
 use super::table::{Table, count, duration, speed_up};
-use crate::search::result::Summary;
+use crate::search::result::{RuleCounts, Summary};
 
 /// The events that a long campaign should reach, in addition to all failpoints.
 const WANTED: &[&str] = &[
@@ -74,6 +76,10 @@ pub fn tell(summary: &Summary, world: &World, wall: Option<Duration>, out: &mut 
     ]);
     out.write_all(table.render().as_bytes())?;
 
+    for table in [features(summary), rules(summary)].into_iter().flatten() {
+        write!(out, "\n{}", table.render())?;
+    }
+
     let seen = summary.seen();
     let wanted = wanted(world);
     let unmet: Vec<&String> = wanted.iter().filter(|name| !seen.contains_key(name.as_str())).collect();
@@ -100,6 +106,38 @@ pub fn tell(summary: &Summary, world: &World, wall: Option<Duration>, out: &mut 
         write!(out, "\n{}", table.render())?;
     }
     Ok(())
+}
+
+/// Returns the share of the runs with each feature, the most common first, in two columns.
+fn features(summary: &Summary) -> Option<Table> {
+    let seen = summary.seen().iter().filter_map(|(name, runs)| Some((name.strip_prefix(FEATURE)?, *runs)));
+    let mut features = Vec::from_iter(seen);
+    features.sort_by_key(|(_, runs)| Reverse(*runs));
+    let cells = |feature: Option<&(&str, u64)>| {
+        feature.map_or(Default::default(), |(name, runs)| [(*name).to_owned(), percent(*runs, summary.sums().runs)])
+    };
+    let (left, right) = features.split_at(features.len().div_ceil(2));
+    let mut table = Table::new(&["feature", ">runs", "feature", ">runs"]);
+    for (row, feature) in left.iter().enumerate() {
+        table.row(cells(Some(feature)).into_iter().chain(cells(right.get(row))));
+    }
+    (!features.is_empty()).then_some(table)
+}
+
+/// Returns how many observations each rule has judged and excused.
+fn rules(summary: &Summary) -> Option<Table> {
+    let mut table = Table::new(&["check", ">judged", ">excused", "excuses"]);
+    for (rule, RuleCounts { judged, excused }) in summary.rules() {
+        let mut causes = Vec::from_iter(excused);
+        causes.sort_by_key(|(_, number)| Reverse(**number));
+        let causes = Vec::from_iter(causes.iter().map(|(cause, number)| format!("{cause} {}", count(**number))));
+        table.row([rule.clone(), count(*judged), count(excused.values().sum()), causes.join(", ")]);
+    }
+    (!summary.rules().is_empty()).then_some(table)
+}
+
+fn percent(part: u64, whole: u64) -> String {
+    format!("{:.1} %", 100.0 * part as f64 / whole as f64)
 }
 
 /// Truncates `text` to `length` characters, and appends an ellipsis if it was longer.

@@ -26,7 +26,8 @@ pub(super) fn start_config(machine: &Machine<SimHost>) -> Config {
     }
 }
 
-pub(super) fn base_config(number: u64, settings: &Settings) -> Config {
+/// Returns the configuration that the scenario gives to a member.
+pub fn base_config(number: u64, settings: &Settings) -> Config {
     let tick = settings.tick.to_std();
     let mut config = Config {
         name: name(number),

@@ -76,19 +76,25 @@ impl MemberObserver {
     /// Handles the member's report that it has dropped its last batch.
     pub(super) fn last_batch_dropped(&self) {
         self.run_log.happened("wal.tail_dropped", Some(self.number.0));
-        if self.tail.lock().expect("one thread").fault.take().is_some() {
+        if let Some(fault) = self.tail.lock().expect("one thread").fault.take() {
+            self.disk.mark_repaired(&match fault {
+                Fault::Changed { file, .. } => file,
+                Fault::Deleted { file } => format!("{file}.gone"),
+            });
             self.run_log.observe(Observation::TailLost { member: self.number });
         }
     }
 
     /// Undoes the fault after the member has refused to start.
     pub(super) fn undo_corruption(&self) {
-        match self.tail.lock().expect("one thread").fault.take() {
+        let Some(fault) = self.tail.lock().expect("one thread").fault.take() else { return };
+        match &fault {
             // Flipping the same bits again would be wrong: a write of the killed process may have landed since.
-            Some(Fault::Changed { file, offset, original }) => self.disk.restore_bytes(&file, offset, &original),
-            Some(Fault::Deleted { file }) => self.disk.move_file(&format!("{file}.gone"), &file),
-            None => {}
+            Fault::Changed { file, offset, original } => self.disk.restore_bytes(file, *offset, original),
+            Fault::Deleted { file } => self.disk.move_file(&format!("{file}.gone"), file),
         }
+        let (Fault::Changed { file, .. } | Fault::Deleted { file }) = &fault;
+        self.disk.mark_repaired(file);
     }
 }
 

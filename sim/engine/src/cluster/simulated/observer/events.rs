@@ -8,6 +8,7 @@ use evenkeel::env::{Event, InjectedFault, Observer, Occasion, StateView};
 use evenkeel::etcd_data::translate;
 use evenkeel::state::format;
 use evenkeel_check::access;
+use evenkeel_check::excuses;
 use evenkeel_check::model::{Live, Write};
 use evenkeel_check::observation::{Applied, Booted, Cause, Observation, Stored};
 use evenkeel_check::rejections::Condition;
@@ -373,7 +374,9 @@ impl MemberObserver {
                 self.run_log.log("state_repaired", &[node, ("index", Value::U64(index.0))]);
                 self.run_log.happened("state_repaired", Some(member.0));
                 self.found(index.0, revision, state_hash);
-                if !self.run_log.divergence().state_replaced(member.0) && self.disk.counters().silent_faults == 0 {
+                let divergence =
+                    self.run_log.divergence().state_replaced(member.0).then_some(excuses::Cause::Divergence);
+                if self.run_log.judges("detection: repair", divergence.or(self.corruption())) {
                     self.run_log
                         .report(DETECTION, format!("{member} replaces its state as corrupt, but it was intact"));
                 }
@@ -389,9 +392,9 @@ impl MemberObserver {
                 self.run_log.log("distrusted", &[node, ("reason", Value::Text(reason))]);
             }
             Event::Fatal { reason } => {
+                self.require_cause_of_exit();
                 self.reported_corruption(reason);
                 self.change(|seen| seen.fatal = Some(reason.to_owned()));
-                self.require_cause_of_exit();
                 self.exited(1);
                 self.run_log.log("fatal", &[node, ("reason", Value::Text(reason))]);
             }

@@ -154,10 +154,7 @@ pub(super) fn check_garbage(
 ) {
     let (limits, log) = (&machine.config.limits, inspector.shared().values().log());
     // The collector skips a segment that it could not read, and a long interval postpones it beyond the end of the run.
-    if Limits::DEFAULT.collect_look < limits.collect_look
-        || 0 < machine.disk.counters().silent_faults
-        || machine.observer.with(|seen| 0 < seen.detections)
-    {
+    if Limits::DEFAULT.collect_look < limits.collect_look || machine.observer.corruption().is_some() {
         return;
     }
     let replayed_from = log.log_start(Index(newest_checkpoint(files)), Term(0)).segment;

@@ -4,6 +4,7 @@
 
 use evenkeel::offline::Directory;
 use evenkeel::offline::check::Verdict;
+use evenkeel_check::excuses::Cause;
 use evenkeel_proto::store::CheckpointMeta;
 use evenkeel_raft::{HardState, Role};
 
@@ -11,11 +12,12 @@ use super::{Machine, SimHost, inspector};
 use crate::env::disk::SimDisk;
 use crate::observe::copies::Contents;
 
-/// `copy` must be a copy of the member's disk at this moment. Returns false if the two cannot be compared.
-pub async fn agrees_with_disk(machine: &Machine<SimHost>, copy: SimDisk) -> Result<bool, String> {
-    let Some(inspector) = inspector(machine).filter(|_| machine.disk.counters().silent_faults == 0) else {
-        return Ok(false);
-    };
+/// `copy` must be a copy of the member's disk at this moment. Returns the excuse if the two cannot be compared.
+pub async fn compare_with_disk(machine: &Machine<SimHost>, copy: SimDisk) -> Result<Option<Cause>, String> {
+    let Some(inspector) = inspector(machine) else { return Ok(Some(Cause::Fault)) };
+    if machine.disk.has_corrupt_file() {
+        return Ok(Some(Cause::Corruption));
+    }
     let memory = evenkeel::state::State::clone(&inspector.shared().state());
     let standing = inspector.standing();
     let directory = Directory::read(copy.mount()).await?;
@@ -30,9 +32,8 @@ pub async fn agrees_with_disk(machine: &Machine<SimHost>, copy: SimDisk) -> Resu
             "the WAL has term {term} and the vote {vote:?}, but the member is in the state {standing:?}"
         ));
     }
-    // The member may not have applied its newest entry yet.
     if applied < last {
-        return Ok(false);
+        return Ok(Some(Cause::UnappliedEntry));
     }
     let report = directory.check(|_| {}).await?;
     if Verdict::Harmless < report.verdict {
@@ -49,6 +50,6 @@ pub async fn agrees_with_disk(machine: &Machine<SimHost>, copy: SimDisk) -> Resu
         Some(difference) => Err(format!("the stored state {difference}")),
         None if ours != theirs => Err(format!("the stored cluster is {ours:?} instead of {theirs:?}")),
         None if stored.data_hash() != memory.data_hash() => Err("the stored state has another hash".to_owned()),
-        None => Ok(true),
+        None => Ok(None),
     }
 }

@@ -1,0 +1,43 @@
+//! Checks that a linearizable read is confirmed by a round trip between members that begins after its call.
+//!
+//! A read that lacks this round trip returns stale data only if another leader has been elected meanwhile, which few runs
+//! achieve. The missing messages show the same bug in most runs. Violations are reported as those of [`linearizable`].
+
+use std::collections::BTreeMap;
+
+use crate::history::{Range, Request};
+use crate::ids::*;
+use crate::linearizable;
+use crate::violation::{Related, Verdict, Violation};
+
+/// The name under which the judged reads are counted.
+pub(crate) const RULE: &str = "linearizable: read quorum";
+
+/// When each member last sent a message to a peer.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ReadQuorum {
+    last_sent_nanos: BTreeMap<MemberId, u64>,
+}
+
+impl ReadQuorum {
+    pub fn sent(&mut self, member: MemberId, now_nanos: u64) {
+        self.last_sent_nanos.insert(member, now_nanos);
+    }
+
+    /// Returns whether the rule covers this request. It covers none if the test environment does not report messages.
+    pub fn covers(&self, request: &Request) -> bool {
+        let is_current = |range: &Range| !range.serializable && range.revision.0 <= 0;
+        !self.last_sent_nanos.is_empty() && matches!(request, Request::Range(range) if is_current(range))
+    }
+
+    /// Checks a read that has succeeded in a cluster whose quorum has at least two members.
+    pub fn succeeded(&self, at: Moment, op: OpId, called: Moment) -> Verdict {
+        let senders = self.last_sent_nanos.values().filter(|sent| called.nanos <= **sent).count();
+        if 2 <= senders {
+            return Ok(());
+        }
+        let message =
+            format!("the linearizable read {op} succeeded, but no quorum has exchanged messages since its call");
+        Err(Violation::new(linearizable::NAME, at, message).with([Related::Op(op)]))
+    }
+}
