@@ -15,7 +15,7 @@ const FEATURES: &str = "a fault of 10 s, a fault of 60 s, a hung disk, a link th
     operator mistakes, peer transport, proxy, restore, slow readers, upgrades, users";
 
 /// The fewest observations that the rules must judge in those runs. The usual numbers are at least five times as high.
-const JUDGED_MIN: [(u64, &str); 4] = [
+const JUDGED_MIN: [(u64, &str); 5] = [
     (
         2_000,
         "access, access: current permissions, availability: recovery, headers, lease, ledger, linearizable, \
@@ -27,6 +27,7 @@ const JUDGED_MIN: [(u64, &str); 4] = [
          rejections: cause of an error, rejections: no outage",
     ),
     (40, "hash-kv, liveness: balanced client, liveness: member, resources: disk matches memory, watch: final delivery"),
+    (12, "liveness: lasting faults"),
     (2, "backup: agent catches up, backup: archive, backup: restored state"),
 ];
 

@@ -13,6 +13,7 @@
 mod balanced;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use evenkeel::env::Clock;
@@ -98,8 +99,11 @@ struct Unserved {
 impl Nemesis {
     /// Runs the check. The caller must end all faults afterwards.
     pub(super) async fn check_liveness(self: &Arc<Self>, check: Check, id: &str) {
-        let Check { liveness, faulty, mut clients } = check;
+        let Check { mut liveness, faulty, mut clients } = check;
         self.freeze_faults();
+        if liveness == Liveness::LastingFaults && !self.may_faults_last() {
+            liveness = Liveness::MinorityLoss;
+        }
         if liveness != Liveness::LastingFaults {
             if !self.recover_fully().await {
                 let message = format!(
@@ -139,6 +143,13 @@ impl Nemesis {
             let failure = format!("{who} does not complete {}: {why}", service.text());
             self.report_outage(format!("the quorum {names} has had no fault for {SERVED_WITHIN:?}, but {failure}"));
         }
+    }
+
+    /// Returns false if a voter may not have finished its first start. It needs more than a quorum to confirm that its ID is unused.
+    fn may_faults_last(&self) -> bool {
+        let is_new = |number: u64| self.cluster.machine(number).observer.highest_commit.load(Ordering::Relaxed) == 0;
+        let has_new_voter = self.cluster.names().voters().into_iter().any(is_new);
+        self.run_log.judges("liveness: lasting faults", has_new_voter.then_some(Cause::Fault))
     }
 
     /// Reports a failure, unless the run has ended before the check.
