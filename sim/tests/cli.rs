@@ -102,7 +102,7 @@ fn toy(input: RunInput) -> RunEnd {
         metrics: metrics.into_iter().map(|(name, _)| (name, Value::Number(if pre_vote { 1.0 } else { 5.0 }))).collect(),
         terms: resolved.expects.iter().map(|it| (it.id.clone(), vec![format!("seed = {}", resolved.seed)])).collect(),
         counters: output::counters(&resolved),
-        coverage: vec![resolved.steps.len() as u32, 100 + (resolved.seed % 64) as u32],
+        coverage: vec![resolved.steps.len() as u32, 100 + (resolved.seed % 256) as u32],
     }
 }
 

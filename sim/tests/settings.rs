@@ -48,7 +48,6 @@ const MEMBER: Fixed = &[
         "The simulated operator predicts each membership change from these defaults",
     ),
     ("metrics_key_prefixes feature_gates", "They only name series of the metrics"),
-    ("mutants", "`sim mutants` varies them"),
 ];
 
 const PROXY: Fixed = &[

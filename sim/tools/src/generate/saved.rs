@@ -51,7 +51,7 @@ fn read_string(key: &str, text: &str) -> Option<Value> {
     let members = |text| selector(text).unwrap_or_else(|| bound(text));
     match key {
         "do" => serde_json::from_value(text.into()).ok().map(Value::Verb),
-        "node" | "on" => Some(members(text).into()),
+        "node" | "on" | "faulty" => Some(members(text).into()),
         "way" | "match" => Some(KEYWORDS.current(text).into()),
         "link" => [(" -/- ", true), (" -> ", false)].into_iter().find_map(|(arrow, both)| {
             text.split_once(arrow).map(|(from, to)| Link { from: members(from), to: members(to), both }.into())
