@@ -561,7 +561,8 @@ impl Checkers {
             }
         }
         self.locks.writes.returned(op, &outcome);
-        if let Some(Called { at: called, member, asked, shows, needs_quorum, lease, .. }) = self.calls.remove(&op) {
+        let read_called = self.calls.get(&op).filter(|call| call.needs_quorum && header.is_some()).map(|call| call.at);
+        if let Some(Called { at: called, member, asked, shows, lease, .. }) = self.calls.remove(&op) {
             // A member that enforces its quota is available. The check of errors has verified that the quota was reached.
             let is_over_quota = outcome == Outcome::DefinitelyNot(Rejection::NoSpace)
                 && self.rejections.as_ref().is_some_and(Rejections::last_error_was_quota);
@@ -576,16 +577,17 @@ impl Checkers {
                 let promise = DurableMessage::Answer { revision: header.revision };
                 self.ask(durability::NAME, |all| all.ledger.outgoing(at, header.member, promise));
             }
-            if needs_quorum && header.is_some() && self.raft.has_several_voters() {
-                self.excuses.judges(read_quorum::RULE, None);
-                self.consult(linearizable::NAME, |all| all.read_quorum.succeeded(at, op, called));
-            }
             if lease != LeaseCall::Other {
                 self.ask(lease::NAME, |all| all.leases.returned(at, called, &lease, &outcome, &all.linearizable));
             }
         }
         self.consult(access::NAME, |all| all.access.returned(at, op, &outcome, all.linearizable.model()));
         self.ask(linearizable::NAME, |all| all.linearizable.returned(at, op, outcome));
+        // This comes last, because a stale response is the clearer report of the same bug.
+        if let Some(called) = read_called.filter(|_| self.raft.has_several_voters()) {
+            self.excuses.judges(read_quorum::RULE, None);
+            self.consult(linearizable::NAME, |all| all.read_quorum.succeeded(at, op, called));
+        }
     }
 
     fn applied(&mut self, at: Moment, member: MemberId, applied: &crate::observation::Applied) {
