@@ -285,3 +285,17 @@ fn a_cluster_has_not_recovered_while_a_called_voter_has_not_served() {
     assert_eq!(recovered(&story, 5), Some(3_000_000_000));
     assert_eq!(recovered(&story, 6), None, "puts have failed for more than an election timeout");
 }
+
+#[test]
+fn reads_that_stop_succeeding_without_a_fault_are_caught() {
+    for (served, found) in [(true, ""), (false, "no linearizable read has succeeded since 20.0")] {
+        let mut story = Story::new();
+        story.see(1.0, Observation::Calm);
+        story.elected(1.5);
+        story.read(2.0, 2.1, 1, false, true);
+        for second in 20..40 {
+            story.read(second as f64, second as f64 + 0.5, 1, false, served);
+        }
+        story.says(found);
+    }
+}

@@ -4,7 +4,7 @@
 use evenkeel_check::observation::{Applied, Booted, DurableMessage, Stored};
 use evenkeel_check::*;
 
-use crate::raft::{accept, append, boot, promise, run};
+use crate::raft::{accept, append, boot, commit, configured, promise, run};
 
 #[track_caller]
 fn check(observations: impl IntoIterator<Item = Observation>, text: &str) {
@@ -259,4 +259,25 @@ fn a_second_replacement_keeps_the_disks_of_both_former_members_apart() {
     let then_respond = |before: [Observation; 4]| before.into_iter().chain([entry(1, 1, 1), made(1, 1, 2), answer(2)]);
     check(then_respond([entry(2, 1, 1), replaced(), hard(2, 1, None), replaced()]), "");
     check(then_respond([hard(2, 1, None), replaced(), entry(2, 1, 1), replaced()]), "durable on only 1 of 3 voters");
+}
+
+#[test]
+fn a_configuration_change_is_committed_only_when_it_is_durable_on_a_quorum() {
+    let added = || [configured(1, 1, &[1, 2, 3, 4], &[]), append(1, 1, 1), entry(1, 1, 1)].into_iter();
+    let message = "n1 commits the configuration change at i1, but the entry is not durable on a quorum";
+    check(added().chain([entry(2, 1, 1), commit(1, 1)]), "");
+    check(added().chain([entry(4, 1, 1), commit(1, 1)]), message);
+}
+
+#[test]
+fn a_gap_in_the_durable_log_is_caught() {
+    check([entry(1, 1, 1), entry(1, 2, 1)], "");
+    check([entry(1, 1, 1), entry(1, 3, 1)], "writes entry i3 to disk, but its durable log ends at index 1");
+}
+
+#[test]
+fn an_acknowledgement_needs_a_durable_term() {
+    let stored = || [hard(2, 1, None), append(2, 1, 1), entry(2, 1, 1)].into_iter();
+    check(stored().chain([accept(2, 1, 1)]), "");
+    check(stored().chain([accept(2, 1, 2)]), "sends a message in t2, but its durable term is t1");
 }

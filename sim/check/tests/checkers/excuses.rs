@@ -79,3 +79,17 @@ fn corruption_and_an_older_build_explain_an_error_only_while_they_last() {
         assert_eq!(checkers.violations().len(), usize::from(has_ended));
     }
 }
+
+#[test]
+fn an_excuse_is_ended_only_for_its_own_scope_and_a_second_end_does_not_extend_it() {
+    let mut excuses = Excuses::default();
+    excuses.set(Cause::Fault, N1.into(), true, 1);
+    excuses.set(Cause::Fault, N2.into(), true, 1);
+    excuses.set(Cause::Fault, N1.into(), false, 5);
+    excuses.set(Cause::Fault, N1.into(), false, 9);
+    assert_eq!(excuses.end_of(Cause::Fault, N1.into()), Some(5));
+    assert_eq!(excuses.end_of(Cause::Fault, N2.into()), Some(ONGOING));
+    excuses.forget(Cause::Fault, N2.into());
+    assert_eq!(excuses.end_of(Cause::Fault, N2.into()), None);
+    assert_eq!(excuses.end_of(Cause::Fault, Scope::Cluster), Some(5));
+}

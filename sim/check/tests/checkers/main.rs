@@ -15,6 +15,7 @@ mod locks;
 mod program;
 mod raft;
 mod rejections;
+mod rules;
 mod suite;
 mod watch;
 mod world;

@@ -375,3 +375,115 @@ fn a_wrong_response_is_blamed_on_the_store() {
             [(Revision(2), "k/1".into()), (Revision(3), "k/2".into())][usize::from(is_wrong)..].to_vec();
     });
 }
+
+/// Works like [`differs`], and also requires that the finding's message contains `text`.
+#[track_caller]
+fn differs_with(check_name: &str, text: &str, build: impl Fn(&mut Run, bool)) {
+    differs(check_name, &build);
+    let mut run = Run::new();
+    build(&mut run, true);
+    let report = check(&run.0);
+    assert!(report.failures.iter().chain(&report.warnings).any(|it| it.message.contains(text)), "{report:#?}");
+}
+
+#[test]
+fn a_false_condition_and_a_failed_process_are_failures() {
+    differs_with("always", "that \"sorted\" is false", |run, is_wrong| {
+        run.state(A, Assertion::Always("sorted".into(), !is_wrong));
+    });
+    differs_with("exit", "a exited with code 1", |run, is_wrong| {
+        run.0.processes[A].ended = Some(run.now().nanos);
+        run.0.processes[A].failure = is_wrong.then(|| "exited with code 1".into());
+    });
+}
+
+#[test]
+fn an_extra_event_is_blamed_on_the_store() {
+    differs_with(RESPONSES, "delivered an extra event at revision 2", |run, is_wrong| {
+        let key = if is_wrong { "other" } else { "k/1" };
+        run.put(B, key, "x");
+        run.watch(2).events.push((Revision(2), key.into()));
+    });
+}
+
+#[test]
+fn a_broken_watch_must_be_replaced() {
+    differs_with("watch-not-replaced", "(connection reset) and was not replaced", |run, is_wrong| {
+        let now = run.now();
+        run.watch(0).end = Some((now, WatchEnd::Broken("connection reset".into())));
+        run.put(B, "k/1", "x");
+        (!is_wrong).then(|| run.watch(2).events.push((Revision(2), "k/1".into())));
+        run.recover();
+    });
+}
+
+#[test]
+fn a_repeated_write_must_not_undo_another_one() {
+    differs_with("repeated-write", "That undid", |run, is_wrong| {
+        run.put_unknown(A, "k/1", "x");
+        run.put(B, "k/1", "y");
+        run.put(A, "k/1", if is_wrong { "x" } else { "z" });
+    });
+}
+
+#[test]
+fn a_write_must_be_fenced_even_if_the_next_holder_has_finished() {
+    differs_with("unfenced-write", "b had taken over", |run, is_wrong| {
+        run.lock(A);
+        run.expire(A);
+        run.lock(B);
+        run.put(B, "k/1", "b");
+        run.expire(B);
+        (!is_wrong).then(|| run.lock(A));
+        run.put(A, "k/1", "a");
+    });
+}
+
+#[test]
+fn a_write_in_a_role_that_relies_on_a_lost_lock_is_a_failure() {
+    let lose_lock = |run: &mut Run| {
+        run.state(A, Assertion::ActsAs { role: "leader".into(), prefix: "k/".into() });
+        run.lock(A);
+        run.list();
+        run.expire(A);
+        run.lock(B);
+        run.put(B, "k/1", "b");
+        run.expire(B);
+    };
+    differs_with("acts_as", "b had taken over", |run, is_wrong| {
+        lose_lock(run);
+        (!is_wrong).then(|| run.lock(A));
+        run.put(A, "k/2", "a");
+    });
+    differs_with("acts_as", "It had read the key under that lock", |run, is_wrong| {
+        lose_lock(run);
+        run.lock(A);
+        (!is_wrong).then(|| run.list());
+        run.put(A, "k/1", "a");
+    });
+}
+
+#[test]
+fn a_process_must_not_wait_for_its_own_lock() {
+    differs_with("lock-stuck", "that key is its own", |run, is_wrong| {
+        run.claim(A, "x/1");
+        let waiting = run.call(if is_wrong { A } else { B }, Request::Range(Range::of(keys())));
+        (waiting.operation, waiting.response, waiting.ended) = (Operation::Acquire("x".into()), None, None);
+        run.recover();
+    });
+}
+
+#[test]
+fn only_a_restore_that_has_lost_writes_excuses_a_failure_and_only_a_later_one() {
+    for (backup, fails_later, expected) in [(1, true, "after-restore"), (2, true, "always"), (1, false, "always")] {
+        let mut run = Run::new();
+        run.put(B, "k/1", "x");
+        run.state(A, Assertion::Always("sorted".into(), fails_later));
+        let outage = run.now().nanos..run.now().nanos;
+        run.0.store.restore(outage, Revision(backup), Revision(100));
+        run.state(A, Assertion::Always("sorted".into(), !fails_later));
+        let report = check(&run.0);
+        let found = Vec::from_iter(report.failures.iter().chain(&report.warnings).map(|it| it.check));
+        assert_eq!(found, [expected], "{report:#?}");
+    }
+}

@@ -201,7 +201,7 @@ fn a_restart_may_lose_the_tail_and_bring_back_what_it_was_to_replace() {
     check([append(1, 1, 1), boot(1, 1, 1, 2)], "");
 }
 
-fn configured(index: u64, term: u64, voters: &[u64], learners: &[u64]) -> Observation {
+pub fn configured(index: u64, term: u64, voters: &[u64], learners: &[u64]) -> Observation {
     let set = |members: &[u64]| members.iter().copied().map(MemberId).collect();
     let configuration =
         configurations::Configuration { voters: set(voters), learners: set(learners), ..Default::default() };
@@ -272,4 +272,12 @@ fn a_leader_that_changes_the_configuration_too_early_is_caught() {
     let early = "changes the configuration at i4 before the previous change at i3 is committed";
     check(told(&[&led, &[commit(1, 2)], &first, &second]), early);
     check(told(&[&led, &[commit(1, 2)], &first, &[commit(1, 3)], &second]), "");
+}
+
+#[test]
+fn a_snapshot_below_the_commit_index_is_caught() {
+    let install = |index| SnapshotInstalled { member: MemberId(1), index: Index(index), term: Term(1) };
+    let committed = || [append(1, 1, 1), append(1, 2, 1), commit(1, 2)].into_iter();
+    check(committed().chain([install(2)]), "");
+    check(committed().chain([install(1)]), "installs a snapshot at i1, but its commit index is already i2");
 }
