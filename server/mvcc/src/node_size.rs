@@ -1,22 +1,20 @@
 //! The sizes of the index's nodes. They affect only speed and memory. With tiny nodes, a few keys make a deep tree.
 
-use core::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use evenkeel_thresholds::INDEX_LEAF;
 
-/// The usual number of entries in a full leaf. It is small because copying a leaf updates the reference count of every key.
+/// The usual number of entries in a full leaf.
 #[doc(hidden)]
-pub const LEAF_DEFAULT: usize = 32;
-
-static LEAF_MAX: AtomicUsize = AtomicUsize::new(if cfg!(test) { 4 } else { LEAF_DEFAULT });
+pub const LEAF_DEFAULT: usize = evenkeel_thresholds::LEAF_DEFAULT;
 
 /// Lowers the size of a leaf for the whole process. A test calls this before it creates a store.
 #[doc(hidden)]
 pub fn lower_leaf_max(entries: usize) {
-    LEAF_MAX.fetch_min(entries.max(4), Relaxed);
+    INDEX_LEAF.set(entries.min(INDEX_LEAF.get()));
 }
 
 /// The maximum number of entries in a leaf.
 pub(crate) fn leaf_max() -> usize {
-    LEAF_MAX.load(Relaxed)
+    if cfg!(test) { INDEX_LEAF.least } else { INDEX_LEAF.get() }
 }
 
 /// The maximum number of children of an inner node.

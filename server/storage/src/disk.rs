@@ -47,7 +47,7 @@ pub trait Disk: Send + Sync {
     fn sync_dir(&self, dir: &str) -> Pending;
     /// Returns how many WAL segments may be open at the same time.
     fn open_segments_max(&self) -> usize {
-        crate::OPEN_SEGMENTS_MAX
+        evenkeel_thresholds::OPEN_SEGMENTS.get()
     }
 }
 

@@ -25,8 +25,8 @@
 //!
 //! # Non-goals
 //!
-//! This crate does not interpret payloads, starts no threads outside [`real`], and has no state that differs between
-//! production and simulation. It does not retry I/O. An I/O error is fatal, except that the caller may try again if a
+//! This crate does not interpret payloads, starts no threads outside [`real`], and has no global state except the size
+//! thresholds. It does not retry I/O. An I/O error is fatal, except that the caller may try again if a
 //! new file does not fit on a full disk.
 
 pub mod bbolt;

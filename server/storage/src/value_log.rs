@@ -28,8 +28,8 @@ pub use reads::Gathered;
 pub use reads::Wanted;
 pub use reads::{InMemory, Purpose, ValueBatch, ValueRequest};
 
-/// The default of [`Disk::open_segments_max`]. A WAL can have hundreds of segments, and file descriptors are limited.
-pub const OPEN_SEGMENTS_MAX: usize = 32;
+/// The default of [`Disk::open_segments_max`].
+pub const OPEN_SEGMENTS_MAX: usize = evenkeel_thresholds::OPEN_SEGMENTS_DEFAULT;
 
 /// Computes the checksum that a key index entry stores for its value.
 pub fn value_crc(value: &[u8]) -> u32 {

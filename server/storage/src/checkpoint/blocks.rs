@@ -14,12 +14,13 @@
 use std::fmt;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use evenkeel_thresholds::CHECKPOINT_BLOCK_BYTES;
 
 use crate::RECORD_BYTES_MAX;
 use crate::bytes_in::{take_u8, take_u32, take_u64};
 
 /// A block is closed once it has this many bytes.
-pub const BLOCK_BYTES: usize = 64 << 10;
+pub const BLOCK_BYTES: usize = evenkeel_thresholds::CHECKPOINT_BLOCK_DEFAULT;
 
 pub(super) const MAGIC: u32 = u32::from_le_bytes(*b"EKcb");
 pub(super) const HEADER: usize = 24;
@@ -69,7 +70,7 @@ impl BlockEncoder {
         self.out.put_slice(record);
         self.open_records += 1;
         self.records += 1;
-        if BLOCK_BYTES <= self.out.len() - self.open_at {
+        if CHECKPOINT_BLOCK_BYTES.get() <= self.out.len() - self.open_at {
             self.close_block();
         }
     }

@@ -3,14 +3,13 @@
 use std::sync::Arc;
 
 use evenkeel_raft::Index;
+use evenkeel_thresholds::CHECKPOINT_READ_BYTES;
 
 use super::blocks::{Block, BlockDecoder};
 use super::{CheckpointError, CheckpointHeader, KIND_HEADER, correct, delta_path, list, path};
 use crate::advice::BadHeader;
 use crate::disk::{Disk, File, OpenMode, read_at};
 use crate::wal::Identity;
-
-const READ_BYTES: u64 = 1 << 20;
 
 /// A checkpoint that cannot be used.
 #[derive(Debug)]
@@ -195,7 +194,7 @@ impl Blocks {
                 let whole = self.decoder.ended();
                 return if whole { Ok(None) } else { Err(damaged(self.len, "the file is truncated")) };
             }
-            let end = self.len.min(self.at + READ_BYTES);
+            let end = self.len.min(self.at + CHECKPOINT_READ_BYTES.get() as u64);
             let read = read_at(&*self.file, self.at..end).await;
             self.decoder.feed(&read.map_err(CheckpointError::io(&self.name, "reading"))?);
             self.at = end;

@@ -6,13 +6,11 @@
 use std::sync::Arc;
 
 use evenkeel_raft::Index;
+use evenkeel_thresholds::CHECKPOINT_WRITE_BYTES;
 
 use super::blocks::BlockEncoder;
 use super::{CHECKPOINT_DIR, CheckpointError, CheckpointHeader, KIND_HEADER, delta_path, path, temporary_path};
 use crate::disk::{Disk, File, OpenMode};
-
-/// Blocks are written and synced in chunks of about this size, so that WAL commits never wait behind a long sync.
-const WRITE_BYTES: usize = 1 << 20;
 
 /// A checkpoint that is being written. If it is dropped before [`CheckpointWriter::finish`], it leaves a temporary file
 /// that [`prune`](super::prune) removes.
@@ -45,7 +43,7 @@ impl CheckpointWriter {
     pub fn push(&mut self, kind: u8, record: &[u8]) -> bool {
         assert_ne!(kind, KIND_HEADER, "this record kind is reserved for the header");
         self.encoder.push(kind, record);
-        WRITE_BYTES <= self.encoder.ready_bytes()
+        CHECKPOINT_WRITE_BYTES.get() <= self.encoder.ready_bytes()
     }
 
     /// Writes and syncs the completed blocks.

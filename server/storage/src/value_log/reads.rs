@@ -14,21 +14,12 @@ use std::ops::Range;
 use std::sync::{Arc, MutexGuard};
 
 use bytes::Bytes;
+use evenkeel_thresholds::{DENSE_VALUES, READ_FILES, READ_GAP_BYTES, READ_RUN_BYTES};
 
 use super::{ValueError, ValueLog, lock, value_crc};
 use crate::cache::Cache;
 use crate::disk::{File, OpenMode, ReadPriority, Reading};
 use crate::wal::{ValueLocation, segment};
-
-/// The largest gap between two values that is read with them instead of being skipped by a second read.
-const GAP_BYTES_MAX: u64 = 4 << 10;
-/// The maximum length to which values are merged into one run.
-const RUN_BYTES_MAX: u64 = 64 << 10;
-/// For a run with fewer values than this, the system call costs more than caching the values.
-const DENSE_VALUES_MIN: usize = 16;
-
-/// The maximum number of segments that one request reads concurrently. Each needs an open file.
-const FILES_MAX: usize = 8;
 
 /// A value to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,8 +69,8 @@ fn runs(places: impl Iterator<Item = ValueLocation>) -> Vec<Run> {
         let range = range_of(place);
         if let Some(run) = runs.last_mut() {
             let end = run.range.end.max(range.end);
-            let is_near = run.segment == place.segment && range.start <= run.range.end + GAP_BYTES_MAX;
-            if is_near && end - run.range.start <= RUN_BYTES_MAX {
+            let is_near = run.segment == place.segment && range.start <= run.range.end + READ_GAP_BYTES.get() as u64;
+            if is_near && end - run.range.start <= READ_RUN_BYTES.get() as u64 {
                 (run.range.end, run.values.end) = (end, number + 1);
                 continue;
             }
@@ -151,7 +142,7 @@ fn sort(missing: &mut Vec<Missing>) {
         return;
     }
     let follows = |one: &Missing, next: &Missing| {
-        place(next).wrapping_sub(place(one)) <= u64::from(one.0.place.len) + GAP_BYTES_MAX
+        place(next).wrapping_sub(place(one)) <= u64::from(one.0.place.len) + READ_GAP_BYTES.get() as u64
     };
     let mut stretches = Vec::from_iter(missing.chunk_by(follows));
     stretches.sort_unstable_by_key(|stretch| place(&stretch[0]));
@@ -183,9 +174,10 @@ impl ValueLog {
         places.sort_unstable_by_key(|place| (place.segment, place.offset));
         let runs = runs(places.into_iter());
         // A few runs are read concurrently anyway, and the kernel's own read-ahead is better for consecutive ones.
-        let follows =
-            |run: &Run, next: &Run| run.segment == next.segment && next.range.start <= run.range.end + GAP_BYTES_MAX;
-        if runs.chunk_by(follows).count() <= FILES_MAX {
+        let follows = |run: &Run, next: &Run| {
+            run.segment == next.segment && next.range.start <= run.range.end + READ_GAP_BYTES.get() as u64
+        };
+        if runs.chunk_by(follows).count() <= READ_FILES.get() {
             return;
         }
         for runs in runs.chunk_by(|one, other| one.segment == other.segment) {
@@ -204,7 +196,7 @@ impl ValueLog {
         // Cache nothing for a dense range request. The few values at the ends of long runs would fill the cache and
         // fragment the runs of the next request.
         let is_cheap =
-            purpose == Purpose::List && DENSE_VALUES_MIN * open.len() <= missing.len() && is_dense(&open, &missing);
+            purpose == Purpose::List && DENSE_VALUES.get() * open.len() <= missing.len() && is_dense(&open, &missing);
         let purpose = if is_cheap { Purpose::PassOn } else { purpose };
         while !open.is_empty() {
             let mut again = Vec::new();
@@ -261,7 +253,7 @@ impl ValueLog {
         }
         let is_kept = match purpose {
             Purpose::Serve | Purpose::Apply => true,
-            Purpose::List => !is_dense || values.len() < DENSE_VALUES_MIN,
+            Purpose::List => !is_dense || values.len() < DENSE_VALUES.get(),
             Purpose::PassOn | Purpose::Verify => false,
         };
         if is_kept {
@@ -312,12 +304,12 @@ impl ValueLog {
         find(Some(opened)).map(|file| file.expect("the file was just opened"))
     }
 
-    /// Reads runs, from up to `FILES_MAX` files concurrently.
+    /// Reads runs, from up to [`READ_FILES`] files concurrently.
     async fn read_runs(&self, runs: Vec<Run>, purpose: Purpose) -> Vec<(Run, Result<Bytes, ValueError>)> {
         let reader = if purpose == Purpose::Apply { ReadPriority::All } else { ReadPriority::One };
         let of_one_file: Vec<_> = runs.chunk_by(|one, other| one.segment == other.segment).collect();
         let mut outcomes = Vec::with_capacity(runs.len());
-        for files in of_one_file.chunks(FILES_MAX) {
+        for files in of_one_file.chunks(READ_FILES.get()) {
             let mut begun = Vec::with_capacity(files.len());
             for runs in files {
                 let reading: Reading = match self.file(runs[0].segment).await {

@@ -4,13 +4,15 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use evenkeel_thresholds::WAL_READ_BYTES;
 
 use super::format::{BATCH_HEADER, BatchHeader, Record, Records, SECTOR, SegmentHeader};
 use super::segment::Opened;
 use super::{ValueLocation, WalError};
 use crate::disk::{File, read_at};
 
-const CHUNK_BYTES: u64 = 1 << 20;
+/// A lowered threshold does not split a segment into more reads than this.
+const READS_PER_SEGMENT: u64 = 64;
 
 /// An intact batch.
 pub(crate) struct RawBatch {
@@ -200,7 +202,9 @@ impl BatchReader {
         assert!(at + len <= file_bytes, "{len} bytes at {at} reach past the file's {file_bytes}");
         let inside = self.chunk_at <= at && at + len <= self.chunk_at + self.chunk.len() as u64;
         if !inside {
-            let want = len.max(CHUNK_BYTES.min(file_bytes - at));
+            let chunk =
+                (file_bytes / READS_PER_SEGMENT).clamp(WAL_READ_BYTES.get() as u64, WAL_READ_BYTES.default as u64);
+            let want = len.max(chunk.min(file_bytes - at));
             self.chunk = Bytes::new();
             let read = read_at(&*self.file, at..at + want).await;
             self.chunk = read.map_err(WalError::io(&self.name, "reading"))?;

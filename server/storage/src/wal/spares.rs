@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
+use evenkeel_thresholds::LARGE_COMMIT_BYTES;
 
 use super::WalError;
 use super::segment::spare_path;
@@ -24,8 +25,6 @@ use crate::disk::{Disk, File, OpenMode, Pending};
 pub(crate) const SPARES_MAX: usize = 2;
 const CHUNK_BYTES_MIN: u64 = 64 << 10;
 const CHUNK_BYTES_MAX: u64 = 1 << 20;
-/// After a commit of this size, space is reserved instead of written.
-const LARGE_COMMIT_BYTES: u64 = 128 << 10;
 
 /// How a chunk is allocated.
 #[derive(Clone, Copy)]
@@ -108,7 +107,7 @@ impl Spares {
             return Ok(());
         }
         self.owed = self.owed.saturating_add(2 * bytes);
-        let zeros = if bytes < LARGE_COMMIT_BYTES { Zeros::Written } else { Zeros::Reserved };
+        let zeros = if bytes < LARGE_COMMIT_BYTES.get() as u64 { Zeros::Written } else { Zeros::Reserved };
         // A large commit needs several chunks. Otherwise the segment would end before the next is ready, and a full
         // disk would be detected late.
         while CHUNK_BYTES_MIN.min(self.segment_bytes / 4) <= self.owed && !self.short {

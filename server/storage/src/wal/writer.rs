@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use evenkeel_raft::{Entry, Index, Payload, Term, mutant};
+use evenkeel_thresholds::WAL_BATCH_BYTES;
 
 use super::end::{EndRecord, trailer_bytes};
 use super::format::{BATCH_HEADER, BatchBuilder, Record, SECTOR, SegmentHeader, sector_up};
@@ -22,9 +23,6 @@ use super::{Batch, Committed, Current, Identity, ValueLocation, WAL_DIR, Wal, Wa
 use crate::RECORD_BYTES_MAX;
 use crate::disk::{Disk, Pending};
 use crate::value_log::{SegmentEntry, ValueLog};
-
-/// The size limit of a batch with several records. Further records go into another batch.
-const BATCH_BYTES: u64 = 4 << 20;
 
 impl Wal {
     /// Writes `batch` and returns `Ok` when it is durable.
@@ -151,7 +149,9 @@ impl Wal {
             let builder = match &mut building {
                 Some(builder) => builder,
                 // Write all remaining records as one batch if possible, even if that wastes the end of a segment.
-                None => building.insert(self.start_batch(bytes.max(left.min(BATCH_BYTES)), kept).await?),
+                None => {
+                    building.insert(self.start_batch(bytes.max(left.min(WAL_BATCH_BYTES.get() as u64)), kept).await?)
+                }
             };
             let place = builder.push(&record);
             left -= bytes;
@@ -174,7 +174,7 @@ impl Wal {
     /// Returns whether a record of `bytes` still fits into this batch.
     fn takes(&self, builder: &BatchBuilder, bytes: u64) -> bool {
         let after = builder.bytes() + bytes;
-        after <= BATCH_BYTES && sector_up(after) <= self.current.free_bytes()
+        after <= WAL_BATCH_BYTES.get() as u64 && sector_up(after) <= self.current.free_bytes()
     }
 
     /// Starts a batch of `bytes`. Switches to a new segment if the current one cannot hold it and the `kept` reserve.
