@@ -18,6 +18,7 @@ use evenkeel_raft::{Entry, HardState, Index, MissingEntries, Raft, Restored, Ter
 use evenkeel_storage::checkpoint::{CHECKPOINT_DIR, remove_leftovers, retain_deltas, stored_identity};
 use evenkeel_storage::wal::{END_FILE, Identity, LossKind, Options, Repair, Survey};
 use evenkeel_storage::{LogStart, Recovered, ValueLocation, Wal, WalError, guard, is_out_of_space, without_advice};
+use evenkeel_types::thresholds;
 
 use crate::cluster::join::{self, Others};
 use crate::cluster::{self, bootstrap, force_check, force_new};
@@ -462,6 +463,9 @@ fn meta(state: &State) -> SnapshotMeta {
 
 fn core_config(config: &Config, ids: Ids, seed: u64) -> evenkeel_raft::Config {
     let limits = &config.limits;
+    // A window that overflows the send queue is lost, and the follower then gets only one probe per heartbeat interval.
+    let (queued_messages, queued_bytes) = (thresholds::PEER_QUEUE.get() / 2, thresholds::PEER_QUEUE_BYTES.get() / 4);
+    mutant!(config.mutants, WindowOverflowsQueue => let (queued_messages, queued_bytes) = (usize::MAX, usize::MAX));
     evenkeel_raft::Config {
         id: evenkeel_raft::NodeId(ids.member),
         election_ticks: config.election_ticks(),
@@ -469,8 +473,8 @@ fn core_config(config: &Config, ids: Ids, seed: u64) -> evenkeel_raft::Config {
         pre_vote: config.pre_vote,
         check_quorum: config.check_quorum,
         max_message_bytes: limits.append_bytes,
-        max_inflight_messages: limits.inflight_appends,
-        max_inflight_bytes: limits.inflight_bytes,
+        max_inflight_messages: limits.inflight_appends.min(queued_messages),
+        max_inflight_bytes: limits.inflight_bytes.min(queued_bytes),
         max_uncommitted_bytes: limits.uncommitted_bytes,
         max_committed_batch_bytes: limits.committed_bytes,
         max_waiting_reads: limits.read_indexes,

@@ -33,7 +33,7 @@ mutant_table! {
     ReadIndexReuse = 4, "readindex-reuse", adapted("etcd 20418",
             "numbered rounds confirm reads, not request contexts, so the mutant counts an earlier round"),
         "responses to a heartbeat round that started before a read are used to confirm that read",
-        gate(0, "linearizable"), scenario("old-rounds-confirm-nothing", "linearizable");
+        gate(0, "read-quorum"), scenario("old-rounds-confirm-nothing", "linearizable");
     ReadIndexNoTermCommit = 5, "readindex-no-term-commit", known("etcd 7331"),
         "a leader serves reads before it has committed an entry of its own term",
         gate(24, "linearizable"), scenario("everything-at-once", "linearizable").seed(6).controls(10..20);
@@ -324,6 +324,12 @@ mutant_table! {
     FailedHandoverIsRepeated = 226, "failed-handover-is-repeated", Own,
         "a leader with a faulty disk repeats a failed leadership transfer for ever instead of stepping down",
         scenario("handover-cannot-succeed", "writes resume");
+    CachedTokenNeverExpires = 227, "cached-token-never-expires", Own,
+        "a member accepts an expired JWT that it has verified before";
+    WindowOverflowsQueue = 228, "window-overflows-queue", Own,
+        "a leader sends more appends at once than the send queue of its connection holds";
+    SnapshotPauseIsDeaf = 229, "snapshot-pause-is-deaf", Own,
+        "after a snapshot transfer has stalled, the next one waits for 15 s although the receiver can be reached again";
     CollectWithoutCheckpoint = 22, "collect-without-checkpoint", Own,
         "garbage collection frees segments before a checkpoint records the new locations of their values",
         scenario("half-dead-segments", "trust").seed(2).controls(0..10);

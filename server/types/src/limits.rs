@@ -96,11 +96,10 @@ limits! {
     /// Payload bytes in one append message to a follower; at least one entry is always sent. With this limit and the
     /// in-flight limits at their minimums, a follower gets one entry per round trip.
     append_bytes: usize = 1 << 20, least 1;
-    /// In-flight append messages to one follower.
+    /// In-flight append messages to one follower. At most half of `peer_queue` is used.
     inflight_appends: usize = 512, least 1;
-    /// Payload bytes in flight to one follower. They must fit several times into the send queue of a connection
-    /// (`peer_queue_bytes`); otherwise one disconnect causes a follower that is far behind to be sent the same
-    /// entries repeatedly.
+    /// Payload bytes in flight to one follower. At most a quarter of `peer_queue_bytes` is used, because otherwise one
+    /// disconnect causes a follower that is far behind to be sent the same entries repeatedly.
     inflight_bytes: usize = 16 << 20, least 1;
     /// Uncommitted payload bytes above which a leader rejects proposals; one proposal is always accepted. Forwarded
     /// proposals above the limit are dropped silently, so it must cover all in-flight client requests.

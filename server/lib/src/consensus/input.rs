@@ -112,16 +112,15 @@ pub struct Health {
     pub mutants: Mutants,
 }
 
-/// Replication progress: the commit index, and the sum of the match indexes of the voters that the next commit waits for.
-pub type ReplicationProgress = (Index, u64);
-
 /// A request that the leader transfer leadership because replication has stalled.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Resignation {
     /// The transferee.
     pub to: NodeId,
     /// The term in which the stall was detected.
     pub term: u64,
-    /// The replication progress when the stall was detected.
-    pub progress: ReplicationProgress,
+    /// The commit index at which replication has stalled.
+    pub committed: Index,
+    /// The match indexes of the followers that receive no entries.
+    pub stalled: BTreeMap<NodeId, Index>,
 }

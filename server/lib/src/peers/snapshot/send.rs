@@ -45,7 +45,8 @@ pub const STALL_MAX: Duration = Duration::from_secs(30);
 /// not, the retry fails at the same value, so the delay is [`UNREADABLE_FACTOR`] times the duration of the failed transfer.
 const UNREADABLE_PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 const UNREADABLE_FACTOR: u32 = 4;
-/// The delay before a retry after the receiver was silent.
+/// The longest delay before a retry after the receiver was silent. Each transfer holds all WAL segments, so without a delay
+/// none could be freed.
 const SILENCE_PAUSE: Duration = Duration::from_secs(15);
 /// The capacity of the sending task's queue of acknowledgments.
 const ANSWER_QUEUE: usize = 64;
@@ -114,9 +115,9 @@ impl Transfers {
             let meta = SnapshotMeta { index: Index(index), term: Term(term), configuration };
             let limits = context.config.limits;
             let window = Window::new(limits.snapshot_pieces, limits.snapshot_bytes);
-            let (receiver, done, pause) = (None, false, Duration::ZERO);
+            let (receiver, done, retry) = (None, false, Retry::AtOnce);
             let sender =
-                Sender { context, transfers, to, transfer, meta, window, answers: queue, receiver, heard, done, pause };
+                Sender { context, transfers, to, transfer, meta, window, answers: queue, receiver, heard, done, retry };
             sender.run(state, hold).await;
         });
         index
@@ -175,8 +176,15 @@ struct Sender {
     /// When the receiver last reported progress.
     heard: Duration,
     done: bool,
-    /// The delay after a failure before the next transfer may start.
-    pause: Duration,
+    retry: Retry,
+}
+
+/// When the next transfer may start after a failure.
+enum Retry {
+    AtOnce,
+    After(Duration),
+    /// When the receiver acknowledges a chunk, or else after [`SILENCE_PAUSE`].
+    WhenHeard,
 }
 
 impl Sender {
@@ -192,8 +200,12 @@ impl Sender {
         mutant!(self.context.config.mutants, FailedSnapshotKeepsHold, when outcome.is_err() =>
             let hold = { std::mem::forget(hold); None });
         drop((state, hold));
-        if !self.pause.is_zero() {
-            let Ok(()) = self.context.sleep(self.pause).await else { return };
+        match self.retry {
+            Retry::AtOnce => {}
+            Retry::After(pause) => {
+                let Ok(()) = self.context.sleep(pause).await else { return };
+            }
+            Retry::WhenHeard => self.await_receiver().await,
         }
         if !self.transfers.end(to, self.transfer) {
             return; // A newer transfer has replaced this one, and will report its own outcome.
@@ -252,32 +264,47 @@ impl Sender {
                 tracing::info!(remote_peer_id = %self.to, bytes, store_bytes, "still sending database snapshot");
             }
             if self.heard + STALL_MAX <= now {
-                self.pause = SILENCE_PAUSE;
+                self.retry = Retry::WhenHeard;
+                mutant!(self.context.config.mutants, SnapshotPauseIsDeaf => self.retry = Retry::After(SILENCE_PAUSE));
                 return Err(format!("the receiver acknowledged nothing new for {} s", STALL_MAX.as_secs()));
             }
             if is_in_wal_order && self.context.incarnation.is_earlier(self.to) {
                 return Err("the receiver has been rolled back to an earlier release".into());
             }
-            let relays = self.context.links().and_then(|links| links.routes().get(&self.to).cloned());
-            mutant!(self.context.config.mutants, SnapshotIgnoresRoute => let relays = None);
-            self.window.set_route(relays.unwrap_or_default());
-            match self.leader_term()? {
-                None => self.wait(None).await?,
-                Some(term) => match self.window.next(now) {
-                    Next::Send { piece, again } => self.send_piece(term, piece, again).await?,
-                    Next::Wait(until) => self.wait(Some(until)).await?,
-                    Next::Idle => self.wait(None).await?,
-                },
-            }
+            self.advance(now).await?;
             if self.done {
                 return Ok(());
             }
         }
     }
 
+    /// Sends the chunk that is due, or waits for an acknowledgment.
+    async fn advance(&mut self, now: Duration) -> Result<(), String> {
+        let relays = self.context.links().and_then(|links| links.routes().get(&self.to).cloned());
+        mutant!(self.context.config.mutants, SnapshotIgnoresRoute => let relays = None);
+        self.window.set_route(relays.unwrap_or_default());
+        let Some(term) = self.leader_term()? else { return self.wait(None).await };
+        match self.window.next(now) {
+            Next::Send { piece, again } => self.send_piece(term, piece, again).await,
+            Next::Wait(until) => self.wait(Some(until)).await,
+            Next::Idle => self.wait(None).await,
+        }
+    }
+
+    /// Keeps retransmitting the chunks in the window, which need no hold, until the receiver responds or the pause ends.
+    async fn await_receiver(&mut self) {
+        let (heard, end) = (self.heard, self.context.now() + SILENCE_PAUSE);
+        while self.heard == heard && self.context.now() < end {
+            if self.advance(self.context.now()).await.is_err() {
+                return;
+            }
+        }
+    }
+
     fn cannot_read(&mut self, reason: &str, began: Duration) {
-        self.pause = ((self.context.now() - began) * UNREADABLE_FACTOR).clamp(UNREADABLE_PAUSE.0, UNREADABLE_PAUSE.1);
-        mutant!(self.context.config.mutants, SnapshotRetriedLate => self.pause = UNREADABLE_PAUSE.1);
+        let pause = ((self.context.now() - began) * UNREADABLE_FACTOR).clamp(UNREADABLE_PAUSE.0, UNREADABLE_PAUSE.1);
+        mutant!(self.context.config.mutants, SnapshotRetriedLate => let pause = UNREADABLE_PAUSE.1);
+        self.retry = Retry::After(pause);
         self.context.observe(Event::Distrusted { reason });
         tracing::error!(
             remote_peer_id = %self.to,

@@ -5,9 +5,9 @@
 //!
 //! Full or stalled disks on a quorum cause the same symptom, but a new leader would not help then. The leader therefore
 //! asks the other voters about their logs. A voter that has the entry that it needs, but has not synced its log, is only
-//! waiting for its disk. The leader stays as long as the voters that have stored an uncommitted entry of its term, or wait
-//! for their disks, are a quorum. A voter that runs an older build reports less, and gets the benefit of the doubt. A large entry on
-//! a slow link also causes the symptom, so the timeout grows with the amount of data in flight.
+//! waiting for its disk. The leader stays as long as the voters that have stored an uncommitted entry of its term, and the followers
+//! that are catching up or wait for their disks, are a quorum. A voter that runs an older build reports less, and gets the benefit of
+//! the doubt. A large entry on a slow link also causes the symptom, so the timeout grows with the amount of data in flight.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use evenkeel_raft::{Configuration, Index, NodeId, Raft, ReplicationState, mutant
 use futures_util::future::join_all;
 
 use crate::consensus::Consensus;
-use crate::consensus::input::{Input, ReplicationProgress, Resignation};
+use crate::consensus::input::{Input, Resignation};
 use crate::member::Context;
 use crate::peers::rpcs::PeerRpcs;
 use crate::peers::snapshot::send::{STALL_MAX, Transfers};
@@ -34,11 +34,13 @@ pub(super) struct ReplicationStall {
     consensus: Arc<Consensus>,
     peer_rpcs: Arc<PeerRpcs>,
     transfers: Arc<Transfers>,
-    last_progress: ReplicationProgress,
-    /// Consecutive ticks with uncommitted entries and no progress.
+    committed: Index,
+    /// The ticks with uncommitted entries since the last commit, or since the voters were last asked.
     ticks: u32,
-    /// The value of `ticks` when the voters were last asked.
-    surveyed_at: u32,
+    /// The followers' match indexes at the first of those ticks.
+    matched: BTreeMap<NodeId, Index>,
+    /// The last value of [`Transfers::news`], and the number of ticks since then in which a Raft snapshot was being sent.
+    snapshot_silence: (u64, u32),
 }
 
 impl ReplicationStall {
@@ -48,37 +50,61 @@ impl ReplicationStall {
             consensus: parts.consensus.clone(),
             peer_rpcs: parts.peer_rpcs.clone(),
             transfers: transfers.clone(),
-            last_progress: ReplicationProgress::default(),
+            committed: Index(0),
             ticks: 0,
-            surveyed_at: 0,
+            matched: BTreeMap::new(),
+            snapshot_silence: (0, 0),
         }
     }
 
     pub(super) fn tick(&mut self, raft: &Raft) {
-        let leads = raft.soft_state().role == Role::Leader && raft.transferring().is_none();
-        let progress = self.progress(raft);
-        if !leads || raft.last_index() <= progress.0 || progress != self.last_progress {
-            (self.last_progress, self.ticks, self.surveyed_at) = (progress, 0, 0);
+        let leads = raft.soft_state().role == Role::Leader;
+        self.count_snapshot_silence(raft, leads);
+        if !leads || raft.last_index() <= raft.committed() || raft.committed() != self.committed {
+            (self.committed, self.ticks) = (raft.committed(), 0);
             return;
         }
+        // A leadership transfer only suspends the count, because a leader with a faulty disk attempts one every few seconds.
+        if raft.transferring().is_some() {
+            return;
+        }
+        if self.ticks == 0 {
+            self.matched = raft.progress().map(|(id, progress)| (id, progress.matched)).collect();
+        }
+        // The first tick does not count, because after an outage heartbeats get through before entries do.
+        let waited = self.context.config.heartbeat_interval * self.ticks;
         self.ticks += 1;
-        // Allow one extra tick, because after an outage heartbeats get through before entries do.
-        let waited = self.context.config.heartbeat_interval * (self.ticks - self.surveyed_at - 1);
         if self.timeout(raft) <= waited {
-            self.surveyed_at = self.ticks;
-            let (term, wanted) = (raft.soft_state().term.0, self.wanted(raft));
-            let (context, consensus, peer_rpcs) =
-                (self.context.clone(), self.consensus.clone(), self.peer_rpcs.clone());
-            let configuration = raft.configuration().clone();
-            tokio::spawn(async move {
-                let logs = logs(&context, &peer_rpcs, &configuration).await;
-                let survey = Survey { leader: NodeId(context.ids.member), configuration, wanted, logs };
-                mutant!(let has_receiver = survey.logs.keys().any(|voter| survey.receives_entries(*voter)));
-                mutant!(context.config.mutants, LeaderStaysForOneReceiver, when has_receiver => return);
-                if let Some(to) = survey.successor(RandomPurpose::Successor.number(context.env.seed ^ term)) {
-                    let _ = consensus.try_send_input(Input::Resign(Resignation { to, term, progress }));
-                }
-            });
+            self.ticks = 0;
+            self.survey(raft);
+        }
+    }
+
+    /// Asks the voters about their logs, and then requests the resignation if it would help.
+    fn survey(&self, raft: &Raft) {
+        let (term, committed, wanted) = (raft.soft_state().term.0, raft.committed(), self.wanted(raft));
+        let (context, consensus, peer_rpcs) = (self.context.clone(), self.consensus.clone(), self.peer_rpcs.clone());
+        let (configuration, leader_stores) = (raft.configuration().clone(), !is_awaited(raft, raft.persisted()));
+        let mut stalled = self.matched.clone();
+        tokio::spawn(async move {
+            let logs = logs(&context, &peer_rpcs, &configuration).await;
+            let survey = Survey { leader: NodeId(context.ids.member), leader_stores, configuration, wanted, logs };
+            mutant!(let has_receiver = survey.logs.keys().any(|voter| survey.receives_entries(*voter)));
+            mutant!(context.config.mutants, LeaderStaysForOneReceiver, when has_receiver => return);
+            if let Some(to) = survey.successor(RandomPurpose::Successor.number(context.env.seed ^ term)) {
+                stalled.retain(|id, _| survey.wanted.contains_key(id) && !survey.receives_entries(*id));
+                let _ = consensus.try_send_input(Input::Resign(Resignation { to, term, committed, stalled }));
+            }
+        });
+    }
+
+    /// This count continues when other followers store entries, and when a failed transfer is replaced.
+    fn count_snapshot_silence(&mut self, raft: &Raft, leads: bool) {
+        let news = self.transfers.news();
+        if !leads || news != self.snapshot_silence.0 {
+            self.snapshot_silence = (news, 0);
+        } else if raft.progress().any(|(_, progress)| progress.state == ReplicationState::Snapshot) {
+            self.snapshot_silence.1 = self.snapshot_silence.1.saturating_add(1);
         }
     }
 
@@ -90,12 +116,13 @@ impl ReplicationStall {
         least + sending_time(message, raft.progress().count())
     }
 
-    /// The next index that each follower needs. Followers that the next commit does not wait for are omitted, and so are those
-    /// that need a Raft snapshot, until its transfer has stalled too.
+    /// The next index that each follower needs. Followers that the next commit does not wait for are omitted. So are those that
+    /// have stored something during the timeout, and those that need a Raft snapshot, until its transfer has stalled too.
     fn wanted(&self, raft: &Raft) -> BTreeMap<NodeId, Index> {
-        let has_transfer_stalled = STALL_MAX <= self.context.config.heartbeat_interval * self.ticks;
+        let has_transfer_stalled = STALL_MAX <= self.context.config.heartbeat_interval * self.snapshot_silence.1;
         let behind = raft.progress().filter(|(_, progress)| is_awaited(raft, progress.matched));
-        let wanted = behind.filter_map(|(id, progress)| match progress.state {
+        let stalled = behind.filter(|(id, progress)| self.matched.get(id) == Some(&progress.matched));
+        let wanted = stalled.filter_map(|(id, progress)| match progress.state {
             ReplicationState::Probe => Some((id, progress.next.min(raft.last_index()))),
             ReplicationState::Replicate => Some((id, progress.matched.next())),
             ReplicationState::Snapshot => has_transfer_stalled.then_some((id, raft.first_index())),
@@ -103,19 +130,13 @@ impl ReplicationStall {
         wanted.collect()
     }
 
-    /// Only the voters that the next commit waits for count. The others may keep storing entries while none is committed.
-    fn progress(&self, raft: &Raft) -> ReplicationProgress {
-        let Configuration { voters, outgoing, .. } = raft.configuration();
-        let votes = |id: &NodeId| voters.contains(id) || outgoing.contains(id);
-        let stored = raft.progress().filter(|(id, _)| votes(id)).map(|(_, progress)| progress.matched);
-        let awaited = stored.filter(|matched| is_awaited(raft, *matched)).map(|matched| matched.0);
-        (raft.committed(), awaited.sum::<u64>().wrapping_add(self.transfers.news()))
-    }
-
     /// Steps down, unless replication has advanced since the stall was detected.
-    pub(super) fn resign(&mut self, raft: &mut Raft, Resignation { to, term, progress }: Resignation) {
+    pub(super) fn resign(&mut self, raft: &mut Raft, Resignation { to, term, committed, stalled }: Resignation) {
         let soft_state = raft.soft_state();
-        if soft_state.role == Role::Leader && soft_state.term.0 == term && self.progress(raft) == progress {
+        let has_resumed =
+            raft.progress().any(|(id, progress)| stalled.get(&id).is_some_and(|it| *it < progress.matched));
+        if soft_state.role == Role::Leader && soft_state.term.0 == term && raft.committed() == committed && !has_resumed
+        {
             tracing::error!(
                 %to,
                 "stepping down as leader: followers receive heartbeats but no entries; check the network for loss of \
@@ -159,6 +180,8 @@ async fn logs(context: &Context, peer_rpcs: &PeerRpcs, configuration: &Configura
 /// What a leader whose commits have stalled knows about the other voters.
 struct Survey {
     leader: NodeId,
+    /// Whether the leader's own disk has stored an entry that the next commit needs.
+    leader_stores: bool,
     configuration: Configuration,
     /// See [`ReplicationStall::wanted`].
     wanted: BTreeMap<NodeId, Index>,
@@ -179,17 +202,28 @@ impl Survey {
         self.configuration.voters.contains(&voter) && quorum::is_quorum(&self.configuration, grants)
     }
 
+    /// Whether this voter can win if the voters that did not respond vote for it.
+    fn may_win(&self, voter: NodeId) -> bool {
+        let own = self.logs[&voter].last_index;
+        let grants = |other| other != self.leader && self.logs.get(&other).is_none_or(|log| log.last_index <= own);
+        self.configuration.voters.contains(&voter) && quorum::is_quorum(&self.configuration, grants)
+    }
+
     /// Returns the voter that should campaign, or `None` if the leader should stay.
     ///
-    /// A voter that receives the entries is on the leader's side of the fault, so it is the last choice. The choice is random
-    /// otherwise, because two members with faulty links could pass leadership back and forth for ever.
+    /// A voter that receives the entries is on the leader's side of the fault, so it is chosen only if no other is sure to win,
+    /// and then not every time. Members with faulty links could otherwise pass leadership back and forth for ever.
     fn successor(&self, random: u64) -> Option<NodeId> {
-        if quorum::is_quorum(&self.configuration, |voter| voter == self.leader || self.receives_entries(voter)) {
+        let counts = |voter| if voter == self.leader { self.leader_stores } else { self.receives_entries(voter) };
+        if quorum::is_quorum(&self.configuration, counts) {
             return None;
         }
         let able = self.logs.keys().copied().filter(|voter| self.can_win(*voter));
         let (receivers, others): (BTreeSet<_>, BTreeSet<_>) = able.partition(|voter| self.receives_entries(*voter));
-        let candidates = if others.is_empty() { receivers } else { others };
+        let candidates = match others.is_empty() && !receivers.is_empty() {
+            true => self.logs.keys().copied().filter(|voter| self.may_win(*voter)).collect(),
+            false => others,
+        };
         let place = random.checked_rem(candidates.len() as u64)?;
         candidates.into_iter().nth(place as usize)
     }
@@ -197,7 +231,30 @@ impl Survey {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_raft::message::{Body, Message};
+    use evenkeel_raft::{Config, Entry, HardState, Payload, Restored, SnapshotMeta, Term};
+
     use super::*;
+
+    #[test]
+    fn a_voter_is_awaited_until_it_has_an_entry_of_the_leaders_term() {
+        let configuration = Configuration { voters: (1..=3).map(NodeId).collect(), ..Configuration::default() };
+        let restored = Restored {
+            hard_state: HardState { term: Term(1), ..HardState::default() },
+            snapshot: SnapshotMeta { configuration, ..SnapshotMeta::default() },
+            entries: vec![Entry { term: Term(1), index: Index(1), payload: Payload::Empty }],
+            ..Restored::default()
+        };
+        let mut raft = Raft::new(Config { pre_vote: false, ..Config::new(NodeId(1), 7) }, restored);
+        raft.step(RaftInput::Campaign);
+        let write = raft.take_ready().and_then(|ready| ready.write).expect("it stores its vote");
+        raft.step(RaftInput::Persisted { write: write.seq });
+        let body = Body::VoteResponse { pre_vote: false, granted: true };
+        raft.step(RaftInput::Message { from: NodeId(2), message: Message { term: Term(2), body } });
+
+        assert_eq!((raft.soft_state().role, raft.committed(), raft.last_index()), (Role::Leader, Index(0), Index(2)));
+        assert_eq!([0, 1, 2].map(|matched| is_awaited(&raft, Index(matched))), [true, true, false]);
+    }
 
     #[test]
     fn a_large_entry_on_a_slow_link_is_waited_for() {
@@ -215,9 +272,14 @@ mod tests {
 
     /// Returns every successor that n1 may choose while no follower has acknowledged entry 11. `logs` are those of n2, n3 and so on.
     fn successors(logs: &[Option<Log>]) -> Vec<u64> {
+        successors_of(true, logs)
+    }
+
+    fn successors_of(leader_stores: bool, logs: &[Option<Log>]) -> Vec<u64> {
         let ids = || (1..=1 + logs.len() as u64).map(NodeId);
         let survey = Survey {
             leader: NodeId(1),
+            leader_stores,
             configuration: Configuration { voters: ids().collect(), ..Configuration::default() },
             wanted: ids().map(|id| (id, Index(11))).collect(),
             logs: ids().skip(1).zip(logs).filter_map(|(id, log)| Some((id, (*log)?))).collect(),
@@ -235,10 +297,18 @@ mod tests {
     }
 
     #[test]
+    fn a_leader_that_stores_nothing_needs_a_quorum_of_followers() {
+        assert_eq!(successors_of(false, &[syncing(20), synced(10)]), [2]);
+        assert!(successors_of(false, &[syncing(20), syncing(20)]).is_empty(), "all disks have stalled");
+        assert!(successors_of(false, &[syncing(20), None]).is_empty(), "n2 cannot win alone");
+    }
+
+    #[test]
     fn the_successor_can_win_and_is_beyond_the_fault_if_possible() {
         assert_eq!(successors(&[synced(9), synced(10)]), [3]);
         assert_eq!(successors(&[synced(20), synced(20)]), [2, 3], "their acknowledgments are lost");
         assert_eq!(successors(&[syncing(20), synced(10), synced(10), synced(10)]), [3, 4, 5]);
-        assert_eq!(successors(&[syncing(20), synced(10), synced(10), None]), [2]);
+        assert_eq!(successors(&[syncing(20), synced(10), synced(10), None]), [2, 3, 4], "n5 may be cut off from n1");
+        assert_eq!(successors(&[syncing(20), synced(10), synced(9), None]), [2, 3]);
     }
 }

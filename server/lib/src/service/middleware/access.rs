@@ -89,7 +89,9 @@ impl Access {
             if let Caller::User(name, Proof::Login(at)) = session.caller.clone() {
                 return Some(Caller::User(name, Proof::Watching(at)));
             });
-            return session.expires_at.is_none_or(|end| env.clock.wall() < end).then_some(session.caller);
+            let is_valid = session.expires_at.is_none_or(|end| env.clock.wall() < end);
+            mutant!(config.mutants, CachedTokenNeverExpires, differs !is_valid => let is_valid = true);
+            return is_valid.then_some(session.caller);
         }
         let Tokens::Jwt(keys) = &config.auth.tokens else { return None };
         let (caller, end) = jwt::verify(&*env.secrets, &keys.method, token, env.clock.wall())
