@@ -102,7 +102,7 @@ fn toy(input: RunInput) -> RunEnd {
         metrics: metrics.into_iter().map(|(name, _)| (name, Value::Number(if pre_vote { 1.0 } else { 5.0 }))).collect(),
         terms: resolved.expects.iter().map(|it| (it.id.clone(), vec![format!("seed = {}", resolved.seed)])).collect(),
         counters: output::counters(&resolved),
-        coverage: vec![resolved.steps.len() as u32, 100 + (resolved.seed % 256) as u32],
+        coverage: vec![resolved.steps.len() as u32, 100 + (resolved.seed % 64) as u32],
     }
 }
 
@@ -520,28 +520,12 @@ fn texts(dir: &std::path::Path) -> BTreeMap<String, String> {
     entries.map(|path| (path.file_name().unwrap().display().to_string(), text(&path))).collect()
 }
 
-fn a_guided_campaign_is_the_same_with_any_number_of_jobs_and_goes_on_from_its_corpus() {
+fn the_flags_of_the_guided_search_are_accepted_and_change_no_run() {
     let files = Files::new(&[]);
-    for shard in ["0/1", "0/2"] {
-        for jobs in [1, 2, 5] {
-            let line = format!("fuzz --seeds 160 --guided --shard {shard} --jobs {jobs} --out @/{jobs}");
-            let (code, out) = files.sim(&line);
-            assert_eq!(code, 0, "{out}");
-        }
-        let (one, corpus) = (texts(&files.path("1")), texts(&files.path("1/corpus")));
-        assert!(one["results.ndjson"].lines().count() == if shard == "0/1" { 161 } else { 81 });
-        assert!(corpus["entries.ndjson"].contains("-child"), "no child saw anything new");
-        for jobs in ["2", "5"] {
-            assert!(texts(&files.path(jobs)) == one, "{shard}: other runs with {jobs} at once");
-            assert!(texts(&files.path(&format!("{jobs}/corpus"))) == corpus, "{shard}: {jobs} at once");
-        }
-    }
-    let more = "fuzz --seeds 20 --first 1000 --guided --corpus @/1/corpus --corpus @/2/corpus --out @/more";
-    assert_eq!(files.sim(more).0, 0);
-    let entries = |dir: &str| texts(&files.path(dir))["entries.ndjson"].lines().count();
-    assert!(entries("1/corpus") <= entries("more/corpus"));
-    assert_eq!(files.sim("fuzz --seeds 1 --corpus @/1/corpus").0, 2);
-    assert_eq!(files.sim("fuzz --seeds 1 --guided --corpus @/none").0, 2);
+    assert_eq!(files.sim("fuzz --seeds 20 --jobs 1 --out @/plain").0, 0);
+    let (code, out) = files.sim("fuzz --seeds 20 --jobs 5 --guided --corpus @/none --out @/guided");
+    assert_eq!(code, 0, "{out}");
+    assert!(texts(&files.path("guided")) == texts(&files.path("plain")));
 }
 
 fn the_first_failure_of_each_kind_is_shrunk_and_shown() {
@@ -577,30 +561,18 @@ fn the_first_failure_of_each_kind_is_shrunk_and_shown() {
     fs::remove_dir_all(own).unwrap();
 }
 
-fn what_a_guided_campaign_finds_is_named_by_a_file_that_plays_it() {
+fn the_failures_of_an_earlier_guided_search_are_named_by_their_files() {
     let files = Files::new(&[]);
-    let (code, out) = files.sim("fuzz --seeds 160 --guided --mutant toy-violation --shrink-seconds 0 --out @/g");
-    assert_eq!(code, 1, "{out}");
-    let text = fs::read_to_string(files.path("g/results.ndjson")).unwrap();
-    let lines: Vec<serde_json::Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-    let (closing, lines) = lines.split_last().unwrap();
-    assert_eq!(*closing, serde_json::json!({"ended": "whole", "runs": 160}));
-    assert!(lines.iter().all(|line| line["profile"] == "default" && line["guided"] == true));
-    let kept: Vec<&str> = lines.iter().filter_map(|line| line["scenario"].as_str()).collect();
-    let child = |path: &&&str| fs::read_to_string(files.path(&format!("g/{path}"))).unwrap().contains("-child");
-    assert_eq!(kept.len(), 20, "{out}");
-    assert!(kept.iter().filter(child).count() > 0, "no child was kept");
-    for path in kept.iter().filter(child).take(2).chain([&kept[0]]) {
-        assert_eq!(files.sim(&format!("run @/g/{path}")).0, 1, "{path} fails");
-    }
-    let again = format!("cargo sim run @/g/{}", kept[0]);
-    assert!(out.contains(&again), "{out}");
+    assert_eq!(files.sim("fuzz --seeds 4 --mutant toy-violation --shrink-seconds 0 --out @/g").0, 1);
+    let results = fs::read_to_string(files.path("g/results.ndjson")).unwrap();
+    fs::write(files.path("g/results.ndjson"), results.replace("\"profile\":", "\"guided\":true,\"profile\":")).unwrap();
     let (_, out) = files.sim("merge @/g/results.ndjson --out @/merged.ndjson");
-    assert!(out.contains(&again) && !out.contains("default-guided --"), "{out}");
+    let again = "cargo sim run @/g/failures/toy-default-1.toml";
+    assert!(out.contains(again) && !out.contains("sim fuzz --profile"), "{out}");
     assert_eq!(files.sim("campaign @/merged.ndjson --report @/page.html").0, 0);
     let page = fs::read_to_string(files.path("page.html")).unwrap();
     assert!(page.contains(&again.replace('@', &files.0.path().display().to_string())), "the page names it");
-    assert!(page.contains(&format!("[\"g/{}\",\"scenario\"]", kept[0])), "and leads to it");
+    assert!(page.contains("[\"g/failures/toy-default-1.toml\",\"scenario\"]"), "and leads to it");
 }
 
 /// The first argument of a process that is the program.
@@ -658,8 +630,8 @@ fn main() -> ExitCode {
         a_campaign_that_was_run_twice_must_have_been_the_same,
         of_two_runs_of_a_seed_the_failing_one_is_kept,
         the_first_failure_of_each_kind_is_shrunk_and_shown,
-        what_a_guided_campaign_finds_is_named_by_a_file_that_plays_it,
-        a_guided_campaign_is_the_same_with_any_number_of_jobs_and_goes_on_from_its_corpus,
+        the_failures_of_an_earlier_guided_search_are_named_by_their_files,
+        the_flags_of_the_guided_search_are_accepted_and_change_no_run,
     ];
     let filter = std::env::args().skip(1).find(|arg| !arg.starts_with('-')).unwrap_or_default();
     for (name, claim) in claims.iter().filter(|(name, _)| name.contains(&filter)) {

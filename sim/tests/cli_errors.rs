@@ -148,7 +148,7 @@ fn a_campaign_that_is_interrupted_tells_what_it_has_found() {
 
 fn what_an_earlier_campaign_left_is_kept() {
     let folder = Folder::new();
-    let first = "fuzz --seeds 4 --mutant toy-violation --guided --shrink-seconds 0 --out @/f";
+    let first = "fuzz --seeds 4 --mutant toy-violation --shrink-seconds 0 --out @/f";
     assert_eq!(folder.sim(first).0, 1);
     let (code, said) = folder.sim("fuzz --seeds 2 --out @/f");
     assert_eq!(code, 0, "{said}");
@@ -156,14 +156,13 @@ fn what_an_earlier_campaign_left_is_kept() {
     salted.env("EVENKEEL_SIM_SALT", "salty");
     assert_eq!(folder.said(salted), (2, "EVENKEEL_SIM_SALT=salty is not a number from 0 to 65535\n".to_owned()));
     assert!(said.contains("@/f contained earlier results; moved them to @/f/earlier-1\n"), "{said}");
-    assert!(!folder.has("f/failures/toy-default-guided-1.toml"), "the new one has failures of its own");
-    assert!(folder.has("f/corpus/places.json") && folder.has("f/earlier-1/corpus/places.json"));
+    assert!(!folder.has("f/failures/toy-default-1.toml"), "the new one has failures of its own");
     assert_eq!(folder.sim("merge @/f/results.ndjson").0, 0);
     let (code, said) = folder.sim("merge @/f/earlier-1/results.ndjson");
     assert_eq!(code, 1, "{said}");
-    let again = "cargo sim run @/f/earlier-1/failures/toy-default-guided-1.toml";
-    assert!(said.contains(again), "its results still name its files: {said}");
-    assert_eq!(folder.sim(again.trim_start_matches("cargo sim ")).0, 1);
+    let results = fs::read_to_string(folder.path("f/earlier-1/results.ndjson")).unwrap();
+    assert!(results.contains("\"failures/toy-default-1.toml\""), "its results still name its files: {results}");
+    assert_eq!(folder.sim("run @/f/earlier-1/failures/toy-default-1.toml").0, 1);
     assert!(folder.sim(first).1.contains("moved them to @/f/earlier-2\n"));
 
     let dir = fs::File::open(folder.path("f")).unwrap();

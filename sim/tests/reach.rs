@@ -5,6 +5,8 @@
 use std::process::Command;
 use std::sync::OnceLock;
 
+use evenkeel_check::rejections::ErrorKind;
+use evenkeel_types::error::RequestError;
 use serde_json::Value;
 
 /// The fewest of the 200 runs that must have each of [`FEATURES`].
@@ -19,11 +21,11 @@ const JUDGED_MIN: [(u64, &str); 5] = [
     (
         2_000,
         "access, access: current permissions, availability: recovery, headers, lease, ledger, linearizable, \
-         linearizable: read quorum, locks, raft, rejections: accepted write, responses, state-hash, watch",
+         locks, raft, read-quorum, rejections: accepted write, responses, state-hash, watch",
     ),
     (
         200,
-        "access: rejected token, lease: early expiry, lease: late expiry, lease: requested, locks: writes, \
+        "access: rejected token, access: token expiry, lease: early expiry, lease: late expiry, lease: requested, locks: writes, \
          rejections: cause of an error, rejections: no outage",
     ),
     (40, "hash-kv, liveness: balanced client, liveness: member, resources: disk matches memory, watch: final delivery"),
@@ -75,5 +77,31 @@ fn no_check_all_but_disappears() {
             let judged: u64 = search().runs.iter().filter_map(|run| run["rules"][rule].as_u64()).sum();
             assert!(least <= judged, "`{rule}` has judged only {judged} observations:\n{}", search().output);
         }
+    }
+}
+
+/// The checker cannot depend on the server's table of errors, so a new text could hide an error from it.
+#[test]
+fn the_check_of_errors_recognizes_the_errors_of_the_server() {
+    use RequestError::*;
+    let judged = [
+        (ErrorKind::NoSpace, &[NoSpace][..]),
+        (ErrorKind::TooManyRequests, &[TooManyRequests]),
+        (ErrorKind::TooManyLeases, &[TooManyLeases]),
+        (ErrorKind::TooManyWatchStreams, &[TooManyWatchStreams]),
+        (ErrorKind::NoMemory, &[ExceedsMemoryBudget, NoMemoryForResponse]),
+        (ErrorKind::NoLeader, &[NoLeader]),
+        (ErrorKind::Stopped, &[Stopped]),
+        (ErrorKind::Learner, &[NotSupportedForLearner]),
+        (ErrorKind::Corrupt, &[Corrupt, MemberDamaged]),
+        (ErrorKind::LeaseNotFound, &[LeaseNotFound]),
+        (ErrorKind::Unhealthy, &[Unhealthy]),
+        (ErrorKind::LeaderChanged, &[LeaderChanged]),
+        (ErrorKind::ConnectionFailed, &[TimeoutConnectionLost]),
+        (ErrorKind::Timeout, &[Timeout, TimeoutLeaderFail, TimeoutLeaderTransfer, TimeoutWaitAppliedIndex]),
+    ];
+    for error in RequestError::ALL {
+        let expected = judged.iter().find(|(_, errors)| errors.contains(error)).map(|(kind, _)| *kind);
+        assert_eq!(ErrorKind::of(error.text()), expected, "{error}");
     }
 }

@@ -72,6 +72,10 @@ causes! {
     MissingEntries = "missing entries",
     /// A member with a slow or lossy link, or with a faulty disk, still counts as healthy, as a leader or for clients.
     DegradedMember = "degraded member",
+    /// A member that has never started needs more than a quorum to confirm that its ID is unused, and exits without that.
+    FirstStart = "first start",
+    /// A member has turned relaying off, and a link to the leader is cut.
+    NoRelay = "no relay",
     /// An operator's recovery may have ended the member's cluster.
     Recovery = "recovery",
     /// No member can make a snapshot file, because of a limit or of corrupt values.

@@ -231,6 +231,7 @@ impl Leases {
                 self.alive(at, called, lease, "was renewed")?;
                 self.kept_alive(at, called, lease, *ttl)
             }
+            (LeaseCall::KeepAlive(_), Outcome::DefinitelyNot(Rejection::Denied)) => Ok(()),
             (LeaseCall::KeepAlive(_), _) => {
                 self.with(lease, |lease| lease.renewed = at);
                 Ok(())
@@ -240,6 +241,7 @@ impl Leases {
                 self.gone(at, called, lease, "was reported as not found")
             }
             (LeaseCall::Revoke(_), Outcome::Ok(header, _)) => {
+                self.alive(at, called, lease, "was revoked")?;
                 self.gone(at, called, lease, "was revoked")?;
                 self.with(lease, |lease| {
                     let only = lease.gone == Some(at) && lease.grants_open == 0;

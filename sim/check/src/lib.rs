@@ -51,7 +51,7 @@ pub mod model;
 pub mod observation;
 pub mod program;
 pub mod raft;
-mod read_quorum;
+pub mod read_quorum;
 pub mod rejections;
 pub mod state_hash;
 pub mod suite;

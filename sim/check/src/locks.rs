@@ -8,7 +8,8 @@
 //! - The condition `is_held` is true exactly while that key exists, and the key is gone after a release.
 //! - A holder keeps its key until it releases it or its lease ends, and all writes follow the rules in `writes`.
 //! - An election's observers see only values that a leader has published, in order.
-//! - A session does not claim to be alive after its lease has ended.
+//! - A session does not claim to be alive after its lease has ended, or for longer than a TTL after a leader has received its last
+//!   keep-alive.
 //! - While no fault is active, a waiter whose key is first, or gone, stops waiting within [`WAKE_NANOS`]. That time starts
 //!   again if the network loses one of its own proposals.
 
@@ -18,6 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
+use crate::excuses;
 use crate::history::{KeyRange, KeyValue};
 use crate::ids::*;
 use crate::lease::LeaseCall;
@@ -66,6 +68,8 @@ pub enum LockEvent {
 struct Session {
     /// When the lease was first seen to end.
     ended: Option<Moment>,
+    /// When a leader last received a keep-alive.
+    renewed: Option<Moment>,
     /// Since when the client has been waiting.
     waiting: Option<Moment>,
     /// The key and the create revision of the last acquisition.
@@ -105,6 +109,13 @@ impl Locks {
     pub fn lease_ended(&mut self, at: Moment, lease: LeaseId) {
         if let Some(session) = self.sessions.get_mut(&lease) {
             session.ended.get_or_insert(at);
+        }
+    }
+
+    /// Records that a leader has received a keep-alive.
+    pub(crate) fn renewal_asked(&mut self, at: Moment, lease: LeaseId) {
+        if let Some(session) = self.sessions.get_mut(&lease) {
+            session.renewed = Some(at);
         }
     }
 
@@ -151,13 +162,23 @@ impl Locks {
         }
         let (session, model) = (self.sessions.entry(lease).or_default(), truth.model());
         let is_known = |revision: Revision| (model.oldest()..=model.head()).contains(&revision);
+        if let Acquired(.., revision) | Fenced(.., revision) | Released(_, revision) | Leader(.., revision) = event {
+            // Writes whose outcomes are unknown can keep the reference model from reaching a revision.
+            let excuse = (!is_known(revision)).then_some(excuses::Cause::UnknownOutcome);
+            self.writes.excuses.judges("locks: queue", excuse);
+        }
         let exists =
             |(key, created): &(Bytes, Revision), at| model.get(key, at).is_some_and(|(_, it)| it.created == *created);
         let wrong = match event {
             Alive(_, ttl) => {
                 let drift = ttl.unsigned_abs() * 1_000 * self.fast_ppm;
                 let ended = session.ended.filter(|ended| ended.nanos + drift < at.nanos);
-                ended.map(|ended| format!("claims to be alive, but its lease ended at {ended}"))
+                let is_over = |renewed: &Moment| renewed.nanos + ttl.unsigned_abs() * NANOS_PER_SECOND < at.nanos;
+                match (ended, session.renewed.filter(is_over)) {
+                    (Some(ended), _) => Some(format!("claims to be alive, but its lease ended at {ended}")),
+                    (_, Some(renewed)) => Some(format!("claims to be alive, but its last renewal was at {renewed}")),
+                    (None, None) => None,
+                }
             }
             Waiting(_, key) => {
                 let since = *session.waiting.get_or_insert(at);

@@ -2,6 +2,7 @@
 //!
 //! - Election safety: each term has at most one leader, and the leader is a voter.
 //! - A member votes for at most one candidate per term, even across restarts.
+//! - A member votes only for a candidate whose log is at least as up to date as its own.
 //! - The term, the commit index and the applied index never decrease within a process incarnation.
 //! - Log matching: entries with the same index and term have the same payload and follow entries of the same term.
 //! - Leader completeness: a committed entry is never replaced, and every later leader has it.
@@ -24,6 +25,8 @@ use crate::violation::{OrNone, Related, Verdict, Violation};
 pub const NAME: &str = "raft";
 
 type Slot = (Term, u64);
+/// The term and the index of a last entry. A greater position is more up to date.
+type Position = (Term, Index);
 
 /// A member's Raft log and the state of its current process incarnation.
 #[derive(Clone, Debug, Default)]
@@ -40,11 +43,17 @@ struct Incarnation {
     leads: Option<Term>,
     /// The indexes of configuration changes that it appended as leader and that `Raft::changes` has not checked yet.
     made: Vec<Index>,
+    /// The term of its newest campaign, and its last entry when it asked for votes.
+    campaign: Option<(Term, Position)>,
 }
 
 impl Incarnation {
     fn term_at(&self, index: u64) -> Option<Term> {
         if index == self.log.base() { Some(self.base_term) } else { self.log.get(index).map(|(term, _)| term) }
+    }
+
+    fn position(&self) -> Option<Position> {
+        Some((self.term_at(self.log.last())?, Index(self.log.last())))
     }
 }
 
@@ -433,7 +442,8 @@ impl Raft {
                     let message = format!("votes for {to} in {term}, but it already voted for {other} in that term");
                     Err(fail(at, member, message).with([Related::Member(to), Related::Member(other)]))
                 }
-                _ => Ok(()),
+                Some(_) => Ok(()),
+                None => self.check_candidate(at, member, term, to),
             },
             DurableMessage::AppendAccepted { matched, term } => {
                 let incarnation = self.incarnation(member);
@@ -443,6 +453,27 @@ impl Raft {
                 Ok(())
             }
             DurableMessage::Message { .. } | DurableMessage::Answer { .. } => Ok(()),
+        }
+    }
+
+    /// Compares the logs of a voter and of its candidate.
+    fn check_candidate(&mut self, at: Moment, voter: MemberId, term: Term, candidate: MemberId) -> Verdict {
+        // A leader of this term may have changed the voter's log while the vote was waiting for the disk.
+        let has_leader = self.leaders.range(term..).next().is_some();
+        let Some(own) = self.incarnation(voter).position().filter(|_| !has_leader) else { return Ok(()) };
+        if voter == candidate {
+            self.incarnation(voter).campaign = Some((term, own));
+        }
+        match self.incarnation(candidate).campaign {
+            Some((campaigned, (last_term, last))) if campaigned == term && (last_term, last) < own => {
+                let (own_term, own_last) = own;
+                let message = format!(
+                    "votes in {term} for {candidate}, whose log ends with {last} of {last_term}, \
+                     but its own ends with {own_last} of {own_term}"
+                );
+                Err(fail(at, voter, message).with([Related::Member(candidate)]))
+            }
+            _ => Ok(()),
         }
     }
 }

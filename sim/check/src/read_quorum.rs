@@ -1,22 +1,25 @@
 //! Checks that a linearizable read is confirmed by a round trip between members that begins after its call.
 //!
 //! A read that lacks this round trip returns stale data only if another leader has been elected meanwhile, which few runs
-//! achieve. The missing messages show the same bug in most runs. Violations are reported as those of [`linearizable`].
+//! achieve. The missing messages show the same bug in most runs. They are reported only at the end of a run without another
+//! violation, because a stale response is the clearer report.
 
 use std::collections::BTreeMap;
 
 use crate::history::{Range, Request};
 use crate::ids::*;
-use crate::linearizable;
 use crate::violation::{Related, Verdict, Violation};
 
-/// The name under which the judged reads are counted.
-pub(crate) const RULE: &str = "linearizable: read quorum";
+/// The name of this check. Disabling the check of linearizability disables it too.
+pub const NAME: &str = "read-quorum";
 
-/// When each member last sent a message to a peer.
+/// The state of the check.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReadQuorum {
+    /// When each member last sent a message to a peer.
     last_sent_nanos: BTreeMap<MemberId, u64>,
+    /// The first read that no quorum has confirmed.
+    unconfirmed: Option<(Moment, OpId)>,
 }
 
 impl ReadQuorum {
@@ -30,14 +33,18 @@ impl ReadQuorum {
         !self.last_sent_nanos.is_empty() && matches!(request, Request::Range(range) if is_current(range))
     }
 
-    /// Checks a read that has succeeded in a cluster whose quorum has at least two members.
-    pub fn succeeded(&self, at: Moment, op: OpId, called: Moment) -> Verdict {
+    /// Records a read that has succeeded in a cluster whose quorum has at least two members.
+    pub fn succeeded(&mut self, at: Moment, op: OpId, called: Moment) {
         let senders = self.last_sent_nanos.values().filter(|sent| called.nanos <= **sent).count();
-        if 2 <= senders {
-            return Ok(());
+        if senders < 2 {
+            self.unconfirmed.get_or_insert((at, op));
         }
+    }
+
+    pub fn finish(&self) -> Verdict {
+        let Some((at, op)) = self.unconfirmed else { return Ok(()) };
         let message =
             format!("the linearizable read {op} succeeded, but no quorum has exchanged messages since its call");
-        Err(Violation::new(linearizable::NAME, at, message).with([Related::Op(op)]))
+        Err(Violation::new(NAME, at, message).with([Related::Op(op)]))
     }
 }

@@ -1,6 +1,6 @@
 //! Checks that every error has a cause. A plausible error is still a bug if nothing justifies it.
 //!
-//! Errors are recognized by their texts, which are part of the API. An error is justified if its cause existed at some
+//! [`ErrorKind`] lists the errors. An error is justified if its cause existed at some
 //! moment between the request and the response, on the member that was called. Any member counts if the client library
 //! chose the member, or if the member may have forwarded the request.
 //!
@@ -23,6 +23,7 @@
 //! The quota is also checked in the other direction, and so is the NOSPACE alarm (`quota.rs`). Other checkers cover the
 //! errors that follow from keys, leases and users.
 
+mod kind;
 mod quota;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,6 +35,7 @@ use crate::model::Model;
 use crate::observation::Observation;
 use crate::violation::{Related, Verdict, Violation};
 
+pub use kind::ErrorKind;
 pub use quota::Admission;
 use quota::Admissions;
 
@@ -325,7 +327,8 @@ impl Rejections {
     }
 
     fn unjustified_cancellation(&self, now: u64, watch: WatchKey, reason: &str) -> Option<String> {
-        let (member, stream, _) = *self.watches.get(&watch).filter(|_| reason.contains("too many watchers"))?;
+        let is_limit = ErrorKind::of(reason) == Some(ErrorKind::TooManyWatchers);
+        let (member, stream, _) = *self.watches.get(&watch).filter(|_| is_limit)?;
         let all = self.watches_on(member, now).count() as u64;
         let own = self.watches_on(member, now).filter(|other| *other == stream).count() as u64;
         (all <= self.limits.watchers && own <= self.limits.watchers_per_stream).then(|| {
@@ -364,84 +367,90 @@ impl Rejections {
     fn missing_cause(&mut self, now: u64, error: &ClientError, truth: &Model) -> Option<&'static str> {
         let ClientError { sent, ref request, ref message, .. } = *error;
         let member = if self.forwarding(error.member, sent).is_some() { MemberId::ANY } else { error.member };
-        let says = |text| message.contains(text);
+        let kind = ErrorKind::of(message)?;
         let held = |condition, member| self.has_held(condition, member, sent);
         // A member takes some time to notice that its disk has space again.
         let was_full = self.recent(&[Cause::FullDisk], Scope::Cluster, sent).is_some();
         let states = || self.admissions.since(member, sent);
         let mut excuse = None;
-        let (is_justified, missing) = if says("database space exceeded") {
-            let cost = request.as_ref().map_or(Some(self.costs.1), quota::cost);
-            let is_quota = cost.is_some_and(|cost| {
-                self.admissions.was_alarmed(member, sent) || self.is_over_quota(member, sent, cost, truth)
-            });
-            self.last_error_was_quota = is_quota;
-            (is_quota || was_full, "the request fits the quota, and there is no alarm and no full disk")
-        } else if says("too many requests") {
-            // Logins, backups and membership changes have limits of their own.
-            excuse = request.is_none().then_some(Cause::OwnLimit);
-            (held(Condition::Backlog, member), "the backlog of committed entries is within its limit")
-        } else if says("too many leases") {
-            (states().any(|state| self.limits.leases <= state.leases), "there are fewer leases than the limit")
-        } else if says("too many watch streams") {
-            let streams: BTreeSet<_> = self.watches_on(member, now).collect();
-            (self.limits.watch_streams < streams.len() as u64, "there are no more streams than the limit allows")
-        } else if says("bytes in flight") || says("memory") {
-            let in_flight: u64 = self.calls.values().filter_map(|(_, _, cost, _)| *cost).sum();
-            let large = if held(Condition::LargeRequest, member) { LARGE_BYTES } else { self.costs.1 };
-            let bytes = self.admissions.most_bytes(member, sent, truth) + in_flight + large;
-            (self.limits.memory_bytes <= MEMORY_FACTOR * bytes, "the store and the requests are too small for that")
-        } else if says("etcdserver: no leader") {
-            (held(Condition::Leaderless, member) || was_full, "the member had a leader during the whole call")
-        } else if says("server stopped") {
-            (held(Condition::Down, MemberId::ANY), "no member was shutting down")
-        } else if says("not supported for learner") {
-            (states().any(|state| state.is_learner != Some(false)), "the member is a voter")
-        } else if says("corrupt cluster") || says("are damaged") {
-            // The CORRUPT alarm rejects the writes of all members, but a member reads its own data unless its disk is full.
-            let is_local = matches!(request, Some(Request::Range(_))) && !was_full;
-            let reader = if is_local { error.member.into() } else { Scope::Cluster };
-            (self.recent(&[Cause::Corruption], reader, sent).is_some(), "the data that it needs was intact")
-        } else if let Some(request) = request.as_ref().filter(|_| says("lease not found")) {
-            (names_lease(request), "the request names no lease")
-        } else if says("runs an older build") {
-            (self.recent(&[Cause::OlderBuild], Scope::Cluster, sent).is_some(), "all members run the same build")
-        } else if says("does not answer: start it") {
-            (self.was_unsteady(sent) || held(Condition::Down, MemberId::ANY), "all members were running and connected")
-        } else if says("connection refused") && self.has_never_booted(error.member) {
+        let (is_justified, missing) = match kind {
+            ErrorKind::NoSpace => {
+                let cost = request.as_ref().map_or(Some(self.costs.1), quota::cost);
+                let is_quota = cost.is_some_and(|cost| {
+                    self.admissions.was_alarmed(member, sent) || self.is_over_quota(member, sent, cost, truth)
+                });
+                self.last_error_was_quota = is_quota;
+                (is_quota || was_full, "the request fits the quota, and there is no alarm and no full disk")
+            }
+            ErrorKind::TooManyRequests => {
+                // Logins, backups and membership changes have limits of their own.
+                excuse = request.is_none().then_some(Cause::OwnLimit);
+                (held(Condition::Backlog, member), "the backlog of committed entries is within its limit")
+            }
+            ErrorKind::TooManyLeases => {
+                (states().any(|state| self.limits.leases <= state.leases), "there are fewer leases than the limit")
+            }
+            ErrorKind::TooManyWatchStreams => {
+                let streams: BTreeSet<_> = self.watches_on(member, now).collect();
+                (self.limits.watch_streams < streams.len() as u64, "there are no more streams than the limit allows")
+            }
+            ErrorKind::NoMemory => {
+                let in_flight: u64 = self.calls.values().filter_map(|(_, _, cost, _)| *cost).sum();
+                let large = if held(Condition::LargeRequest, member) { LARGE_BYTES } else { self.costs.1 };
+                let bytes = self.admissions.most_bytes(member, sent, truth) + in_flight + large;
+                (self.limits.memory_bytes <= MEMORY_FACTOR * bytes, "the store and the requests are too small for that")
+            }
+            ErrorKind::NoLeader => {
+                (held(Condition::Leaderless, member) || was_full, "the member had a leader during the whole call")
+            }
+            ErrorKind::Stopped => (held(Condition::Down, MemberId::ANY), "no member was shutting down"),
+            ErrorKind::Learner => (states().any(|state| state.is_learner != Some(false)), "the member is a voter"),
+            ErrorKind::Corrupt => {
+                // The CORRUPT alarm rejects the writes of all members, but a member reads its own data unless its disk is full.
+                let is_local = matches!(request, Some(Request::Range(_))) && !was_full;
+                let reader = if is_local { error.member.into() } else { Scope::Cluster };
+                (self.recent(&[Cause::Corruption], reader, sent).is_some(), "the data that it needs was intact")
+            }
+            ErrorKind::LeaseNotFound => (names_lease(request.as_ref()?), "the request names no lease"),
+            ErrorKind::OlderBuild => {
+                (self.recent(&[Cause::OlderBuild], Scope::Cluster, sent).is_some(), "all members run the same build")
+            }
+            ErrorKind::SilentMember => {
+                let was_down = held(Condition::Down, MemberId::ANY);
+                (self.was_unsteady(sent) || was_down, "all members were running and connected")
+            }
             // A new member may start long after its addition was committed, when the cluster is steady again.
-            (true, "")
-        } else if says("authentication timed out") {
-            // This is not a member's error. The caller's own deadline has passed while the client library was logging in.
-            return None;
-        } else if ["timed out", "leader changed", "connect", "unhealthy cluster"].into_iter().any(says) {
-            return self.require(
-                OUTAGES,
-                self.outage(error),
-                false,
-                "the member, its leader and a quorum were healthy",
-            );
-        } else {
-            return None;
+            ErrorKind::ConnectionRefused if self.has_never_booted(error.member) => (true, ""),
+            // The first is checked when the watch is canceled, and the second is not a member's error.
+            ErrorKind::TooManyWatchers | ErrorKind::LoginTimeout => return None,
+            ErrorKind::Unhealthy
+            | ErrorKind::LeaderChanged
+            | ErrorKind::Timeout
+            | ErrorKind::ConnectionRefused
+            | ErrorKind::ConnectionReset
+            | ErrorKind::ConnectionFailed => {
+                let excuse = self.outage(kind, error.member, sent);
+                return self.require(OUTAGES, excuse, false, "the member, its leader and a quorum were healthy");
+            }
         };
         self.require(CAUSES, excuse, is_justified, missing)
     }
 
     /// Returns the excuse for a timeout, a leader change or a broken connection.
-    fn outage(&self, ClientError { member, sent, message, .. }: &ClientError) -> Option<Cause> {
+    fn outage(&self, kind: ErrorKind, member: MemberId, sent: u64) -> Option<Cause> {
         // The library's choice, a forwarded request and a membership change can depend on any member.
-        let is_about_all = message.contains("unhealthy cluster") || self.forwarding(*member, *sent).is_some();
-        let member = if is_about_all { MemberId::ANY } else { *member };
-        let has_held = |condition, cause| self.has_held(condition, member, *sent).then_some(cause);
-        let particular = if message.contains("connection reset") {
-            self.excuses.find(&[Cause::DeadConnection], member.into(), *sent)
-        } else if message.contains("connect") || message.contains("leader changed") {
-            None
-        } else {
-            let snapshot = self.excuses.find(&[Cause::Snapshot], member.into(), *sent);
-            snapshot.or(self.recent(&[Cause::MessageLoss], member.into(), *sent))
+        let is_about_all = kind == ErrorKind::Unhealthy || self.forwarding(member, sent).is_some();
+        let member = if is_about_all { MemberId::ANY } else { member };
+        let has_held = |condition, cause| self.has_held(condition, member, sent).then_some(cause);
+        let particular = match kind {
+            ErrorKind::ConnectionReset => self.excuses.find(&[Cause::DeadConnection], member.into(), sent),
+            ErrorKind::Timeout | ErrorKind::Unhealthy => {
+                let snapshot = self.excuses.find(&[Cause::Snapshot], member.into(), sent);
+                snapshot.or(self.recent(&[Cause::MessageLoss], member.into(), sent))
+            }
+            _ => None,
         };
-        (self.recent(&[Cause::Fault, Cause::Election], member.into(), *sent))
+        (self.recent(&[Cause::Fault, Cause::Election], member.into(), sent))
             .or(has_held(Condition::Down, Cause::Fault))
             .or(has_held(Condition::Leaderless, Cause::Election))
             .or(particular)

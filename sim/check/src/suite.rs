@@ -41,7 +41,7 @@ pub const RECOVERY: &str = "recovery";
 /// The check of a member's reaction to a misbehaving client, which the simulator performs itself.
 pub const PROTOCOL: &str = "protocol";
 
-/// The names of all checkers.
+/// The names of all checkers, except for [`read_quorum::NAME`].
 pub const NAMES: [&str; 17] = [
     linearizable::NAME,
     watch::NAME,
@@ -180,10 +180,13 @@ impl Checkers {
     pub fn new(config: &Config) -> Result<Self, String> {
         let mut off = BTreeSet::new();
         for name in &config.off {
-            match NAMES.iter().find(|known| *known == name) {
+            match NAMES.iter().chain([&read_quorum::NAME]).find(|known| *known == name) {
                 Some(known) => off.insert(*known),
                 None => return Err(format!("unknown checker {name:?}; the checkers are {}", NAMES.join(", "))),
             };
+        }
+        if off.contains(linearizable::NAME) {
+            off.insert(read_quorum::NAME);
         }
         let white_box = !config.black_box_only;
         Ok(Checkers {
@@ -337,6 +340,9 @@ impl Checkers {
         if let Some(timeout) = finish.patience_nanos {
             self.ask(availability::NAME, |all| all.check_timeouts(at, timeout));
         }
+        if self.violations.is_empty() {
+            self.consult(read_quorum::NAME, |all| all.read_quorum.finish());
+        }
         self.violations.clone()
     }
 
@@ -379,9 +385,14 @@ impl Checkers {
         let head = self.linearizable.model().head();
         if self.settled < head {
             self.settled = head;
-            self.consult(backup::NAME, |all| all.backups.settle(at, all.linearizable.model()));
-            self.consult(lease::NAME, |all| all.leases.settle(at, &all.linearizable));
+            self.settle_lists(at);
         }
+    }
+
+    /// Compares the restored backups and the lists of keys and leases with the reference model.
+    fn settle_lists(&mut self, at: Moment) {
+        self.consult(backup::NAME, |all| all.backups.settle(at, all.linearizable.model()));
+        self.consult(lease::NAME, |all| all.leases.settle(at, &all.linearizable));
     }
 
     fn dispatch(&mut self, at: Moment, observation: Observation) {
@@ -488,7 +499,10 @@ impl Checkers {
                 let age_nanos = if self.black_box_only { 0 } else { age_nanos };
                 self.ask(linearizable::NAME, |all| all.linearizable.compacting(at, member, revision, age_nanos));
             }
-            RenewalAsked { member, lease } => self.leases.renewal_asked(at, member, lease),
+            RenewalAsked { member, lease } => {
+                self.leases.renewal_asked(at, member, lease);
+                self.locks.renewal_asked(at, lease);
+            }
             RenewalAnswered { member, lease } => self.leases.renewal_answered(member, lease),
             LeaseExpired { member, lease } => {
                 self.ask(lease::NAME, |all| all.leases.declared_expired(at, member, lease));
@@ -583,10 +597,9 @@ impl Checkers {
         }
         self.consult(access::NAME, |all| all.access.returned(at, op, &outcome, all.linearizable.model()));
         self.ask(linearizable::NAME, |all| all.linearizable.returned(at, op, outcome));
-        // This comes last, because a stale response is the clearer report of the same bug.
         if let Some(called) = read_called.filter(|_| self.raft.has_several_voters()) {
-            self.excuses.judges(read_quorum::RULE, None);
-            self.consult(linearizable::NAME, |all| all.read_quorum.succeeded(at, op, called));
+            self.excuses.judges(read_quorum::NAME, None);
+            self.read_quorum.succeeded(at, op, called);
         }
     }
 

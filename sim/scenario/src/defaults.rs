@@ -43,6 +43,7 @@ const CHECKS: &[(&str, &[&str])] = &[
     ("panic", &["no_panic"]),
     ("hash-kv", &[]),
     ("headers", &[]),
+    ("read-quorum", &[]),
     ("access", &[]),
     ("backup", &[]),
     ("rejections", &[]),

@@ -352,7 +352,8 @@ pub const EVENTS: &[EventDoc] = &[
     event(
         "unexplained_exit",
         true,
-        "A member exited with an error, although its disk had not failed and it was not turned away while joining.",
+        "A member exited with an error, although its disk had not failed, and it was not turned away while joining or during a fault at \
+         its first start.",
     ),
     event("previous_build", true, "A member started with the previous release of Evenkeel. See `build`."),
     event("login", true, "A user logged in."),

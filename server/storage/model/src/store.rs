@@ -72,6 +72,8 @@ pub struct Store {
     pub(super) files_max: usize,
     pub(super) faults: Faults,
     pub(super) counters: Counters,
+    /// How many of the counted errors were for lack of space.
+    space_errors: u64,
     pub(super) epoch: u64,
     pub(super) last_seq: u64,
     pub(super) last_ino: u64,
@@ -103,6 +105,7 @@ impl Store {
             files_max: usize::MAX,
             faults: Faults::default(),
             counters: Counters::default(),
+            space_errors: 0,
             epoch: 0,
             last_seq: 0,
             last_ino: 0,
@@ -144,6 +147,11 @@ impl Store {
     /// Returns the disk's operation counters.
     pub fn counters(&self) -> Counters {
         self.counters
+    }
+
+    /// Returns the number of injected errors other than a lack of space.
+    pub fn io_errors(&self) -> u64 {
+        self.counters.errors - self.space_errors
     }
 
     /// Every file and its length, in the order of the paths.
@@ -229,6 +237,7 @@ impl Store {
     /// Counts and returns the error of an injected fault.
     pub(super) fn fail(&mut self, errno: i32) -> io::Error {
         self.counters.errors += 1;
+        self.space_errors += u64::from(errno == libc::ENOSPC);
         io::Error::from_raw_os_error(errno)
     }
 

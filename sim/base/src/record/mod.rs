@@ -132,7 +132,7 @@ pub struct RunEnd {
     pub terms: Terms,
     /// Counters of events, failpoint visits, fsyncs and operations.
     pub counters: BTreeMap<String, u64>,
-    /// The coverage points that the run reached, which guide fuzzing.
+    /// The coverage points that the run reached.
     pub coverage: Vec<u32>,
 }
 

@@ -10,6 +10,7 @@
 //! | Outcome | Requirement |
 //! |---|---|
 //! | Succeeded or applied | An era with its revision allows it, and the token's password is current then. |
+//! | Succeeded with a token whose lifetime is fixed | The token had not expired when the request was sent. |
 //! | Watch event | The user may read the key in some era from the event's revision on, and was not deleted between its login and that revision. |
 //! | Permission denied | Some era does not allow the request. |
 //! | Unauthenticated | The token is missing or expired, or predates a password change, restart or snapshot. |
@@ -119,6 +120,10 @@ pub struct Access {
     pub(crate) excuses: Excuses,
     /// When the cluster was last rolled back. A signed token from before then may outlive its password.
     rolled_back: Option<u64>,
+    /// How long a token lives after its login, unless use extends that.
+    token_nanos: Option<u64>,
+    /// By how much the members' clocks may disagree about the age of a token.
+    clock_error_nanos: u64,
 }
 
 impl Access {
@@ -134,6 +139,8 @@ impl Access {
             applied_by: BTreeMap::new(),
             excuses: Excuses::default(),
             rolled_back: None,
+            token_nanos: None,
+            clock_error_nanos: 0,
         }
     }
 
@@ -153,6 +160,27 @@ impl Access {
     /// Records that members may now forward requests to the leader, whose tokens then count instead of their own.
     pub fn may_forward(&mut self) {
         self.excuses.grant(excuses::Cause::FullDisk, Scope::Cluster, ONGOING);
+    }
+
+    /// Requires that tokens expire this long after their login, even if they are in use.
+    pub fn expire_tokens_after(&mut self, nanos: u64) {
+        self.token_nanos = Some(nanos);
+    }
+
+    /// Records that the wall clocks of two members may differ by this much more.
+    pub fn add_clock_error(&mut self, nanos: u64) {
+        self.clock_error_nanos = self.clock_error_nanos.saturating_add(nanos);
+    }
+
+    /// Returns whether a call's token had expired when the call was sent, by every clock.
+    fn has_expired_token(&mut self, call: &Call) -> bool {
+        let Some((login, lifetime)) = call.login.as_ref().zip(self.token_nanos) else { return false };
+        // A keep-alive stream is authenticated only when it is opened.
+        if matches!(call.request, Request::LeaseKeepAlive { .. }) {
+            return false;
+        }
+        self.excuses.judges("access: token expiry", None);
+        lifetime.saturating_add(self.clock_error_nanos) < call.sent.saturating_sub(login.during.end)
     }
 
     /// Returns why the leader may have served a call instead of its member.
@@ -277,6 +305,10 @@ impl Access {
         let mut eras = if is_local { self.local_era(&call) } else { call.era }..self.eras.len();
         let forwarding = self.forwarding(&call);
         self.excuses.judges("access: current permissions", forwarding.filter(|_| is_local));
+        if matches!(outcome, Outcome::Ok(..)) && self.has_expired_token(&call) {
+            let needs_no_token = self.eras[eras].iter().any(|era| !era.rights.enabled);
+            return call.verdict(at, op, needs_no_token, "succeeded, but its token had expired");
+        }
         // The revisions at which the call may have been authorized, if its response names none.
         let revisions =
             || (if is_local { truth.oldest() } else { call.revision }.0..=truth.head().0).rev().map(Revision);

@@ -122,7 +122,7 @@ impl Linearizable {
                 );
                 return Err(fail(at, message).with([Related::Op(id)]));
             }
-            (Rejection::FutureRevision, _, high) if !serializable => {
+            (Rejection::FutureRevision, _, high) if !serializable || high.is_none() => {
                 let head = op.floor.position.0;
                 if high.is_none_or(|high| high <= head) {
                     let message =

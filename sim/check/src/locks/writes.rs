@@ -21,7 +21,9 @@ pub(crate) struct Writes {
     values: BTreeMap<Bytes, BTreeSet<Bytes>>,
     /// The keys that a client deletes directly. Such a request can take effect at any later time.
     evicted: BTreeSet<Bytes>,
-    /// The keys of queues that operations of the history put.
+    /// The keys of queues that operations of the history may still put.
+    puts: BTreeMap<OpId, Vec<Bytes>>,
+    /// The keys that such an operation with a successful outcome may have put.
     overwritten: BTreeSet<Bytes>,
     /// The ranges with such keys that operations of the history may still delete.
     deletes: BTreeMap<OpId, Vec<KeyRange>>,
@@ -45,7 +47,11 @@ impl Writes {
     /// Records a request of the history.
     pub fn called(&mut self, op: OpId, request: &Request) {
         let prefix = PREFIX.as_bytes();
-        request.visit_puts(&mut |put| self.overwritten.extend(put.key.starts_with(prefix).then(|| put.key.clone())));
+        request.visit_puts(&mut |put| {
+            if put.key.starts_with(prefix) {
+                self.puts.entry(op).or_default().push(put.key.clone());
+            }
+        });
         let mut deletes = |keys: &KeyRange| {
             if keys.contains(prefix) || keys.key.starts_with(prefix) {
                 self.deletes.entry(op).or_default().push(keys.clone());
@@ -64,22 +70,29 @@ impl Writes {
 
     /// Records the outcome of such a request.
     pub fn returned(&mut self, op: OpId, outcome: &Outcome) {
-        if !matches!(outcome, Outcome::Unknown(_)) {
-            self.deletes.remove(&op);
+        if matches!(outcome, Outcome::Unknown(_)) {
+            return;
         }
+        self.deletes.remove(&op);
+        let keys = self.puts.remove(&op).filter(|_| matches!(outcome, Outcome::Ok(..)));
+        self.overwritten.extend(keys.into_iter().flatten());
+    }
+
+    fn may_be_put(&self, key: &Bytes) -> bool {
+        self.puts.values().flatten().any(|put| put == key)
     }
 
     /// Whether only a release or the end of its lease may delete the key of a holder.
     pub fn is_protected(&self, key: &Bytes) -> bool {
         let is_foreign = [&self.evicted, &self.overwritten, &self.deleted].iter().any(|keys| keys.contains(key));
-        self.values.contains_key(key) && !is_foreign
+        self.values.contains_key(key) && !is_foreign && !self.may_be_put(key)
     }
 
     /// Records a write to a queue, and returns whether an operation of the history may have made it.
     fn is_foreign(&mut self, write: &Write) -> bool {
         if write.live.is_some() {
             self.deleted.remove(&write.key);
-            return self.overwritten.contains(&write.key);
+            return self.may_be_put(&write.key);
         }
         let is_covered = self.deletes.values().flatten().any(|keys| keys.contains(&write.key));
         self.deleted.extend(is_covered.then(|| write.key.clone()));

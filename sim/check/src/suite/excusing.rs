@@ -41,6 +41,16 @@ impl Checkers {
         self.leases.tracks_revocations = true;
     }
 
+    /// Requires that tokens expire this long after their login, even if they are in use.
+    pub fn expire_tokens_after(&mut self, nanos: u64) {
+        self.access.expire_tokens_after(nanos);
+    }
+
+    /// Announces that the wall clocks of two members may differ by this much more.
+    pub fn add_clock_error(&mut self, nanos: u64) {
+        self.access.add_clock_error(nanos);
+    }
+
     /// Announces that a member runs an older build of the server, for the rest of the run.
     pub fn note_older_build(&mut self) {
         self.excuse(Cause::OlderBuild, Scope::Cluster, ONGOING);

@@ -97,6 +97,7 @@ impl Checkers {
             Rollback::Backup { index, revision, head, compacted, .. } => (index, revision, head, Some(compacted)),
             Rollback::Disks { index, revision, .. } => (index, revision, revision, None),
         };
+        self.settle_lists(at);
         let Some(linearizable) = self.linearizable.rolled_back(at, revision, head, compacted) else {
             let message = format!("the cluster is rolled back to {revision}, which the reference model does not have");
             return self

@@ -137,3 +137,22 @@ fn a_serializable_read_with_a_valid_token_is_not_rejected() {
     let rejected = Outcome::DefinitelyNot(Rejection::NotLoggedIn);
     assert!(oracle.returned(at(22), OpId(1), &rejected, &Model::default()).is_err());
 }
+
+#[test]
+fn a_token_with_a_fixed_lifetime_must_be_rejected_once_it_has_expired_by_every_clock() {
+    let may_succeed = |sent, clock_error, change: Option<Change>| {
+        let (mut oracle, read) = (oracle(), Request::Range(Range::of(KeyRange::one("a"))));
+        oracle.expire_tokens_after(100);
+        oracle.add_clock_error(clock_error);
+        assert!(holds(&mut oracle, sent, AuthEvent::Calls(OpId(1), MemberId(1), read, Some(login("one", 10)))));
+        assert!(change.is_none_or(|change| holds(&mut oracle, 200, AuthEvent::Changed(Index(9), Revision(1), change))));
+        let header = Header { revision: Revision(1), ..Header::default() };
+        let outcome = Outcome::Ok(header, Body::Range(RangeReply::default()));
+        oracle.returned(at(300), OpId(1), &outcome, &Model::default()).is_ok()
+    };
+    assert!(may_succeed(111, 0, None));
+    assert!(!may_succeed(112, 0, None));
+    assert!(may_succeed(116, 5, None));
+    assert!(!may_succeed(117, 5, None));
+    assert!(may_succeed(117, 0, Some(Change::Disable)));
+}

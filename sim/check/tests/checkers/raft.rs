@@ -281,3 +281,15 @@ fn a_snapshot_below_the_commit_index_is_caught() {
     check(committed().chain([install(2)]), "");
     check(committed().chain([install(1)]), "installs a snapshot at i1, but its commit index is already i2");
 }
+
+#[test]
+fn a_vote_goes_only_to_a_log_that_is_at_least_as_up_to_date() {
+    let election = |candidate: &[u64], voter: &[u64]| {
+        let log = |member, terms: &[u64]| Vec::from_iter((1..).zip(terms).map(|(at, term)| append(member, at, *term)));
+        [log(1, candidate), log(2, voter), vec![vote(1, 5, 1), vote(2, 5, 1)]].concat()
+    };
+    check(election(&[1, 1], &[1, 1]), "");
+    check(election(&[1, 2], &[1, 1, 1]), "");
+    check(election(&[1], &[1, 1]), "whose log ends with i1");
+    check(election(&[1, 1, 1], &[1, 2]), "whose log ends with i3");
+}

@@ -126,10 +126,15 @@ fn a_linearizable_read_needs_messages_from_a_quorum_after_its_call() {
         let header = Header { member, id: 1, revision: Revision::FIRST, term: Term(1) };
         let outcome = Outcome::Ok(header, Body::Range(RangeReply::default()));
         checkers.observe(Moment::new(20, 2), Observation::Return { op, outcome });
-        checkers.violations().iter().map(ToString::to_string).collect::<String>()
+        assert_eq!(checkers.violations().len(), 0, "a stale read may still follow");
+        checkers
+            .finish(Moment::new(30, 3), &suite::Finish::default())
+            .iter()
+            .map(ToString::to_string)
+            .collect::<String>()
     };
     assert_eq!(violations(3, false, [11, 12]), "");
-    assert!(violations(3, false, [11, 9]).contains("no quorum has exchanged messages"));
+    assert!(violations(3, false, [11, 9]).starts_with("[read-quorum]"));
     assert_eq!(violations(3, true, [9, 9]), "");
     assert_eq!(violations(1, false, [9, 9]), "");
 }

@@ -150,6 +150,20 @@ impl Nemesis {
         (Err(last), silent)
     }
 
+    /// Like [`Self::ask`] with `insist`, but outlasts any outage. It is for procedures that must not be left half done.
+    pub(super) async fn ask_until_faults_end<T, F>(&self, mut request: impl FnMut(Connection) -> F) -> Result<T, String>
+    where
+        F: Future<Output = Result<T, tonic::Status>>,
+    {
+        loop {
+            let is_last = self.is_quiesced();
+            let (outcome, _) = self.ask(true, &mut request).await;
+            if outcome.is_ok() || is_last {
+                return outcome;
+            }
+        }
+    }
+
     pub(super) async fn transfer(&self, step: &verb::Transfer, id: &str) {
         let (Some(leader), Some(to)) = (self.cluster.leader(), self.members(&step.to, id, &[]).first().copied()) else {
             return self.ended(id, Some("there is no leader, or nobody to lead"));
@@ -324,13 +338,13 @@ impl Nemesis {
 
     /// Waits until an attempt without a response can no longer be in progress, and returns whether a member that
     /// matches `who` exists. The rejection of a retry does not show whether the first attempt succeeded. Returns `None`
-    /// if the member list is unavailable.
+    /// if the member list is unavailable even after the faults have ended.
     async fn settled(&self, who: impl Fn(&Member) -> bool) -> Option<bool> {
         self.run_log.time().sleep(REQUEST_TIMEOUT).await;
         let list = |connection: Connection| async move {
             connection.member_list(pb::MemberListRequest { linearizable: true }).await
         };
-        self.ask(true, list).await.0.ok().map(|answer| answer.members().iter().any(who))
+        self.ask_until_faults_end(list).await.ok().map(|answer| answer.members().iter().any(who))
     }
 
     /// Starts the machine's process as a joining member, unless it is already running.

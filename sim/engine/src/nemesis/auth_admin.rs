@@ -69,7 +69,7 @@ macro_rules! ask {
                 Ok(())
             }
         };
-        $nemesis.ask(true, call).await.0?
+        $nemesis.ask_until_faults_end(call).await?
     }};
 }
 

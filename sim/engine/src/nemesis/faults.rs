@@ -38,6 +38,7 @@ impl Nemesis {
                     self.run_log.aside("clock", detail);
                     if let Some(offset) = clock.offset {
                         machine.clock.jump(offset.0);
+                        self.run_log.lock().oracles.add_clock_error(offset.0.unsigned_abs());
                     }
                     if let Some(drift) = clock.drift {
                         machine.clock.set_drift((drift * 1e6) as i32);

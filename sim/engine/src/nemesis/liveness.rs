@@ -2,10 +2,12 @@
 //!
 //! Healing every fault hides a cluster that is stuck until one particular member returns. No fault ends during this check.
 //!
-//! Each member of the quorum is judged separately. If it has one of two excuses, the quorum is disconnected from all others,
+//! Each member of the quorum is judged separately. If it has one of these excuses, the quorum is disconnected from all others,
 //! and must then serve alone:
 //!
 //! - It follows a leader outside the quorum over a link that is slow or lossy, but still delivers heartbeats.
+//! - Such a leader has a slow disk, and so applies a lease's grant too late to expire it in time.
+//! - A member has turned relaying off, and the leader's link to this member is cut, or to one that it needs to commit.
 //! - Too little time has passed on the clock of such a leader, on which leases and its own timeouts count.
 //!
 //! [`balanced`] requires the same of clients that leave the choice of a member to the library.
@@ -149,7 +151,7 @@ impl Nemesis {
     fn may_faults_last(&self) -> bool {
         let is_new = |number: u64| self.cluster.machine(number).observer.highest_commit.load(Ordering::Relaxed) == 0;
         let has_new_voter = self.cluster.names().voters().into_iter().any(is_new);
-        self.run_log.judges("liveness: lasting faults", has_new_voter.then_some(Cause::Fault))
+        self.run_log.judges("liveness: lasting faults", has_new_voter.then_some(Cause::FirstStart))
     }
 
     /// Reports a failure, unless the run has ended before the check.
@@ -190,6 +192,14 @@ impl Nemesis {
         }
         let leader = self.cluster.leader().filter(|leader| others.contains(leader));
         let is_hindered = |number: &u64| leader.is_some_and(|leader| self.has_degraded_route(leader, *number));
+        let is_cut_off = |number: &u64| leader.is_some_and(|leader| self.lacks_relay(leader, *number));
+        if let Some(leader) = leader.filter(|_| quorum.iter().any(is_cut_off)) {
+            // To the leader, such a member looks dead, so a leader that cannot commit sees no quorum that could replace it.
+            let is_affected = failure.member == MemberId::ANY || is_cut_off(&failure.member.0);
+            if is_affected || !self.commits(leader).await {
+                return Some(Cause::NoRelay);
+            }
+        }
         if failure.member == MemberId::ANY {
             let is_misleading = |number: &u64| self.seems_healthy(*number);
             return (quorum.iter().any(is_hindered) || others.iter().any(is_misleading))
@@ -198,7 +208,9 @@ impl Nemesis {
         // A leader that commits nothing must step down, unless its links only need more time.
         let (leader, member) = (leader?, failure.member.0);
         let is_throttled = self.cluster.net.is_throttled(self.cluster.station(leader), self.cluster.station(member));
-        if is_hindered(&member) && (is_throttled || self.commits(leader).await) {
+        let expires_late = failure.service == Service::Expiry && self.cluster.machine(leader).disk.is_only_slow();
+        let is_degraded = is_hindered(&member) || expires_late;
+        if is_degraded && (is_throttled || self.commits(leader).await) {
             return Some(Cause::DegradedMember);
         }
         (self.round_on_clock_of(leader).await < EXPIRY_MAX).then_some(Cause::ClockDrift)
@@ -223,6 +235,13 @@ impl Nemesis {
             let route = Vec::from_iter(self.route(from, to).into_iter().map(|number| self.cluster.station(number)));
             route.windows(2).any(|link| self.cluster.net.is_degraded(link[0], link[1]))
         })
+    }
+
+    /// Whether the link between two members is cut, while a member's flag keeps relaying off for the whole cluster.
+    fn lacks_relay(&self, one: u64, other: u64) -> bool {
+        let (one, other) = (self.cluster.station(one), self.cluster.station(other));
+        let is_off = self.cluster.machines().iter().any(|machine| !machine.config.peer_indirect_paths);
+        is_off && (self.cluster.net.is_cut(one, other) || self.cluster.net.is_cut(other, one))
     }
 
     /// Whether the leader still commits entries.
@@ -268,11 +287,11 @@ impl Nemesis {
     /// Returns whether there is a leader and every voter takes part. A voter that is being replaced counts towards the quorum, but cannot vote.
     fn has_all_voters(&self) -> bool {
         let (configuration, voters) = (self.cluster.names().configuration(), self.cluster.names().voters());
-        let has_applied = |number: &u64| self.cluster.machine(*number).observer.with(|seen| 0 < seen.applied);
+        let serves = |number: &u64| self.cluster.machine(*number).observer.with(|seen| seen.ready && 0 < seen.applied);
         self.cluster.leader().is_some()
             && configuration.outgoing.is_empty()
             && configuration.voters.len() == voters.len()
-            && voters.iter().all(has_applied)
+            && voters.iter().all(serves)
     }
 
     /// Returns, for each member and each client, whether it has completed a round in time.

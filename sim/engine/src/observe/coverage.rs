@@ -1,4 +1,4 @@
-//! The coverage of a run, which guides fuzzing. It consists of three bitmaps with 65,536 slots each:
+//! The coverage of a run, which shows whether a search still reaches anything new. It consists of three bitmaps with 65,536 slots each:
 //!
 //! - *States* are abstract states of the cluster. Each member contributes whether it is up, its role, the rank of its
 //!   term, the lag of its commit index and applied index, and its release. The members are sorted, so that they are
@@ -109,7 +109,7 @@ impl Coverage {
                 return;
             }
             inner.seen.push(place);
-            // Saved corpus files refer to a renamed failpoint by the hash of its old name.
+            // Saved results refer to a renamed failpoint by the hash of its old name.
             let name = evenkeel_scenario::renamed::FAILPOINTS.old(name);
             let faults: Vec<&'static str> = inner.faults.keys().copied().collect();
             for fault in faults.into_iter().chain([""]) {

@@ -3,7 +3,7 @@
 //! - [`run_log`] receives every event. [`event_index`] lets expressions look events up by time and by name.
 //! - [`status`] tracks each member's state, and [`names`] maps member IDs to the names n1, n2 and so on.
 //! - [`timeline`] counts appends, fsyncs and snapshots over time.
-//! - [`stats`] measures the progress and latency of clients, and [`coverage`] records the feedback for guided fuzzing.
+//! - [`stats`] measures the progress and latency of clients, and [`coverage`] records what a run has reached.
 //! - [`api`] records the RPCs and fields in use, and `copies` compares copies of the state with their source.
 //! - [`divergence`] tracks a member whose state was made to diverge.
 //! - `traffic` checks the messages between members, which `message_peek` decodes in part.

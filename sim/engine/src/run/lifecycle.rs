@@ -277,8 +277,7 @@ impl Run {
         // Start the steps before the members, because a step may wait for a failpoint that a member reaches during
         // startup. The steps run on the client machine, because some of them send requests.
         let mut script = self.start_steps();
-        self.run_log.lock().oracles.scope_faults();
-        self.run_log.lock().oracles.track_revocations();
+        setup::prepare_checkers(&mut self.run_log.lock().oracles, &self.resolved);
         for number in self.cluster.numbers() {
             self.cluster.start(number);
             self.cluster.spawn(self.shared.processes.connections()[number as usize - 1].clone().open());

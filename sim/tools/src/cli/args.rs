@@ -2,6 +2,7 @@
 //! arguments in its own module.
 
 use std::ops::Range;
+use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use evenkeel_scenario::Nanos;
 use evenkeel_scenario::matrix::with_underscores;
 use evenkeel_sim_base::error::Error;
+use evenkeel_sim_base::os::output::note;
 use evenkeel_sim_base::os::program::SIM;
 use evenkeel_sim_base::record::World;
 use evenkeel_types::release::EVENKEEL;
@@ -245,6 +247,25 @@ pub fn cell(text: &str) -> Result<CellChoice, String> {
 pub fn parse(args: &[String]) -> Result<Command, clap::Error> {
     let words = std::iter::once(SIM.as_str()).chain(args.iter().map(String::as_str));
     Cli::try_parse_from(words).map(|cli| cli.command)
+}
+
+/// The flags of the guided search of earlier releases. It found bugs no faster than new seeds do, even with the compiler's edge
+/// counters as its feedback.
+#[derive(Args, Clone, Debug)]
+pub struct Guided {
+    #[arg(long, hide = true)]
+    guided: bool,
+    #[arg(long, hide = true, value_name = "DIR", requires = "guided")]
+    corpus: Vec<PathBuf>,
+}
+
+impl Guided {
+    /// Says that the flags are ignored, if they were given.
+    pub fn warn(&self) {
+        if self.guided {
+            note(format_args!("warning: --guided and --corpus have no effect; every run is generated from its seed"));
+        }
+    }
 }
 
 #[cfg(test)]

@@ -7,7 +7,6 @@
 
 use evenkeel_scenario::renamed::KEYS;
 use evenkeel_scenario::{Selector, VERSION, quote};
-use serde::{Deserialize, Serialize};
 
 use super::value::{Unit, Value, ms};
 use super::verb::Verb;
@@ -119,14 +118,13 @@ impl Table {
 }
 
 /// A scenario with a single run.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Draft {
     /// The name of the scenario.
     pub name: String,
     /// A one-sentence description.
     pub about: String,
     /// The features that the description will list when the draft is complete.
-    #[serde(skip)]
     pub(super) features: Vec<String>,
     /// The seed of the run.
     pub seed: u64,

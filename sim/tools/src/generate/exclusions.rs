@@ -7,6 +7,7 @@
 //! |---|---|---|
 //! | The client library, and a low limit on watches | The library keeps retrying a rejected watch, which looks like a hang | Default limits |
 //! | A short WAL queue, slow disks and a short client timeout | Writes time out in a healthy cluster | Default queue |
+//! | Small WAL batches, slow disks and much data | Each batch needs an fsync, so the disk cannot keep up | Default batches |
 //! | Authentication, and proxied clients without a user | Root's certificate does not pass a proxy | The clients log in |
 //! | Clients located at members, and many or large responses | A connection carries only one window per network latency | No locations |
 //! | A permanent bandwidth limit below the workload's needs | The backlog outlasts the checkers' deadlines | More bandwidth |
@@ -21,10 +22,10 @@
 //! | A move without authentication, and lease checkpoints | An import drops etcd's lease checkpoints | No checkpoints |
 //! | A liveness check, and a quota or a low limit on watches or leases | Its calls would be rejected | No quota, and default limits |
 //! | Lasting faults, and a membership change, a restore, a move, a rolling upgrade or corruption | The quorum may need another member's data | Those steps are not drawn |
-//! | Lasting faults or a relayed quorum, without pre-vote or relaying | Another member can depose every leader, or lead only a part of the quorum | Both are enabled |
+//! | Lasting faults or a relayed quorum, without pre-vote | Another member can depose every leader | Pre-vote is enabled |
+//! | A relayed quorum, without relaying | The quorum is not connected | Relaying is enabled |
 //! | A step at or after `quiesce` | The step would never fire | An earlier step |
 //! | Clients of particular members, and the removal of a member | The clients may have no endpoint left | Any member |
-//! | A ban on all failed exits, and a disk failure or a membership change | Both are valid reasons to exit | Each exit needs its own cause |
 //! | The previous release, and the features that it cannot be checked with | See `builds.rs` of the scenario crate | Not drawn |
 //!
 //! A run from `single_fault` keeps its own cluster settings. Some further combinations are never drawn: see `Frame::draw`,
@@ -32,9 +33,9 @@
 
 use evenkeel_scenario::Selector::{Any, Node, Several};
 
-use super::draft::{Draft, Table, table};
-use super::scenario::{ENDS, quiesce_ms, until_ms};
-use super::value::{Unit, ms, secs};
+use super::draft::{Draft, Table};
+use super::scenario::{quiesce_ms, until_ms};
+use super::value::{Unit, Value, ms, secs};
 use super::verb::Verb;
 use super::{bandwidth, corruption, load};
 
@@ -42,6 +43,7 @@ use super::{bandwidth, corruption, load};
 pub(super) fn reconcile(draft: &mut Draft) {
     allow_library_watches(draft);
     keep_writes_within_timeouts(draft);
+    keep_wal_batches_large_enough(draft);
     log_in_behind_proxy(draft);
     bandwidth::keep_recoverable(draft);
     corrupt_at_most_one_disk(draft);
@@ -51,7 +53,6 @@ pub(super) fn reconcile(draft: &mut Draft) {
     start_before_quiesce(draft);
     keep_an_endpoint(draft);
     keep_snapshots_fast(draft);
-    forbid_exits(draft);
 }
 
 /// Returns whether any step has one of these verbs or one of these keys.
@@ -69,13 +70,28 @@ fn allow_library_watches(draft: &mut Draft) {
 /// Each of them needs five fsyncs if it begins a new segment. The fixed timeouts, which are set in seconds, are not considered.
 fn keep_writes_within_timeouts(draft: &mut Draft) {
     const FSYNCS_PER_WRITE: f64 = 8.0 * 5.0;
-    let Some((_, fsync_us)) = draft.cluster.inner("disk", "fsync").and_then(|it| it.bounds(Unit::Micros)) else {
-        return;
-    };
+    let Some(fsync_us) = longest_fsync_us(draft) else { return };
     let mut timeouts_ms = draft.clients.iter().filter_map(|group| group.millis("timeout"));
     if timeouts_ms.any(|timeout| timeout < FSYNCS_PER_WRITE * fsync_us / 1_000.0) {
         draft.lift_limits(&["log_queue"]);
     }
+}
+
+/// After a long fault, a member must store the entries that it has missed many times as fast as they were written.
+fn keep_wal_batches_large_enough(draft: &mut Draft) {
+    const SPEEDUP: f64 = 30.0;
+    const DEFAULT_FSYNC_US: f64 = 2_000.0;
+    let Some(&Value::Number(bytes, _)) = draft.cluster.inner("limits", "wal_batch_bytes") else { return };
+    let usual_ms = longest_fsync_us(draft).unwrap_or(DEFAULT_FSYNC_US) / 1_000.0;
+    let faulty_ms = draft.steps.iter().filter_map(|step| Some(step.get("fsync")?.bounds(Unit::Millis)?.1));
+    let written = load::bytes_per_second(&draft.clients) * faulty_ms.fold(usual_ms, f64::max) / 1_000.0;
+    if bytes < SPEEDUP * written {
+        draft.lift_limits(&["wal_batch_bytes"]);
+    }
+}
+
+fn longest_fsync_us(draft: &Draft) -> Option<f64> {
+    draft.cluster.inner("disk", "fsync")?.bounds(Unit::Micros).map(|(_, longest)| longest)
 }
 
 fn log_in_behind_proxy(Draft { clients, steps, .. }: &mut Draft) {
@@ -119,7 +135,10 @@ fn keep_moves_possible(Draft { cluster, steps, .. }: &mut Draft) {
 fn keep_a_quorum_able_to_serve(draft: &mut Draft) {
     let Some(quiesce) = draft.steps.iter().find(|step| step.has("liveness")) else { return };
     if !quiesce.is("liveness", "minority_loss") {
-        ["pre_vote", "indirect_paths", "direct_only"].into_iter().for_each(|key| draft.cluster.remove(key));
+        draft.cluster.remove("pre_vote");
+    }
+    if quiesce.is("liveness", "relayed") {
+        ["indirect_paths", "direct_only"].into_iter().for_each(|key| draft.cluster.remove(key));
     }
     draft.lift_limits(&["watch_streams", "watchers", "leases"]);
 }
@@ -143,12 +162,4 @@ fn keep_snapshots_fast(Draft { cluster, clients, steps, .. }: &mut Draft) {
     let written = load::bytes_per_second(clients) * until_ms(steps).unwrap_or_default() / 1000.0;
     let minority = ((nodes - 1.0) / 2.0).floor().max(1.0);
     cluster.set("snapshot_rate", rate.max(written * minority / 2.0) as u64);
-}
-
-/// A member may exit if its disk fails or is corrupt, or if it is not part of the cluster. A full disk is no reason to exit.
-fn forbid_exits(Draft { steps, expects, .. }: &mut Draft) {
-    expects.retain(|expect| !expect.is("id", ENDS));
-    let disk_fails = steps.iter().any(|step| step.is("error", "eio") || step.is("what", "value"));
-    let may_exit = disk_fails || any_step(steps, &[Verb::Member], &["rot", corruption::KEY]);
-    expects.push(table! { id = ENDS, never = if may_exit { "unexplained_exit" } else { "exit(code != 0)" } });
 }

@@ -12,8 +12,6 @@
 //! - `exclusions` lists and removes the combinations that generated runs never test.
 //! - [`choice`] provides the random distributions.
 //! - [`profile`] defines the fault families and cluster sizes that a fuzzing run favors.
-//! - [`corpus`] keeps the scenarios that reached new coverage. `saved` defines their file format.
-//! - [`guide`] runs a coverage-guided search whose results do not depend on the degree of parallelism.
 //! - [`program`] generates the faults for a program under test.
 //! - `swarm` adds random faults to a written scenario, as its `[swarm]` section requests.
 //! - `sequences` adds the faults that follow a particular event.
@@ -23,13 +21,12 @@
 
 mod bandwidth;
 pub mod choice;
-pub mod corpus;
+mod churn;
 mod corruption;
 pub mod draft;
 mod exclusions;
 mod faults;
 mod gateway;
-pub mod guide;
 mod knobs;
 mod liveness;
 mod load;
@@ -43,7 +40,6 @@ pub mod program;
 mod proxy;
 mod quota;
 mod recovery;
-mod saved;
 pub mod scenario;
 mod sequences;
 mod single_fault;
@@ -53,9 +49,7 @@ mod users;
 mod value;
 mod verb;
 
-pub use corpus::Corpus;
 pub use draft::Draft;
-pub use guide::{Guide, Guided};
 pub use profile::Profile;
 pub use scenario::{draft, generate};
 pub use swarm::resolve;

@@ -17,7 +17,7 @@ use super::{faults, liveness, load, locks, misbehavior, operations, proxy, quota
 /// The ID, and failure signature, of the expectation that a run did a minimum amount of work.
 pub const IDLE: &str = "idle";
 
-/// The ID of the expectation that no member exits with an error unless a step gives it a reason to.
+/// The ID of the expectation that no member exits with an error unless it has an excuse.
 pub const ENDS: &str = "ends";
 
 /// The IDs of the default expectations about the recovery after `quiesce`.
@@ -67,6 +67,12 @@ pub fn parse(draft: &Draft) -> Scenario {
 
 /// Works like [`generate`], and returns the scenario as a draft.
 pub fn draft(profile: &Profile, seed: u64, mutants: &MutantList) -> Draft {
+    let mut draft = draw(profile, seed, mutants);
+    draft.expects.push(table! { id = ENDS, never = "unexplained_exit" });
+    draft
+}
+
+fn draw(profile: &Profile, seed: u64, mutants: &MutantList) -> Draft {
     let (is_default, is_staged) = (*profile == Profile::default(), *profile == STAGED);
     let choices = &mut Choices::new(seed, if is_staged { Profile::default().name } else { profile.name });
     let name = format!("{}-{seed}", profile.name);
@@ -157,6 +163,8 @@ pub fn draft(profile: &Profile, seed: u64, mutants: &MutantList) -> Draft {
         super::knobs::thresholds(&mut draft, choices);
         if has_features {
             faults::outlast_timeouts(&mut draft, &frame, choices);
+            sequences::depose_leaders(&mut draft, &frame, choices);
+            super::churn::add(&mut draft, &frame, choices);
             users::narrow(&mut draft, &frame, choices);
         }
         load::thin_out(&mut draft, &frame);
@@ -341,22 +349,6 @@ mod tests {
         let operations = evenkeel_scenario::client::Operation::ALL.iter().map(|(name, _)| *name);
         let operations = operations.filter(|name| clients().all(|client| client.inner("mix", name).is_none()));
         assert_eq!(verbs.chain(operations).collect::<Vec<_>>(), ["drill"], "add these to the generator");
-    }
-
-    #[test]
-    fn a_member_may_exit_only_if_a_step_gives_it_a_reason() {
-        let reason = |step: &Table| {
-            let disk_fails = step.is("error", "eio") || ["rot", corruption::KEY].iter().any(|key| step.has(key));
-            disk_fails || step.does(Verb::Member) || step.is("what", "value")
-        };
-        let mut watched = 0;
-        for seed in 0..SEEDS {
-            let draft = draft(&Profile::default(), seed, &nothing());
-            let ends = draft.expects.iter().find(|expect| expect.is("id", ENDS));
-            assert_eq!(ends.unwrap().is("never", "unexplained_exit"), draft.steps.iter().any(reason), "{seed}");
-            watched += usize::from(ends.is_some_and(|ends| ends.is("never", "exit(code != 0)")));
-        }
-        assert!(50 < watched, "{watched} of {SEEDS}");
     }
 
     #[test]

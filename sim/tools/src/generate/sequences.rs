@@ -20,6 +20,8 @@ const LAGS: f64 = 0.4;
 const WRITE_FAILS: f64 = 0.5;
 /// The fraction of the small runs with compactions in which a few writes are enough to start garbage collection.
 const COLLECTS: f64 = 0.25;
+/// The fraction of the runs with cuts in which several leaders in a row are isolated.
+const DEPOSES: f64 = 0.25;
 
 /// Adds the sequences that the run's fault families allow.
 pub(super) fn add(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
@@ -34,6 +36,20 @@ pub(super) fn add(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
     }
     if 3 <= frame.nodes && frame.has(Family::Cuts) && choices.chance("lag", LAGS) {
         fall_behind_with_watches(draft, frame, choices);
+    }
+}
+
+/// Isolates each of several consecutive leaders soon after its election. Logs diverge only if a leader has entries that it cannot
+/// commit, and independent faults rarely strike again before the next leader has repaired that.
+pub(super) fn depose_leaders(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
+    if frame.nodes < 3 || !frame.has(Family::Cuts) || !choices.chance("depose", DEPOSES) {
+        return;
+    }
+    for nth in 1..=choices.range("depose/leaders", 2, 6) {
+        let delay = choices.log(&format!("depose/{nth}/delay"), 1.0, frame.election_ms);
+        let lasts = frame.election_ms * choices.log(&format!("depose/{nth}/for"), 1.0, 4.0);
+        let step = table! { when = "elected", nth = nth, delay = ms(delay) }.with("do", Verb::Cut);
+        draft.steps.insert(0, step.with("link", two_way(SelfNode, Others)).with("for", ms(lasts)));
     }
 }
 

@@ -2,12 +2,10 @@
 //!
 //! - [`result`] defines a campaign's result file, and [`result_footer`] defines the line that marks it as complete.
 //! - [`repeats`] checks that a seed which ran twice produced the same run.
-//! - [`corpus_files`] saves and loads the corpus of a coverage-guided search.
 //! - [`unfinished`] ends a search after too many consecutive runs could not be completed.
 //! - [`mutant_trial`] runs seeds until one detects a mutant, [`mutant_rate`] estimates the detection rate, and
 //!   [`mutant_repro`] shrinks the run that detected it.
 
-pub mod corpus_files;
 pub mod mutant_rate;
 pub mod mutant_repro;
 pub mod mutant_trial;

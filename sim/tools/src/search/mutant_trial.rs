@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use evenkeel_scenario::client::Operation;
-use evenkeel_scenario::cluster::{MutantList, MutantSelection};
+use evenkeel_scenario::cluster::MutantSelection;
 use evenkeel_scenario::{Action, Resolved, Scenario, Selector, WHITE_BOX};
 use evenkeel_sim_base::catalog::mutants::{self, MutantInfo, is_in_library};
 use evenkeel_sim_base::error::Error;
@@ -17,8 +17,7 @@ use evenkeel_sim_base::record::{INCONCLUSIVE, RunReport, Verdict, World};
 
 use super::mutant_rate::DetectionRate;
 use super::unfinished::Unfinished;
-use crate::generate::scenario::{ENDS, parse};
-use crate::generate::{Corpus, Guide, Guided, Profile};
+use crate::generate::scenario::ENDS;
 use crate::runner::order::InOrder;
 use crate::runner::pool::{Extras, MADE_WALL_LIMIT, complete, run_with};
 
@@ -41,36 +40,25 @@ pub enum CheckerMode {
     Black,
 }
 
-/// Where runs come from.
-#[derive(Clone, Copy)]
-pub enum Source<'a> {
-    /// The scenario of a seed.
-    Seeds(&'a dyn Fn(u64) -> Scenario),
-    /// A separate guided search for each trial, starting from this corpus.
-    Guided(&'a Profile, &'a Corpus),
-}
+/// Returns the scenario of a seed.
+pub type Source<'a> = &'a dyn Fn(u64) -> Scenario;
 
 /// A run to execute.
 #[derive(Clone, Debug)]
 pub struct Job {
     number: u64,
     seed: u64,
-    guided: Option<Guided>,
 }
 
 impl Job {
-    /// A run of a source that is not guided.
+    /// A run outside a trial.
     fn of(seed: u64) -> Job {
-        Job { number: 0, seed, guided: None }
+        Job { number: 0, seed }
     }
 
     /// What is run, and the seed it is run with.
     pub fn scenario(&self, source: Source<'_>) -> (Scenario, u64) {
-        match (&self.guided, source) {
-            (Some(guided), _) => (parse(&guided.draft), guided.draft.seed),
-            (None, Source::Seeds(make)) => (make(self.seed), self.seed),
-            (None, Source::Guided(..)) => unreachable!("a guided search says what its runs are"),
-        }
+        (source(self.seed), self.seed)
     }
 }
 
@@ -265,10 +253,9 @@ fn control(judged: CheckerMode, job: &Job, source: Source<'_>, world: &World) ->
 }
 
 /// A trial in progress.
-struct Trial<'a> {
+struct Trial {
     seeds: std::ops::Range<u64>,
     budget: Duration,
-    guide: Option<Guide<'a>>,
     order: InOrder<(Job, RunReport)>,
     /// The CPU time of all runs, and of the runs that are counted.
     used: Duration,
@@ -278,7 +265,7 @@ struct Trial<'a> {
     unfinished: Unfinished,
 }
 
-impl Trial<'_> {
+impl Trial {
     fn is_over(&self) -> bool {
         self.seeds.is_empty() || self.budget <= self.used
     }
@@ -287,22 +274,13 @@ impl Trial<'_> {
         if self.stopped || self.is_over() {
             return None;
         }
-        let seed = self.seeds.start;
-        let guided = match &mut self.guide {
-            Some(guide) => Some(guide.next(seed)?),
-            None => None,
-        };
-        self.seeds.start += 1;
-        Some(Job { number: self.order.begin(), seed, guided })
+        Some(Job { seed: self.seeds.next()?, number: self.order.begin() })
     }
 
     fn ended(&mut self, job: Job, report: RunReport) {
         self.used += Duration::from_nanos(report.cpu_ns);
         self.unfinished.note(job.seed, &report);
         self.stopped |= !report.verdict.passed();
-        if let (Some(guide), Some(guided)) = (&mut self.guide, &job.guided) {
-            guide.ended(guided.clone(), &report.coverage);
-        }
         self.order.put(job.number, (job, report));
     }
 
@@ -323,7 +301,7 @@ impl Trial<'_> {
 /// Runs one trial. Returns the CPU time spent and the detection, if any.
 fn trial(
     (info, judged): (&MutantInfo, CheckerMode),
-    mut trial: Trial<'_>,
+    mut trial: Trial,
     parallel: usize,
     source: Source<'_>,
     world: &World,
@@ -354,21 +332,15 @@ pub fn run_trials(
     source: Source<'_>,
     world: &World,
 ) -> Result<Score, Error> {
-    let no_mutants = MutantList::default();
     let mut score = Score::default();
     for number in 0..effort.trials {
         let first = effort.first + number * TRIAL_SEEDS;
         if score.trials.len() == HOPELESS_TRIALS && score.found() == 0 {
             break;
         }
-        let guide = match source {
-            Source::Guided(profile, corpus) => Some(Guide::new(profile, &no_mutants, corpus.clone())),
-            Source::Seeds(_) => None,
-        };
         let begun = Trial {
             seeds: first..first + effort.runs.min(TRIAL_SEEDS),
             budget: effort.budget,
-            guide,
             order: InOrder::default(),
             used: Duration::ZERO,
             spent: Duration::ZERO,

@@ -62,7 +62,7 @@ pub struct Line {
 pub struct Campaign {
     /// The profile.
     pub profile: String,
-    /// Whether every second scenario was derived from earlier ones, so that a seed alone does not reproduce a run.
+    /// Whether the results are from the guided search of release 0.4.0 or earlier, where a seed alone does not reproduce a run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub guided: bool,
     /// The enabled mutants, separated by commas.

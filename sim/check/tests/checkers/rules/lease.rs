@@ -166,3 +166,44 @@ fn a_pending_keep_alive_binds_only_the_member_that_received_it() {
         },
     );
 }
+
+#[test]
+fn a_denied_keep_alive_renews_nothing() {
+    differs(NAME, "should have expired", |story, is_wrong| {
+        story.grant(1, LEASE);
+        story.wait_until(9);
+        match is_wrong {
+            true => story.reject(2, Request::LeaseKeepAlive { lease: LEASE }, Rejection::Denied),
+            false => story.time_out(2, Request::LeaseKeepAlive { lease: LEASE }),
+        }
+        story.wait_until(20);
+    });
+}
+
+#[test]
+fn only_a_lease_that_exists_can_be_revoked() {
+    differs(NAME, "no client requested this lease", |story, is_wrong| {
+        story.grant(1, LEASE);
+        story.succeed(2, revoke(if is_wrong { OTHER_LEASE } else { LEASE }), 1, Body::LeaseRevoke);
+    });
+    differs(NAME, "it was already gone", |story, is_wrong| {
+        story.grant(1, LEASE);
+        story.succeed(2, revoke(LEASE), 1, Body::LeaseRevoke);
+        match is_wrong {
+            true => story.succeed(3, revoke(LEASE), 1, Body::LeaseRevoke),
+            false => story.reject(3, revoke(LEASE), Rejection::LeaseNotFound),
+        }
+    });
+}
+
+#[test]
+fn a_rollback_does_not_hide_a_wrong_list_of_keys() {
+    differs(NAME, "was reported with the keys", |story, is_wrong| {
+        story.checkers.expect_rollback();
+        story.grant(1, LEASE);
+        let keys = Vec::from_iter(is_wrong.then(|| "a".into()));
+        let request = Request::LeaseTimeToLive { lease: LEASE, keys: true };
+        story.succeed(2, request, 1, Body::LeaseTimeToLive { ttl: TTL - 1, granted: TTL, keys });
+        story.roll_back(1);
+    });
+}

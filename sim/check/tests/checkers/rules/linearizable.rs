@@ -338,3 +338,13 @@ fn a_rollback_leads_to_the_state_of_a_known_revision() {
         story.succeed(3, get(if is_wrong { "a" } else { "b" }), 2, rows(&[]));
     });
 }
+
+#[test]
+fn a_serializable_read_of_the_newest_state_is_never_in_the_future() {
+    differs(NAME, "rejected as requesting a future revision", |story, is_wrong| {
+        story.put(1, put("a", "1"), 2);
+        let revision = Revision(if is_wrong { 0 } else { 2 });
+        let read = Range { serializable: true, revision, ..Range::of(KeyRange::all()) };
+        story.reject(2, Request::Range(read), Rejection::FutureRevision);
+    });
+}

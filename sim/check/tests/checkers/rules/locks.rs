@@ -125,3 +125,26 @@ fn an_ordinary_put_excuses_a_write_of_its_own_key_only() {
         story.apply(4, Cause::Unknown, &[written(updated(first(), "x", 4))]);
     });
 }
+
+#[test]
+fn a_put_excuses_a_write_to_a_queue_only_while_it_may_still_be_applied() {
+    differs(NAME, "has not given the value", |story, is_wrong| {
+        story.checkers.note_unrecorded(&put(FIRST, "v"));
+        match is_wrong {
+            true => story.reject(1, put(FIRST, "x"), Rejection::Denied),
+            false => story.time_out(1, put(FIRST, "x")),
+        }
+        story.apply(2, Cause::Unknown, &[written(row(FIRST, "x", 2))]);
+    });
+}
+
+#[test]
+fn a_session_is_alive_for_at_most_a_ttl_after_its_last_keep_alive_has_arrived() {
+    differs(NAME, "its last renewal was at", |story, is_wrong| {
+        report(story, SessionBegan(LEASE));
+        story.wait_until(5);
+        story.see(Observation::RenewalAsked { member: N1, lease: LEASE });
+        story.wait_until(if is_wrong { 16 } else { 14 });
+        report(story, Alive(LEASE, TTL));
+    });
+}

@@ -73,3 +73,13 @@ fn a_member_loads_the_state_that_it_had() {
         story.see(found(if is_wrong { 2 } else { 1 }));
     });
 }
+
+#[test]
+fn a_rollback_does_not_hide_a_wrong_backup() {
+    differs(NAME, "differs from the original", |story, is_wrong| {
+        story.checkers.expect_rollback();
+        story.put(1, put("a", "1"), 2);
+        story.see(restored(2, Vec::from_iter((!is_wrong).then(|| row("a", "1", 2)))));
+        story.roll_back(2);
+    });
+}

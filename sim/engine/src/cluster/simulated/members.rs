@@ -341,7 +341,8 @@ impl Cluster for SimCluster {
                 Err(error) => {
                     // A cluster that cannot be reached, or has changed, turns a joining member away.
                     if !(joins && matches!(error, ServeError::Refused(_) | ServeError::Config(_))) {
-                        observer.require_cause_of_exit();
+                        let is_refused = matches!(error, ServeError::Refused(_));
+                        observer.require_cause_of_exit(observer.hindered_first_start().filter(|_| is_refused));
                     }
                     match &error {
                         ServeError::Data(reason) | ServeError::Damaged(reason) => observer.reported_corruption(reason),

@@ -3,6 +3,7 @@
 
 use std::ops::Deref;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use bytes::Bytes;
 use evenkeel::config::Config;
@@ -12,7 +13,6 @@ use evenkeel_check::excuses::Cause;
 use evenkeel_check::observation::{Observation, Stored};
 use evenkeel_check::rejections::Condition;
 use evenkeel_check::{Index, MemberId, Revision, Term};
-use evenkeel_disk_model::Counters;
 use evenkeel_mvcc::ValueRef;
 use evenkeel_raft::HardState;
 use evenkeel_sim_base::record::trace::Value;
@@ -45,10 +45,17 @@ pub struct MemberObserver {
     rewrites_entries: std::sync::atomic::AtomicBool,
     /// The highest commit index that any of the member's processes has reported.
     pub highest_commit: std::sync::atomic::AtomicU64,
-    /// The disk's counters when the current process started.
-    disk_at_start: Mutex<Counters>,
+    at_start: Mutex<AtStart>,
     /// Reads the resources of the running process.
     pub(super) resources: super::resources::Probe,
+}
+
+/// The time and the disk's faults when the current process started.
+#[derive(Clone, Copy, Default)]
+struct AtStart {
+    time: Duration,
+    io_errors: u64,
+    silent_faults: u64,
 }
 
 struct Batch {
@@ -80,7 +87,7 @@ impl MemberObserver {
             backlog_max: config.limits.apply_backlog as u64,
             rewrites_entries: false.into(),
             highest_commit: 0.into(),
-            disk_at_start: Mutex::default(),
+            at_start: Mutex::default(),
             resources: Default::default(),
         })
     }
@@ -104,24 +111,35 @@ impl MemberObserver {
 
     /// Records that a process starts.
     pub(super) fn starting(&self) {
-        *self.disk_at_start.lock().expect("one thread") = self.disk.counters();
+        let (time, silent_faults) = (self.run_log.now(), self.disk.counters().silent_faults);
+        *self.at_start.lock().expect("one thread") = AtStart { time, io_errors: self.disk.io_errors(), silent_faults };
+    }
+
+    fn at_start(&self) -> AtStart {
+        *self.at_start.lock().expect("one thread")
     }
 
     /// Returns an excuse if a corrupt file exists, or if the disk has silently corrupted data since the current process started.
     pub fn corruption(&self) -> Option<Cause> {
-        let earlier = self.disk_at_start.lock().expect("one thread").silent_faults;
+        let earlier = self.at_start().silent_faults;
         (earlier < self.disk.counters().silent_faults || self.disk.has_corrupt_file()).then_some(Cause::Corruption)
     }
 
-    /// Works like [`MemberObserver::corruption`], and also excuses a process to which the disk has returned an error.
+    /// Works like [`MemberObserver::corruption`], and also excuses a process that has had an I/O error. A full disk is no excuse.
     fn disk_fault(&self) -> Option<Cause> {
-        let earlier = self.disk_at_start.lock().expect("one thread").errors;
-        (earlier < self.disk.counters().errors).then_some(Cause::DiskError).or(self.corruption())
+        (self.at_start().io_errors < self.disk.io_errors()).then_some(Cause::DiskError).or(self.corruption())
     }
 
-    /// Records an unexplained exit, unless a fault of the disk excuses it.
-    pub(super) fn require_cause_of_exit(&self) {
-        if self.run_log.judges("ends: exit", self.disk_fault()) {
+    /// Returns an excuse if the member has never booted, and a fault has kept it from its peers since this process started.
+    pub(super) fn hindered_first_start(&self) -> Option<Cause> {
+        let lifetime = self.run_log.now() - self.at_start().time;
+        let fault = self.run_log.recent_excuse(Cause::Fault, self.number.into(), lifetime);
+        (fault.is_some() && self.with(|seen| seen.storage.is_none())).then_some(Cause::FirstStart)
+    }
+
+    /// Records an unexplained exit, unless it has this excuse or a fault of the disk excuses it.
+    pub(super) fn require_cause_of_exit(&self, excuse: Option<Cause>) {
+        if self.run_log.judges("ends: exit", excuse.or(self.disk_fault())) {
             self.run_log.note_quietly("unexplained_exit", Some(self.number.0), Default::default());
         }
     }

@@ -1,8 +1,8 @@
 //! Decides whether a scenario can be run, and derives the configuration of the checkers from it.
 
-use evenkeel_check::suite::Config as OracleConfig;
-use evenkeel_scenario::cluster::Cluster as Settings;
-use evenkeel_scenario::{Action, Resolved};
+use evenkeel_check::suite::{Checkers, Config as OracleConfig};
+use evenkeel_scenario::cluster::{Cluster as Settings, Tokens};
+use evenkeel_scenario::{Action, Resolved, Step};
 use evenkeel_sim_base::catalog::unsupported;
 
 use crate::cluster::{ActiveCluster, Cluster};
@@ -25,9 +25,10 @@ pub(super) fn has_only_mild_loss(settings: &Settings) -> bool {
 
 /// Returns the checker that a name in `opt_out` disables.
 fn oracle_of(expect: &str) -> Option<&'static str> {
-    use evenkeel_check::{availability, durability, lease, linearizable, raft, state_hash, watch};
+    use evenkeel_check::{availability, durability, lease, linearizable, raft, read_quorum, state_hash, watch};
     Some(match expect {
         "linearizable" => linearizable::NAME,
+        read_quorum::NAME => read_quorum::NAME,
         "watch_ok" => watch::NAME,
         "lease_ok" => lease::NAME,
         "hash_agree" => state_hash::NAME,
@@ -64,4 +65,22 @@ pub(super) fn oracle_config(resolved: &Resolved) -> OracleConfig {
         stale_leader_nanos: if *check_quorum { OracleConfig::default().stale_leader_nanos } else { u64::MAX / 4 },
         ..OracleConfig::default()
     })
+}
+
+/// Tells the checkers what the run reports to them, and what they may require of tokens.
+pub(super) fn prepare_checkers(checkers: &mut Checkers, resolved: &Resolved) {
+    checkers.scope_faults();
+    checkers.track_revocations();
+    let Settings { auth_token, auth_token_ttl, clock, .. } = &resolved.cluster;
+    // The check of resources covers simple tokens, which expire only while they are idle.
+    if *auth_token == Tokens::Jwt {
+        checkers.expire_tokens_after(auth_token_ttl.0 as u64);
+    }
+    let step_drift = |step: &Step| match &step.action {
+        Action::ClockStep(step) => step.drift.map(f64::abs),
+        _ => None,
+    };
+    let drift = clock.drift.high - clock.drift.low + resolved.steps.iter().filter_map(step_drift).sum::<f64>();
+    let offset = clock.offset.high.0 - clock.offset.low.0;
+    checkers.add_clock_error(offset as u64 + resolved.run.at_most().mul_f64(drift).as_nanos() as u64);
 }

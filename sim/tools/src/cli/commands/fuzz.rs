@@ -20,17 +20,15 @@ use evenkeel_sim_base::os::interrupt;
 use evenkeel_sim_base::os::output::note;
 use evenkeel_sim_base::record::{RunReport, World};
 use keep::{First, ResultWriter};
-use output_dir::CORPUS;
 
-use crate::cli::args::{self, Mutants, Parallel};
+use crate::cli::args::{self, Guided, Mutants, Parallel};
 use crate::cli::output::campaign;
 use crate::cli::output::progress::Progress;
-use crate::generate::{Draft, Guide, Guided, Profile, draft};
+use crate::generate::{Draft, Profile, draft};
 use crate::runner::order::InOrder;
 use crate::runner::plan;
 use crate::runner::pool::{Generated, run_generated};
 use crate::runner::repro_file::Build;
-use crate::search::corpus_files;
 use crate::search::repeats::Origin;
 use crate::search::result::{Campaign, Line, Summary};
 use crate::search::result_footer::{self, EndReason, Footer};
@@ -42,8 +40,6 @@ const SEEDS: u64 = 1_000;
 const SEEDS_MAX: u64 = 1 << 48;
 /// The maximum number of shards.
 const SHARDS_MAX: u64 = 1 << 20;
-/// The corpus is saved each time this many runs have finished, and at the end.
-const SAVED_EVERY: u64 = 1_000;
 /// The maximum number of failure signatures that one campaign shrinks.
 const SHRUNK_MAX: u64 = 16;
 /// The maximum number of runs that have started but whose results are not yet processed in seed order.
@@ -105,7 +101,7 @@ pub struct FuzzArgs {
     /// Run only shard I of N, where I starts at 0
     #[arg(long, value_name = "I/N", value_parser = shard, default_value = "0/1")]
     shard: Shard,
-    /// Directory for results.ndjson, the failing scenarios and, with --guided, the corpus
+    /// Directory for results.ndjson and the failing scenarios
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// Time limit for shrinking the first failure of each kind, in addition to --minutes; 0 disables shrinking
@@ -114,12 +110,8 @@ pub struct FuzzArgs {
     /// Stop at the first failure
     #[arg(long)]
     stop: bool,
-    /// Use coverage guidance: every second run repeats, with another seed, a scenario that reached rare coverage
-    #[arg(long)]
-    guided: bool,
-    /// Start from the corpus of an earlier --guided run (corpus/ in its --out directory); can be repeated
-    #[arg(long, value_name = "DIR", requires = "guided")]
-    corpus: Vec<PathBuf>,
+    #[command(flatten)]
+    guided: Guided,
 }
 
 impl FuzzArgs {
@@ -140,16 +132,15 @@ pub fn fuzz(args: &FuzzArgs, world: &World, out: &mut dyn Write) -> Result<bool,
         return Err(Error::Usage(format!("the first seed must be at most {SEEDS_MAX}")));
     }
     let profile = args.source.profile;
-    let begin = || Ok::<_, Error>(Guide::new(profile, &mutants, corpus_files::load(&args.corpus)?));
-    let guide = args.guided.then(begin).transpose()?;
+    args.guided.warn();
     let keep = ResultWriter::begin(args.out.as_deref())?;
     Build::current(); // Capture the build information now; the sources may change before a failure occurs.
     Origin::here(); // Hash the binary now, so that it does not delay runs later.
     interrupt::install_handler()?;
 
-    let search = RefCell::new(Search::new(args, guide, keep));
+    let search = RefCell::new(Search::new(args, keep));
     let make = |job: &Job| {
-        let draft = job.guided.as_ref().map_or_else(|| draft(profile, job.seed, &mutants), |run| run.draft.clone());
+        let draft = draft(profile, job.seed, &mutants);
         Generated { scenario: validated(&draft, world).unwrap_or_else(|message| panic!("{message}")), seed: draft.seed }
     };
     let name = |job: &Job| (format!("{}-{}", profile.name, job.seed), job.seed);
@@ -187,8 +178,6 @@ fn validated(draft: &Draft, world: &World) -> Result<Scenario, String> {
 struct Job {
     number: u64,
     seed: u64,
-    /// The scenario chosen by a guided search, or `None` to generate it from the seed.
-    guided: Option<Guided>,
 }
 
 /// A campaign in progress.
@@ -201,7 +190,6 @@ struct Search<'a> {
     limit: Option<Duration>,
     /// The seeds that have not been started.
     seeds: Range<u64>,
-    guide: Option<Guide<'a>>,
     order: InOrder<(Job, RunReport)>,
     keep: ResultWriter,
     summary: Summary,
@@ -218,21 +206,20 @@ struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
-    fn new(args: &'a FuzzArgs, guide: Option<Guide<'a>>, keep: ResultWriter) -> Search<'a> {
+    fn new(args: &'a FuzzArgs, keep: ResultWriter) -> Search<'a> {
         let seeds = args.seeds();
         let total = if args.minutes.is_some() { 0 } else { args.shard.count(&seeds) };
         Search {
             args,
             campaign: Campaign {
                 profile: args.source.profile.name.to_owned(),
-                guided: args.guided,
+                guided: false,
                 mutants: args.source.mutants.names.join(","),
             },
             start: Instant::now(),
             shrinking: Duration::ZERO,
             limit: args.minutes,
             seeds,
-            guide,
             order: InOrder::default(),
             keep,
             summary: Summary::default(),
@@ -255,12 +242,8 @@ impl<'a> Search<'a> {
         if is_over || self.is_cut || !self.first.is_empty() || OPEN_MAX <= self.order.open() {
             return None;
         }
-        let guided = match &mut self.guide {
-            Some(guide) => Some(guide.next(seed)?),
-            None => None,
-        };
         self.seeds.start = seed + 1;
-        Some(Job { number: self.order.begin(), seed, guided })
+        Some(Job { number: self.order.begin(), seed })
     }
 
     /// Records a finished run. Results are processed in seed order.
@@ -272,22 +255,13 @@ impl<'a> Search<'a> {
         while let Some((job, report)) = self.order.pop() {
             let mut line = Line::of(&report, &self.campaign, job.seed);
             if self.written.is_ok() {
-                let draft = || job.guided.as_ref().map_or_else(|| fresh(job.seed), |guided| guided.draft.clone());
-                match self.keep.line(&mut line, &report, draft) {
+                match self.keep.line(&mut line, &report, || fresh(job.seed)) {
                     Ok(first) => self.first.extend(first.filter(|_| 0 < self.args.shrink_seconds)),
                     Err(error) => self.written = Err(error),
                 }
             }
             self.over |= (self.args.stop && line.failure.is_some()) || self.written.is_err();
             self.summary.add(line).expect("a seed is run once");
-            if let (Some(guide), Some(guided)) = (&mut self.guide, job.guided) {
-                guide.ended(guided, &report.coverage);
-            }
-            if job.number % SAVED_EVERY == SAVED_EVERY - 1
-                && let (Some(dir), Some(guide), Ok(())) = (&self.args.out, &self.guide, &self.written)
-            {
-                self.written = corpus_files::save(guide.corpus(), &dir.join(CORPUS));
-            }
         }
     }
 
@@ -325,7 +299,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Completes the result file and saves the corpus, after the last run has finished.
+    /// Completes the result file, after the last run has finished.
     fn save(&mut self) -> Result<(), Error> {
         std::mem::replace(&mut self.written, Ok(()))?;
         let Shard { index, of } = self.args.shard;
@@ -333,12 +307,8 @@ impl<'a> Search<'a> {
         let shards = Vec::from_iter((1 < of).then_some(shard));
         match self.is_cut {
             // Omit the closing line, so that `merge` reports the file as incomplete.
-            true => self.keep.flush()?,
-            false => self.keep.close(Footer { ended: self.why(), runs: self.summary.sums().runs, shards })?,
-        }
-        match (&self.args.out, &mut self.guide) {
-            (Some(dir), Some(guide)) => corpus_files::save(guide.finish(), &dir.join(CORPUS)),
-            _ => Ok(()),
+            true => self.keep.flush(),
+            false => self.keep.close(Footer { ended: self.why(), runs: self.summary.sums().runs, shards }),
         }
     }
 }

@@ -12,7 +12,6 @@
 mod gate;
 
 use std::io::Write;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
@@ -24,12 +23,11 @@ use evenkeel_sim_base::os::output::note;
 use evenkeel_sim_base::record::World;
 use serde_json::{Value, json};
 
-use crate::cli::args::{Format, Parallel};
+use crate::cli::args::{Format, Guided, Parallel};
 use crate::cli::output::table::{Table, duration};
 use crate::generate::profile::STAGED;
 use crate::generate::{self, Profile};
 use crate::runner::plan;
-use crate::search::corpus_files;
 use crate::search::mutant_repro::{Shrunk, shrunk};
 use crate::search::mutant_trial::{CheckerMode, Effort, Score, Source, TRIAL_SEEDS, run_trials};
 
@@ -54,12 +52,8 @@ pub struct MutantsArgs {
     /// Run this scenario instead of generated ones
     #[arg(long, value_name = "PATH", conflicts_with = "profile")]
     scenario: Option<String>,
-    /// Make each trial a coverage-guided search, with the mutant enabled in every run
-    #[arg(long, conflicts_with_all = ["scenario", "gate"])]
-    guided: bool,
-    /// Start each trial from the corpus of `fuzz --guided` (corpus/ in its --out directory); can be repeated
-    #[arg(long, value_name = "DIR", requires = "guided")]
-    corpus: Vec<PathBuf>,
+    #[command(flatten)]
+    guided: Guided,
     /// Also test the mutants that are specific to Evenkeel's design
     #[arg(long)]
     all: bool,
@@ -115,8 +109,8 @@ pub fn mutants(args: &MutantsArgs, world: &World, out: &mut dyn Write) -> Result
         Some(scenario) => scenario.clone(),
         None => generate::generate(profile, seed, &MutantList::default()),
     };
-    let corpus = corpus_files::load(&args.corpus)?;
-    let source = if args.guided { Source::Guided(args.profile, &corpus) } else { Source::Seeds(&seeds) };
+    args.guided.warn();
+    let source: Source<'_> = &seeds;
     if args.gate {
         return gate::gate(&args.only, args.parallel.jobs(), &seeds, world, out);
     }
@@ -148,7 +142,7 @@ pub fn mutants(args: &MutantsArgs, world: &World, out: &mut dyn Write) -> Result
             Format::Json => {
                 let mut line = row.json();
                 line["profile"] = args.scenario.as_deref().unwrap_or(args.profile.name).into();
-                line["guided"] = args.guided.into();
+                line["guided"] = false.into();
                 writeln!(out, "{line}")?;
             }
             Format::Text => note(format_args!("{}", row.summary())),
@@ -157,7 +151,7 @@ pub fn mutants(args: &MutantsArgs, world: &World, out: &mut dyn Write) -> Result
     }
     if args.format == Format::Text {
         let runs = args.scenario.as_deref().unwrap_or(args.profile.name);
-        writeln!(out, "runs of {runs}{}", if args.guided { ", guided" } else { "" })?;
+        writeln!(out, "runs of {runs}")?;
         out.write_all(render(&rows).as_bytes())?;
     }
     Ok(rows.iter().all(Row::holds))

@@ -392,7 +392,7 @@ impl MemberObserver {
                 self.run_log.log("distrusted", &[node, ("reason", Value::Text(reason))]);
             }
             Event::Fatal { reason } => {
-                self.require_cause_of_exit();
+                self.require_cause_of_exit(None);
                 self.reported_corruption(reason);
                 self.change(|seen| seen.fatal = Some(reason.to_owned()));
                 self.exited(1);

@@ -141,8 +141,7 @@ impl ResultWriter {
         }
         let plain = |c: char| if c.is_ascii_alphanumeric() { c } else { '-' };
         let words: String = signature.chars().take(40).map(plain).collect();
-        let guided = if line.campaign.guided { "-guided" } else { "" };
-        let stem = failures.join(format!("{words}-{}{guided}-{}", line.campaign.profile, line.seed));
+        let stem = failures.join(format!("{words}-{}-{}", line.campaign.profile, line.seed));
         let draft = draft();
         let repro = Repro::from_failure(&parse(&draft), &Cell::default(), draft.seed, report);
         let found = Found { stem, has_repro: repro.is_some() };

@@ -15,8 +15,6 @@ use evenkeel_sim_base::os::output::note;
 pub const RESULTS: &str = "results.ndjson";
 /// The directory of failed scenarios.
 pub const FAILURES: &str = "failures";
-/// The directory of a guided campaign's corpus.
-pub const CORPUS: &str = "corpus";
 /// The maximum number of earlier campaigns that are preserved.
 const EARLIER_MAX: u32 = 100;
 
@@ -90,15 +88,6 @@ fn put_aside(dir: &Path, earlier: &Path) -> io::Result<()> {
             return Err(error);
         }
         moved.push(name);
-    }
-    // Copy the corpus instead of moving it: a later campaign may start from it, and then overwrites it.
-    let corpus = dir.join(CORPUS);
-    if corpus.is_dir() {
-        fs::create_dir(earlier.join(CORPUS))?;
-        for entry in fs::read_dir(&corpus)? {
-            let entry = entry?;
-            fs::copy(entry.path(), earlier.join(CORPUS).join(entry.file_name()))?;
-        }
     }
     Ok(())
 }

@@ -34,7 +34,7 @@ pub fn gate(
     world: &World,
     out: &mut dyn Write,
 ) -> Result<bool, Error> {
-    let source = Source::Seeds(scenarios);
+    let source: Source<'_> = scenarios;
     let mut table = Table::new(&["mutant", "must", "result", "by", ">runs", ">CPU time"]);
     let is_checked = |info: &&MutantInfo| info.gate.is_some() || matches!(info.origin, Origin::Benign | Origin::Canary);
     if let Some(info) = only.iter().find(|info| !is_checked(info)) {
