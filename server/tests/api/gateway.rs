@@ -86,6 +86,18 @@ fn odd_requests_get_the_status_that_etcd_returns() {
 }
 
 #[test]
+fn a_large_transaction_of_unknown_length_fits_into_a_small_budget() {
+    let (_cluster, url) = member(&["--max-bytes-in-flight=8388608"]);
+    let value = BASE64_STANDARD.encode([b'v'; 2_000]);
+    let put = |number: u8| json!({"request_put": {"key": BASE64_STANDARD.encode([number]), "value": value}});
+    let body = json!({"success": Vec::from_iter((0..100).map(put))}).to_string();
+    let mut stream = connect(&url);
+    let head = "POST /v3/kv/txn HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n";
+    write!(stream, "{head}{:x}\r\n{body}\r\n0\r\n\r\n", body.len()).unwrap();
+    assert_eq!(Response::read(stream).status, 200);
+}
+
+#[test]
 fn bodies_are_bounded_and_a_malformed_watch_is_rejected() {
     let (_cluster, url) = member(&["--max-request-bytes=1000", "--max-bytes-in-flight=67108864"]);
     let nested = format!(r#"{{"a":{}{}}}"#, "[".repeat(200), "]".repeat(200));

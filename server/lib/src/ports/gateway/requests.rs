@@ -28,20 +28,23 @@ pub(super) struct Reader {
     /// The announced length of the body.
     len: Option<usize>,
     received_bytes: usize,
+    /// The size for which the connection has reserved memory. It is the largest possible one if the length is unknown.
+    admitted_bytes: usize,
     has_request: bool,
 }
 
 impl Reader {
     pub fn new(gateway: Arc<Gateway>, rpc: &'static Rpc, account: Arc<Account>, len: Option<usize>) -> Reader {
         let values = Values::new(gateway.json_bytes_max());
-        Reader { gateway, rpc, account, values, len, received_bytes: 0, has_request: false }
+        Reader { gateway, rpc, account, values, len, received_bytes: 0, admitted_bytes: 0, has_request: false }
     }
 
     fn convert(&self, value: &Value) -> Result<Bytes, Status> {
         // The connection has admitted the text, but many small items take far more memory than that.
         let item_bytes = ITEM_BYTES * value.items;
-        let charge = || self.account.try_charge(item_bytes).ok_or_else(too_many_bytes);
-        let _memory = (SMALL_BYTES < item_bytes).then(charge).transpose()?;
+        let unreserved = item_bytes.saturating_sub(self.admitted_bytes.saturating_sub(value.text.len()));
+        let charge = || self.account.try_charge(unreserved).ok_or_else(too_many_bytes);
+        let _memory = (SMALL_BYTES < unreserved).then(charge).transpose()?;
         let bytes = value.text.len() + item_bytes;
         let (clock, input) = (&*self.gateway.context.env.clock, self.rpc.method.input());
         let parse = if self.gateway.context.config.release == Release::V3_5 { json::parse_as_3_5 } else { json::parse };
@@ -81,6 +84,10 @@ impl Decoder for Reader {
 
     fn buffered(&self) -> usize {
         self.values.buffered()
+    }
+
+    fn admitted(&mut self, bytes: usize) {
+        self.admitted_bytes = bytes;
     }
 
     fn missing(&self) -> usize {

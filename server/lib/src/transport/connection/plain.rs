@@ -79,6 +79,9 @@ pub trait Decoder: Send {
 
     /// Returns the number of further bytes after which the current request is certainly complete or rejected.
     fn missing(&self) -> usize;
+
+    /// Reports that memory for a request of this size has been reserved.
+    fn admitted(&mut self, bytes: usize);
 }
 
 /// Returns a redirect if the path has empty, `.` or `..` segments, as Go's HTTP server does. Clients keep the method and the body.

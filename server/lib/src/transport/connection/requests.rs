@@ -435,7 +435,9 @@ impl Calls {
     pub(super) fn admit_large_requests(&mut self) {
         while let Some(stream) = self.reserving.as_ref().map(|(stream, _)| *stream).or(self.large.first().copied()) {
             let Call { asking, waker, .. } = &mut **self.open.get_mut(&stream).expect("a waiting call is open");
-            let Body::Unary { frames, .. } = &asking.body else { unreachable!("only a unary call waits for a window") };
+            let Body::Unary { frames, .. } = &mut asking.body else {
+                unreachable!("only a unary call waits for a window")
+            };
             let bytes = frames.buffered() + frames.missing();
             if self.reserving.is_none() && !self.in_flight.takes_large(bytes) {
                 return;
@@ -444,6 +446,9 @@ impl Calls {
             let reserve = || (stream, account.clone().reserve(Pool::Requests, REQUEST_COPIES * bytes).boxed());
             let (_, reserving) = self.reserving.get_or_insert_with(reserve);
             let Poll::Ready(memory) = reserving.poll_unpin(&mut Context::from_waker(waker)) else { return };
+            if let Frames::Plain(decoder) = frames {
+                decoder.admitted(bytes);
+            }
             self.reserving = None;
             self.large.remove(&stream);
             self.uploads.insert(stream, Default::default());
