@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use evenkeel_auth::Caller;
 use evenkeel_proto::peer as pb;
@@ -44,6 +45,11 @@ impl Drop for Open<'_> {
     }
 }
 
+/// The timeout of an RPC. It is shorter than the request timeout, so that there is time to retry after a lost response.
+pub fn usual_timeout(context: &Context) -> Duration {
+    2 * context.config.election_timeout
+}
+
 impl PeerRpcs {
     /// Derives the first RPC ID from `seed`, so that a late response to an earlier process incarnation matches no RPC
     /// of this one.
@@ -58,6 +64,17 @@ impl PeerRpcs {
 
     /// Sends a request and waits for the response. Fails with [`RequestError::LeaderChanged`] if none arrives.
     pub async fn ask(&self, context: &Context, to: NodeId, question: Question) -> Result<Said, RequestError> {
+        self.ask_within(context, to, question, usual_timeout(context)).await
+    }
+
+    /// Works like [`PeerRpcs::ask`] with another timeout.
+    pub async fn ask_within(
+        &self,
+        context: &Context,
+        to: NodeId,
+        question: Question,
+        timeout: Duration,
+    ) -> Result<Said, RequestError> {
         let id = self.next.fetch_add(1, Ordering::Relaxed);
         let (reply, answer) = oneshot::channel();
         {
@@ -70,8 +87,6 @@ impl PeerRpcs {
         let _open = Open { peer_rpcs: self, id };
         let bytes = message::encode_ask(context.ids, to, pb::Ask { id, question: Some(question) });
         relay::send(context, to, MessageKind::Ask, bytes);
-        // Shorter than the request timeout, so that there is time to retry after a lost response.
-        let timeout = 2 * context.config.election_timeout;
         let answer = tokio::select! {
             biased;
             // The channel is closed without a response if the peer's process has exited.

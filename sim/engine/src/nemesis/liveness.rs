@@ -7,6 +7,7 @@
 //!
 //! - It follows a leader outside the quorum over a link that is slow or lossy, but still delivers heartbeats.
 //! - Such a leader has a slow disk, and so applies a lease's grant too late to expire it in time.
+//! - Such a leader was still committing entries during the last round, and has only just been replaced.
 //! - A member has turned relaying off, and the leader's link to this member is cut, or to one that it needs to commit.
 //! - Too little time has passed on the clock of such a leader, on which leases and its own timeouts count.
 //!
@@ -191,6 +192,9 @@ impl Nemesis {
             return Some(Cause::MissingEntries);
         }
         let leader = self.cluster.leader().filter(|leader| others.contains(leader));
+        if leader.is_none() && others.iter().any(|number| self.has_just_led(*number)) {
+            return Some(Cause::DegradedMember);
+        }
         let is_hindered = |number: &u64| leader.is_some_and(|leader| self.has_degraded_route(leader, *number));
         let is_cut_off = |number: &u64| leader.is_some_and(|leader| self.lacks_relay(leader, *number));
         if let Some(leader) = leader.filter(|_| quorum.iter().any(is_cut_off)) {
@@ -242,6 +246,12 @@ impl Nemesis {
         let (one, other) = (self.cluster.station(one), self.cluster.station(other));
         let is_off = self.cluster.machines().iter().any(|machine| !machine.config.peer_indirect_paths);
         is_off && (self.cluster.net.is_cut(one, other) || self.cluster.net.is_cut(other, one))
+    }
+
+    /// Whether a member has committed an entry as the leader during the last round. It did not have to step down before that.
+    fn has_just_led(&self, number: u64) -> bool {
+        let last_commit = self.cluster.machine(number).observer.with(|seen| seen.committed_as_leader);
+        last_commit.is_some_and(|at| self.run_log.now() < at + ROUND_MAX)
     }
 
     /// Whether the leader still commits entries.

@@ -23,6 +23,8 @@ pub struct Status {
     pub standing: SoftState,
     /// Commit index.
     pub committed: u64,
+    /// When it last committed an entry as the leader. Only simulated members report it.
+    pub committed_as_leader: Option<Duration>,
     /// Applied index.
     pub applied: u64,
     /// The highest index that has ever been durable in its WAL. Only simulated members report it.

@@ -13,6 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_proto::peer::answer::Answer;
+use evenkeel_proto::peer::ask::Question;
 use evenkeel_raft::ready::{Input as RaftInput, Role};
 use evenkeel_raft::{Configuration, Index, NodeId, Raft, ReplicationState, mutant, quorum};
 use futures_util::future::join_all;
@@ -20,7 +22,7 @@ use futures_util::future::join_all;
 use crate::consensus::Consensus;
 use crate::consensus::input::{Input, Resignation};
 use crate::member::Context;
-use crate::peers::rpcs::PeerRpcs;
+use crate::peers::rpcs::{self, PeerRpcs};
 use crate::peers::snapshot::send::{STALL_MAX, Transfers};
 use crate::pipeline::Parts;
 use crate::util::random::RandomPurpose;
@@ -87,13 +89,18 @@ impl ReplicationStall {
         let (configuration, leader_stores) = (raft.configuration().clone(), !is_awaited(raft, raft.persisted()));
         let mut stalled = self.matched.clone();
         tokio::spawn(async move {
-            let logs = logs(&context, &peer_rpcs, &configuration).await;
-            let survey = Survey { leader: NodeId(context.ids.member), leader_stores, configuration, wanted, logs };
-            mutant!(let has_receiver = survey.logs.keys().any(|voter| survey.receives_entries(*voter)));
-            mutant!(context.config.mutants, LeaderStaysForOneReceiver, when has_receiver => return);
-            if let Some(to) = survey.successor(RandomPurpose::Successor.number(context.env.seed ^ term)) {
-                stalled.retain(|id, _| survey.wanted.contains_key(id) && !survey.receives_entries(*id));
-                let _ = consensus.try_send_input(Input::Resign(Resignation { to, term, committed, stalled }));
+            let leader = NodeId(context.ids.member);
+            let mut survey = Survey { leader, leader_stores, configuration, wanted, logs: BTreeMap::new() };
+            // Heartbeats keep a leader in place over links whose round trips exceed the usual timeout.
+            for timeout in [rpcs::usual_timeout(&context), context.request_timeout()] {
+                survey.ask_silent_voters(&context, &peer_rpcs, timeout).await;
+                mutant!(let has_receiver = survey.logs.keys().any(|voter| survey.receives_entries(*voter)));
+                mutant!(context.config.mutants, LeaderStaysForOneReceiver, when has_receiver => return);
+                if let Some(to) = survey.successor(RandomPurpose::Successor.number(context.env.seed ^ term)) {
+                    stalled.retain(|id, _| survey.wanted.contains_key(id) && !survey.receives_entries(*id));
+                    let _ = consensus.try_send_input(Input::Resign(Resignation { to, term, committed, stalled }));
+                    return;
+                }
             }
         });
     }
@@ -166,17 +173,6 @@ struct Log {
     is_synced: bool,
 }
 
-/// Returns the log of each other voter that responds.
-async fn logs(context: &Context, peer_rpcs: &PeerRpcs, configuration: &Configuration) -> BTreeMap<NodeId, Log> {
-    let voters = configuration.voters.union(&configuration.outgoing).copied();
-    let others = voters.filter(|id| id.0 != context.ids.member);
-    let asked = others.map(async |id| {
-        let told = peer_rpcs.versions(context, id, false).await.ok()?;
-        Some((id, Log { last_index: told.last_index, is_synced: told.is_synced }))
-    });
-    join_all(asked).await.into_iter().flatten().collect()
-}
-
 /// What a leader whose commits have stalled knows about the other voters.
 struct Survey {
     leader: NodeId,
@@ -189,6 +185,19 @@ struct Survey {
 }
 
 impl Survey {
+    /// Asks for the logs that are still unknown, and records the responses that arrive in time.
+    async fn ask_silent_voters(&mut self, context: &Context, peer_rpcs: &PeerRpcs, timeout: Duration) {
+        let voters = self.configuration.voters.union(&self.configuration.outgoing).copied();
+        let silent = voters.filter(|id| *id != self.leader && !self.logs.contains_key(id));
+        let asked = silent.map(async |id| {
+            let answer = peer_rpcs.ask_within(context, id, Question::Versions(Default::default()), timeout).await;
+            let Ok(Answer::VersionsTold(told)) = answer else { return None };
+            Some((id, Log { last_index: told.last_index, is_synced: told.is_synced }))
+        });
+        let logs = join_all(asked).await;
+        self.logs.extend(logs.into_iter().flatten());
+    }
+
     /// Whether the voter responds, and the next commit does not wait for the link to it.
     fn receives_entries(&self, voter: NodeId) -> bool {
         let Some(log) = self.logs.get(&voter) else { return false };

@@ -16,6 +16,7 @@ use evenkeel_check::suite::DETECTION;
 use evenkeel_check::{Index, LeaseId, Revision, Term};
 use evenkeel_mvcc::{EventKind, ValueRef};
 use evenkeel_proto::etcdserverpb::InternalRaftRequest;
+use evenkeel_raft::ready::Role;
 use evenkeel_raft::{Payload, SoftState};
 use evenkeel_scenario::Value as ExprValue;
 use evenkeel_sim_base::record::trace::Value;
@@ -173,7 +174,11 @@ impl MemberObserver {
                 self.placed((segment, offset, len), hard_state, entries, snapshot);
             }
             Event::Committed { index } => {
-                self.change(|seen| seen.committed = index.0);
+                let led = (self.standing().role == Role::Leader).then(|| self.run_log.now());
+                self.change(|seen| {
+                    seen.committed = index.0;
+                    seen.committed_as_leader = led.or(seen.committed_as_leader);
+                });
                 self.highest_commit.fetch_max(index.0, Ordering::Relaxed);
                 self.note_backlog(false);
                 self.run_log.aside("committed", || json!({"node": member.0, "index": index.0}));
