@@ -6,8 +6,8 @@
 //! and must then serve alone:
 //!
 //! - It follows a leader outside the quorum over a link that is slow or lossy, but still delivers heartbeats.
-//! - Such a leader has a slow disk, and so applies a lease's grant too late to expire it in time.
-//! - Such a leader was still committing entries during the last round, and has only just been replaced.
+//! - Such a leader has a slow disk, and so expires leases late, or commits entries only now and then.
+//! - Such a leader has been replaced, but was still committing entries in the second half of the check.
 //! - A member has turned relaying off, and the leader's link to this member is cut, or to one that it needs to commit.
 //! - Too little time has passed on the clock of such a leader, on which leases and its own timeouts count.
 //!
@@ -192,7 +192,7 @@ impl Nemesis {
             return Some(Cause::MissingEntries);
         }
         let leader = self.cluster.leader().filter(|leader| others.contains(leader));
-        if leader.is_none() && others.iter().any(|number| self.has_just_led(*number)) {
+        if leader.is_none() && others.iter().any(|number| self.has_committed_lately(*number)) {
             return Some(Cause::DegradedMember);
         }
         let is_hindered = |number: &u64| leader.is_some_and(|leader| self.has_degraded_route(leader, *number));
@@ -212,9 +212,11 @@ impl Nemesis {
         // A leader that commits nothing must step down, unless its links only need more time.
         let (leader, member) = (leader?, failure.member.0);
         let is_throttled = self.cluster.net.is_throttled(self.cluster.station(leader), self.cluster.station(member));
-        let expires_late = failure.service == Service::Expiry && self.cluster.machine(leader).disk.is_only_slow();
-        let is_degraded = is_hindered(&member) || expires_late;
-        if is_degraded && (is_throttled || self.commits(leader).await) {
+        let is_slow = self.cluster.machine(leader).disk.is_only_slow() && self.has_committed_lately(leader);
+        if is_slow && (failure.service == Service::Expiry || !self.commits(leader).await) {
+            return Some(Cause::DegradedMember);
+        }
+        if is_hindered(&member) && (is_throttled || self.commits(leader).await) {
             return Some(Cause::DegradedMember);
         }
         (self.round_on_clock_of(leader).await < EXPIRY_MAX).then_some(Cause::ClockDrift)
@@ -248,10 +250,10 @@ impl Nemesis {
         is_off && (self.cluster.net.is_cut(one, other) || self.cluster.net.is_cut(other, one))
     }
 
-    /// Whether a member has committed an entry as the leader during the last round. It did not have to step down before that.
-    fn has_just_led(&self, number: u64) -> bool {
+    /// Whether a member has committed an entry as the leader in the second half of the check. It did not have to step down before that.
+    fn has_committed_lately(&self, number: u64) -> bool {
         let last_commit = self.cluster.machine(number).observer.with(|seen| seen.committed_as_leader);
-        last_commit.is_some_and(|at| self.run_log.now() < at + ROUND_MAX)
+        last_commit.is_some_and(|at| self.run_log.now() < at + SERVED_WITHIN / 2)
     }
 
     /// Whether the leader still commits entries.
