@@ -84,11 +84,15 @@ fn the_liveness_check_finds_a_member_that_is_stuck_until_a_fault_ends() {
     let lasting = CLUSTER
         .replace("n3 -/- others", "n3 -/- n1")
         .replace("\"quiesce\"", "'quiesce', id = 'c', liveness = 'lasting_faults'");
-    let text = sim("run", &lasting, &[]);
-    assert!(text.contains("the quorum n2, n3 has had no fault for 60s, but n3 does not complete a read"), "{text}");
     // From this version of the language on, members relay messages by default.
-    let text = sim("run", &lasting.replace("scn = 1", "scn = 2"), &[]);
-    assert!(text.contains(" ok") && !text.contains("FAILED"), "{text}");
+    let relaying = lasting.replace("scn = 1", "scn = 2");
+    let text = sim("run", &relaying.replace("nodes = 3", "nodes = 3, mutants = ['relay-counts-as-sender']"), &[]);
+    assert!(text.contains("the quorum n2, n3 has had no fault for 60s, but n3 does not complete a read"), "{text}");
+    // Without relaying, n3 has the excuse `no relay`, and serves once the quorum is alone.
+    for scenario in [relaying, lasting] {
+        let text = sim("run", &scenario, &[]);
+        assert!(text.contains(" ok") && !text.contains("FAILED"), "{text}");
+    }
 }
 
 #[test]

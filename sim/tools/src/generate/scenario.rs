@@ -245,7 +245,6 @@ fn timed_verbs(steps: &[Table]) -> Vec<Verb> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::generate::corruption;
     use crate::generate::profile::{IMPORTS, OPERATIONS, PROFILES, RACES, RARE, SINGLE_FAULT, TOPOLOGIES};
     use crate::generate::value::micros;
     use evenkeel_scenario::Decisions;
