@@ -224,14 +224,17 @@ impl LogTask {
         let env = &self.context.env;
         let metrics = &self.context.metrics;
         metrics.wal_synced(env.clock.monotonic().saturating_sub(began), committed.bytes_written);
-        for placed in &committed.batches {
+        for (number, placed) in (1..).zip(&committed.batches) {
+            // A large write takes several batches. Its contents are reported once, because later entries may replace earlier ones.
+            let nothing = Batch { hard_state: None, snapshot: None, entries: &[], carries: &[] };
+            let contents = if number == committed.batches.len() { batch } else { nothing };
             env.observer.observe(Event::Placed {
                 segment: placed.segment,
                 offset: u64::from(placed.offset),
                 len: u64::from(placed.len),
-                hard_state: batch.hard_state,
-                entries: batch.entries,
-                snapshot: batch.snapshot,
+                hard_state: contents.hard_state,
+                entries: contents.entries,
+                snapshot: contents.snapshot,
             });
         }
         failpoint!(env, "wal.synced");
