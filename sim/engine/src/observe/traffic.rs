@@ -66,6 +66,9 @@ pub fn report(run_log: &RunLog, names: &Names, event: &NetEvent<'_>) {
             run_log.excuse(Cause::MessageLoss, MemberId(end).into(), run_log.now());
         }
     }
+    if name == "send" && *kind == MessageKind::Propose {
+        run_log.note_proposal(numbers.0, bytes);
+    }
     if name == "lost" && *kind == MessageKind::Propose {
         for (key, is_lost) in &mut run_log.lock().lost_proposals {
             *is_lost |= bytes.windows(key.len()).any(|window| window == key);

@@ -81,6 +81,7 @@ async fn compete(client: &Client, lease: LeaseId, ttl: i64, is_election: bool) -
     };
     client.tell_locks(LockEvent::GaveUp(lease));
     run_log.lock().lost_proposals.remove(&contender.key());
+    run_log.lock().proposers.remove(&contender.key());
     if closes {
         client.tell_locks(LockEvent::Revokes(lease));
         session.close().await?;

@@ -300,6 +300,7 @@ impl MemberObserver {
                     seen.revision = revision;
                     seen.state_hash = state_hash;
                 });
+                self.run_log.lose_proposals_of(member.0);
                 self.run_log.observe(Observation::StateReplaced { member, index: Index(index.0) });
                 self.found(index.0, revision, state_hash);
             }
