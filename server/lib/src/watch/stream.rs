@@ -416,16 +416,23 @@ impl WatchStream {
                     }
                     _ => Box::pin(self.account.clone().reserve(pool, bytes)).await,
                 };
-                let events =
-                    match self.hub.encodings.of(&batch, prev_kv, &self.shared, self.context.config.mutants).await {
-                        // A compaction removed these events after they were pulled.
-                        Err(RequestError::Compacted) => {
-                            self.hub.cancel(self.hub_stream, watcher);
-                            self.compacted(watcher, self.shared.view().compacted());
-                            return Ok(());
-                        }
-                        encoded => encoded?,
-                    };
+                let mutants = self.context.config.mutants;
+                let mut encoded = self.hub.encodings.of(&batch, prev_kv, &self.shared, mutants).await;
+                // Events at the compact revision remain, and lose only their previous values.
+                if matches!(encoded, Err(RequestError::Compacted))
+                    && batch.revisions.iter().all(|one| one.source.revision <= self.shared.view().compacted())
+                {
+                    encoded = Box::pin(self.hub.encodings.of(&batch, false, &self.shared, mutants)).await;
+                }
+                let events = match encoded {
+                    // A compaction removed these events after they were pulled.
+                    Err(RequestError::Compacted) => {
+                        self.hub.cancel(self.hub_stream, watcher);
+                        self.compacted(watcher, self.shared.view().compacted());
+                        return Ok(());
+                    }
+                    encoded => encoded?,
+                };
                 // A client that resumes after the header's revision must not miss events that did not fit this batch.
                 let header = Some(self.consensus.header(batch.head.0.min(batch.next.0 - 1)));
                 let response = Response { events, ..pb::WatchResponse { header, ..Default::default() }.into() };
