@@ -330,6 +330,22 @@ mutant_table! {
         "a leader sends more appends at once than the send queue of its connection holds";
     SnapshotPauseIsDeaf = 229, "snapshot-pause-is-deaf", Own,
         "after a snapshot transfer has stalled, the next one waits for 15 s although the receiver can be reached again";
+    CompactionCancelsWaitingWatch = 230, "compaction-cancels-waiting-watch", Own,
+        "a watch that waits for memory is canceled if a compaction frees only the previous values of its events";
+    GatewayIgnoresReservation = 231, "gateway-ignores-reservation", Own,
+        "the JSON gateway rejects a request for lack of the memory that is reserved for that request";
+    TransferRestartsStallTimeout = 232, "transfer-restarts-stall-timeout", Own,
+        "a leader that cannot commit stays as long as it keeps attempting leadership transfers";
+    MinorityRestartsStallTimeout = 233, "minority-restarts-stall-timeout", Own,
+        "a leader that cannot commit stays as long as a minority stores an entry now and then";
+    StalledLeaderCountsItself = 234, "stalled-leader-counts-itself", Own,
+        "a leader that cannot commit counts itself as a voter that stores entries, although its disk does not";
+    StalledLeaderAwaitsReports = 235, "stalled-leader-awaits-reports", Own,
+        "a leader that cannot commit stays if the voters respond to its heartbeats, but not to its question about their logs";
+    SpaceErrorOutlastsDisk = 236, "space-error-outlasts-disk", Own,
+        "writes fail with `database space exceeded` until the next commit, although the full disk has space again";
+    LaggingMemberCancelsWatch = 237, "lagging-member-cancels-watch", Own,
+        "a lagging member cancels a watch because of a change of permissions that is older than the watch";
     CollectWithoutCheckpoint = 22, "collect-without-checkpoint", Own,
         "garbage collection frees segments before a checkpoint records the new locations of their values",
         scenario("half-dead-segments", "trust").seed(2).controls(0..10);

@@ -226,8 +226,7 @@ impl LogTask {
         metrics.wal_synced(env.clock.monotonic().saturating_sub(began), committed.bytes_written);
         for (number, placed) in (1..).zip(&committed.batches) {
             // A large write takes several batches. Its contents are reported once, because later entries may replace earlier ones.
-            let nothing = Batch { hard_state: None, snapshot: None, entries: &[], carries: &[] };
-            let contents = if number == committed.batches.len() { batch } else { nothing };
+            let contents = if number == committed.batches.len() { batch } else { Batch::default() };
             env.observer.observe(Event::Placed {
                 segment: placed.segment,
                 offset: u64::from(placed.offset),

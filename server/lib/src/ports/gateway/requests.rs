@@ -43,6 +43,8 @@ impl Reader {
         // The connection has admitted the text, but many small items take far more memory than that.
         let item_bytes = ITEM_BYTES * value.items;
         let unreserved = item_bytes.saturating_sub(self.admitted_bytes.saturating_sub(value.text.len()));
+        mutant!(self.gateway.context.config.mutants, GatewayIgnoresReservation, differs unreserved < item_bytes =>
+            let unreserved = item_bytes);
         let charge = || self.account.try_charge(unreserved).ok_or_else(too_many_bytes);
         let _memory = (SMALL_BYTES < unreserved).then(charge).transpose()?;
         let bytes = value.text.len() + item_bytes;
