@@ -107,6 +107,8 @@ pub struct WatchStream {
     /// The client asked for the progress of the whole stream.
     progress_asked: bool,
     progress_interval: Duration,
+    /// Whether the member is known to have applied everything that was acknowledged before the newest watcher was created.
+    has_caught_up: bool,
     /// Started when the first watcher requests progress notifications.
     progress_timer: Option<BoxFuture<'static, ()>>,
     rest: Option<FastPathState>,
@@ -144,6 +146,7 @@ impl WatchStream {
             account: account.clone(),
             progress_asked: false,
             progress_interval,
+            has_caught_up: false,
             progress_timer: None,
             rest: feed.map(|(feed, call)| FastPathState::new(feed, call, context.damage.times())),
             context: context.clone(),
@@ -274,6 +277,7 @@ impl WatchStream {
         };
         self.next_auto_id += i64::from(wanted_id == CHOOSE_ID);
         self.by_id.insert(id, watcher);
+        self.has_caught_up = false;
         let is_checked = self.shared.published().auth().is_some_and(|auth| auth.is_enabled());
         mutant!(self.context.config.mutants, WatchKeepsOldToken, differs !is_checked => let is_checked = true);
         let right = WatchPermission::new(caller, &request, is_checked);
@@ -372,14 +376,30 @@ impl WatchStream {
         Ok(if self.outbox.is_empty() { Delivered::Nothing } else { Delivered::Something })
     }
 
+    /// Checks that a watcher may still read its events.
+    ///
+    /// A lagging member may be replaying changes of users and roles that are older than the watcher, so it catches up before it
+    /// denies that. If it cannot, the stream ends, and the client resumes on another member.
+    async fn check_permission(&mut self, watcher: WatcherId) -> Result<Result<(), RequestError>, RequestError> {
+        let right = &self.watching[&watcher].right;
+        let permitted = right.holds(self.shared.published());
+        if permitted != Err(RequestError::PermissionDenied) || self.has_caught_up {
+            return Ok(permitted);
+        }
+        mutant!(self.context.config.mutants, LaggingMemberCancelsWatch => return Ok(permitted));
+        Box::pin(self.consensus.read_barrier()).await?;
+        self.has_caught_up = true;
+        Ok(right.holds(self.shared.published()))
+    }
+
     async fn events(
         &mut self,
         watcher: WatcherId,
-        batch: Batch,
+        mut batch: Batch,
         last: &mut Option<BatchResponse>,
     ) -> Result<(), RequestError> {
+        let permitted = self.check_permission(watcher).await?;
         let watching = self.watching.get_mut(&watcher).expect("the hub knows the stream's watchers only");
-        let permitted = watching.right.holds(self.shared.published());
         mutant!(self.context.config.mutants, WatchOutlivesRight, when permitted.is_err() => let permitted = Ok(()));
         if let Err(error) = permitted {
             if error != RequestError::PermissionDenied {
@@ -417,13 +437,16 @@ impl WatchStream {
                     _ => Box::pin(self.account.clone().reserve(pool, bytes)).await,
                 };
                 let mutants = self.context.config.mutants;
-                let mut encoded = self.hub.encodings.of(&batch, prev_kv, &self.shared, mutants).await;
-                // Events at the compact revision remain, and lose only their previous values.
-                if matches!(encoded, Err(RequestError::Compacted))
-                    && batch.revisions.iter().all(|one| one.source.revision <= self.shared.view().compacted())
-                {
-                    encoded = Box::pin(self.hub.encodings.of(&batch, false, &self.shared, mutants)).await;
-                }
+                let encoded = loop {
+                    let encoded = self.hub.encodings.of(&batch, prev_kv, &self.shared, mutants).await;
+                    mutant!(mutants, CompactionCancelsWaitingWatch, when encoded.is_err() => break encoded);
+                    // Events at the compact revision remain, and lose only their previous values.
+                    match encoded {
+                        Err(RequestError::Compacted) if batch.remove_compacted_prev(self.shared.view().compacted()) => {
+                        }
+                        encoded => break encoded,
+                    }
+                };
                 let events = match encoded {
                     // A compaction removed these events after they were pulled.
                     Err(RequestError::Compacted) => {

@@ -34,6 +34,16 @@ impl Batch {
         (self.next, self.head, self.revisions.len()) == (other.next, other.head, other.revisions.len())
             && self.revisions.iter().zip(&other.revisions).all(same)
     }
+
+    /// Removes the previous rows that a compaction has made unreadable since the batch was pulled. Returns whether there were any.
+    pub fn remove_compacted_prev(&mut self, compacted: Revision) -> bool {
+        let mut has_removed = false;
+        for one in self.revisions.iter_mut().take_while(|one| one.revision() <= compacted) {
+            has_removed |= one.events().any(|event| event.prev.is_some());
+            one.source = without_compacted_prev(&one.source, compacted.0);
+        }
+        has_removed
+    }
 }
 
 /// The events of one revision that match one watcher.
@@ -126,4 +136,28 @@ pub(super) fn without_compacted_prev(source: &Arc<RevisionEvents>, compacted: i6
     }
     let events = source.events.iter().map(|event| Event { prev: None, ..event.clone() }).collect();
     Arc::new(RevisionEvents { revision: source.revision, events })
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec;
+
+    use super::*;
+    use crate::{EventKind, Key, LeaseId, Row, ValueRef};
+
+    fn overwrite(number: i64) -> BatchRevision {
+        let (revision, key) = (Revision(number), Key::from(vec![b'k']));
+        let row =
+            Row { key, create: revision, modified: revision, version: 2, lease: LeaseId::NONE, value: ValueRef::EMPTY };
+        let events = [Event { kind: EventKind::Put, prev: Some(row.clone()), row }].into_iter().collect();
+        BatchRevision::whole(Arc::new(RevisionEvents { revision, events }))
+    }
+
+    #[test]
+    fn a_compaction_removes_the_previous_rows_up_to_its_revision_once() {
+        let mut batch = Batch { revisions: [5, 6, 7].map(overwrite).into(), next: Revision(8), head: Revision(7) };
+        assert_eq!([4, 5, 5, 6].map(|at| batch.remove_compacted_prev(Revision(at))), [false, true, false, true]);
+        let events = batch.revisions.iter().flat_map(BatchRevision::events);
+        assert_eq!(Vec::from_iter(events.map(|event| event.prev.is_some())), [false, false, true]);
+    }
 }
