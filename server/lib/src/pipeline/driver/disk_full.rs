@@ -12,7 +12,7 @@
 //! next commit ends the condition. Followers detect it too, because they hold the pending entries.
 //!
 //! A slow network and stalled disks have the same symptom, and clients must not be told that space has run out then. A
-//! member that has space therefore first asks the other voters, and rejects requests only if one of them has none. An
+//! member that has space therefore keeps asking the other voters, and rejects requests only while one of them has none. An
 //! older build does not report its space, and counts as full.
 
 use std::collections::BTreeMap;
@@ -174,9 +174,12 @@ impl DiskFull {
             FreeSpace::Short | FreeSpace::Low if !alone => STALL_TIMEOUT_LOW_SPACE,
             _ => self.context.request_timeout(),
         };
-        if timeout <= self.context.config.heartbeat_interval * self.ticks
-            && (free_space != FreeSpace::Enough || self.context.space.refuses_writes() || self.is_peer_full(raft))
-        {
+        let has_space = free_space == FreeSpace::Enough;
+        let refuses_for_peer = has_space && self.context.space.refuses_writes();
+        if !refuses_for_peer && self.context.config.heartbeat_interval * self.ticks < timeout {
+            return;
+        }
+        if !has_space || self.is_peer_full(raft).unwrap_or(refuses_for_peer) {
             if !self.context.space.refuses(true) && free_space != FreeSpace::None {
                 tracing::error!(
                     "a majority of the members responds but stores no entries, and a disk is full. \
@@ -185,16 +188,19 @@ impl DiskFull {
             }
             // Their outcome is unknown: they may still be committed.
             self.consensus.waiters().give_up(RequestError::Timeout);
+        } else if self.context.space.refuses(false) {
+            tracing::info!("no member reports a full disk any more; accepting writes");
         }
     }
 
-    /// Returns whether another voter has reported that it lacks space. Asks the voters unless an inquiry is in progress.
-    fn is_peer_full(&mut self, raft: &Raft) -> bool {
-        mutant!(self.context.config.mutants, StallCountsAsFull => return true);
+    /// Asks the other voters whether one of them lacks space. Returns `None` until they have responded or timed out.
+    fn is_peer_full(&mut self, raft: &Raft) -> Option<bool> {
+        mutant!(self.context.config.mutants, StallCountsAsFull => return Some(true));
+        mutant!(self.context.config.mutants, SpaceErrorOutlastsDisk, when self.context.space.refuses_writes() => return None);
         if let Some(inquiry) = &mut self.inquiry {
-            let Some(is_full) = inquiry.now_or_never() else { return false };
+            let is_full = inquiry.now_or_never()?;
             self.inquiry = None;
-            return is_full.unwrap_or(false);
+            return is_full.ok();
         }
         let configuration = raft.configuration();
         let voters = configuration.voters.union(&configuration.outgoing).copied();
@@ -208,7 +214,7 @@ impl DiskFull {
         let answers: FuturesUnordered<_> =
             voters.filter(|id| id.0 != self.context.ids.member).map(lacks_space).collect();
         self.inquiry = Some(tokio::spawn(answers.any(std::future::ready)));
-        false
+        None
     }
 
     /// A counter that changes whenever a lagging member stores something. Such a member is slow or is receiving a
