@@ -338,7 +338,7 @@ impl Driver {
             self.hand_over(to);
         }
         self.disk_full.check_commits(&self.raft, self.roster.contacts(), now);
-        self.replication_stall.tick(&self.raft);
+        self.replication_stall.tick(&self.raft, self.roster.contacts());
         self.loss.tick(&mut self.raft, &self.roster, &self.log, now);
         self.position_report.tick(&self.raft);
         self.publish_resources();

@@ -22,6 +22,7 @@ use futures_util::future::join_all;
 use crate::consensus::Consensus;
 use crate::consensus::input::{Input, Resignation};
 use crate::member::Context;
+use crate::peers::contacts::Contacts;
 use crate::peers::rpcs::{self, PeerRpcs};
 use crate::peers::snapshot::send::{STALL_MAX, Transfers};
 use crate::pipeline::Parts;
@@ -37,10 +38,12 @@ pub(super) struct ReplicationStall {
     peer_rpcs: Arc<PeerRpcs>,
     transfers: Arc<Transfers>,
     committed: Index,
-    /// The ticks with uncommitted entries since the last commit, or since the voters were last asked.
+    /// The ticks with uncommitted entries since the last commit. The following times count from the first of them.
     ticks: u32,
-    /// The followers' match indexes at the first of those ticks.
-    matched: BTreeMap<NodeId, Index>,
+    /// Each follower's match index, and since when it has had that value.
+    matched: BTreeMap<NodeId, (Index, Duration)>,
+    /// The earliest time at which the voters are asked again.
+    next_survey: Duration,
     /// The last value of [`Transfers::news`], and the number of ticks since then in which a Raft snapshot was being sent.
     snapshot_silence: (u64, u32),
 }
@@ -55,11 +58,12 @@ impl ReplicationStall {
             committed: Index(0),
             ticks: 0,
             matched: BTreeMap::new(),
+            next_survey: Duration::ZERO,
             snapshot_silence: (0, 0),
         }
     }
 
-    pub(super) fn tick(&mut self, raft: &Raft) {
+    pub(super) fn tick(&mut self, raft: &Raft, contacts: &Contacts) {
         let leads = raft.soft_state().role == Role::Leader;
         self.count_snapshot_silence(raft, leads);
         if !leads || raft.last_index() <= raft.committed() || raft.committed() != self.committed {
@@ -68,40 +72,59 @@ impl ReplicationStall {
         }
         // A leadership transfer only suspends the count, because a leader with a faulty disk attempts one every few seconds.
         if raft.transferring().is_some() {
+            mutant!(self.context.config.mutants, TransferRestartsStallTimeout => self.ticks = 0);
             return;
         }
+        mutant!(self.context.config.mutants, MinorityRestartsStallTimeout,
+            differs raft.progress().any(|(id, it)| self.matched.get(&id).is_some_and(|last| last.0 != it.matched)) =>
+            self.ticks = 0);
         if self.ticks == 0 {
-            self.matched = raft.progress().map(|(id, progress)| (id, progress.matched)).collect();
+            (self.matched, self.next_survey) = Default::default();
         }
         // The first tick does not count, because after an outage heartbeats get through before entries do.
         let waited = self.context.config.heartbeat_interval * self.ticks;
-        self.ticks += 1;
-        if self.timeout(raft) <= waited {
-            self.ticks = 0;
-            self.survey(raft);
+        self.ticks = self.ticks.saturating_add(1);
+        for (id, progress) in raft.progress() {
+            if self.matched.get(&id).is_none_or(|(matched, _)| *matched != progress.matched) {
+                self.matched.insert(id, (progress.matched, waited));
+            }
+        }
+        let timeout = self.timeout(raft);
+        if timeout.max(self.next_survey) <= waited {
+            self.next_survey = waited + self.shortest_timeout();
+            let stalled = self.matched.iter().filter(|(_, (_, since))| *since + timeout <= waited);
+            self.survey(raft, contacts, stalled.map(|(id, (matched, _))| (*id, *matched)).collect());
         }
     }
 
-    /// Asks the voters about their logs, and then requests the resignation if it would help.
-    fn survey(&self, raft: &Raft) {
-        let (term, committed, wanted) = (raft.soft_state().term.0, raft.committed(), self.wanted(raft));
+    /// Asks the voters about their logs, and then requests the resignation if it would help. `stalled` has the match indexes of the
+    /// followers that have stored nothing during the timeout.
+    fn survey(&self, raft: &Raft, contacts: &Contacts, mut stalled: BTreeMap<NodeId, Index>) {
+        let (term, committed, wanted) = (raft.soft_state().term.0, raft.committed(), self.wanted(raft, &stalled));
         let (context, consensus, peer_rpcs) = (self.context.clone(), self.consensus.clone(), self.peer_rpcs.clone());
         let (configuration, leader_stores) = (raft.configuration().clone(), !is_awaited(raft, raft.persisted()));
-        let mut stalled = self.matched.clone();
+        mutant!(context.config.mutants, StalledLeaderCountsItself, differs !leader_stores => let leader_stores = true);
+        let in_contact = raft.progress().filter(|(id, _)| contacts.since(*id, context.now()).is_some());
+        let acknowledged = Vec::from_iter(in_contact.map(|(id, progress)| (id, progress.matched)));
         tokio::spawn(async move {
             let leader = NodeId(context.ids.member);
             let mut survey = Survey { leader, leader_stores, configuration, wanted, logs: BTreeMap::new() };
+            let random = RandomPurpose::Successor.number(context.env.seed ^ term);
             // Heartbeats keep a leader in place over links whose round trips exceed the usual timeout.
             for timeout in [rpcs::usual_timeout(&context), context.request_timeout()] {
-                survey.ask_silent_voters(&context, &peer_rpcs, timeout).await;
-                mutant!(let has_receiver = survey.logs.keys().any(|voter| survey.receives_entries(*voter)));
-                mutant!(context.config.mutants, LeaderStaysForOneReceiver, when has_receiver => return);
-                if let Some(to) = survey.successor(RandomPurpose::Successor.number(context.env.seed ^ term)) {
-                    stalled.retain(|id, _| survey.wanted.contains_key(id) && !survey.receives_entries(*id));
-                    let _ = consensus.try_send_input(Input::Resign(Resignation { to, term, committed, stalled }));
-                    return;
+                if survey.successor(random).is_none() {
+                    survey.ask_silent_voters(&context, &peer_rpcs, timeout).await;
                 }
             }
+            mutant!(let has_receiver = survey.logs.keys().any(|voter| survey.receives_entries(*voter)));
+            mutant!(context.config.mutants, LeaderStaysForOneReceiver, when has_receiver => return);
+            if survey.successor(random).is_none() {
+                mutant!(context.config.mutants, StalledLeaderAwaitsReports => return);
+                survey.assume_logs(acknowledged);
+            }
+            let Some(to) = survey.successor(random) else { return };
+            stalled.retain(|id, _| survey.wanted.contains_key(id) && !survey.receives_entries(*id));
+            let _ = consensus.try_send_input(Input::Resign(Resignation { to, term, committed, stalled }));
         });
     }
 
@@ -119,16 +142,19 @@ impl ReplicationStall {
         let config = &self.context.config;
         let next = raft.entry(raft.committed().next()).map_or(0, |entry| entry.payload.size_bytes());
         let message = raft.uncommitted_bytes().min(next.max(config.limits.append_bytes));
-        let least = config.limits.following_patience.max(2 * config.election_timeout);
-        least + sending_time(message, raft.progress().count())
+        self.shortest_timeout() + sending_time(message, raft.progress().count())
+    }
+
+    fn shortest_timeout(&self) -> Duration {
+        self.context.config.limits.following_patience.max(2 * self.context.config.election_timeout)
     }
 
     /// The next index that each follower needs. Followers that the next commit does not wait for are omitted. So are those that
     /// have stored something during the timeout, and those that need a Raft snapshot, until its transfer has stalled too.
-    fn wanted(&self, raft: &Raft) -> BTreeMap<NodeId, Index> {
+    fn wanted(&self, raft: &Raft, stalled: &BTreeMap<NodeId, Index>) -> BTreeMap<NodeId, Index> {
         let has_transfer_stalled = STALL_MAX <= self.context.config.heartbeat_interval * self.snapshot_silence.1;
         let behind = raft.progress().filter(|(_, progress)| is_awaited(raft, progress.matched));
-        let stalled = behind.filter(|(id, progress)| self.matched.get(id) == Some(&progress.matched));
+        let stalled = behind.filter(|(id, _)| stalled.contains_key(id));
         let wanted = stalled.filter_map(|(id, progress)| match progress.state {
             ReplicationState::Probe => Some((id, progress.next.min(raft.last_index()))),
             ReplicationState::Replicate => Some((id, progress.matched.next())),
@@ -196,6 +222,14 @@ impl Survey {
         });
         let logs = join_all(asked).await;
         self.logs.extend(logs.into_iter().flatten());
+    }
+
+    /// Completes the logs from the last acknowledgments of the members that respond to heartbeats. The fault that drops the entries
+    /// may drop the survey too.
+    fn assume_logs(&mut self, acknowledged: Vec<(NodeId, Index)>) {
+        for (id, matched) in acknowledged {
+            self.logs.entry(id).or_insert(Log { last_index: matched.0, is_synced: true });
+        }
     }
 
     /// Whether the voter responds, and the next commit does not wait for the link to it.
@@ -285,14 +319,21 @@ mod tests {
     }
 
     fn successors_of(leader_stores: bool, logs: &[Option<Log>]) -> Vec<u64> {
+        chosen_by(&survey(leader_stores, logs))
+    }
+
+    fn survey(leader_stores: bool, logs: &[Option<Log>]) -> Survey {
         let ids = || (1..=1 + logs.len() as u64).map(NodeId);
-        let survey = Survey {
+        Survey {
             leader: NodeId(1),
             leader_stores,
             configuration: Configuration { voters: ids().collect(), ..Configuration::default() },
             wanted: ids().map(|id| (id, Index(11))).collect(),
             logs: ids().skip(1).zip(logs).filter_map(|(id, log)| Some((id, (*log)?))).collect(),
-        };
+        }
+    }
+
+    fn chosen_by(survey: &Survey) -> Vec<u64> {
         let chosen = BTreeSet::from_iter((0..12).filter_map(|random| survey.successor(random)));
         chosen.into_iter().map(|id| id.0).collect()
     }
@@ -303,6 +344,18 @@ mod tests {
         assert!(successors(&[syncing(20), syncing(11), synced(10), synced(10)]).is_empty());
         assert!(successors(&[syncing(0), synced(10)]).is_empty(), "an older build is assumed to receive entries");
         assert!(successors(&[None, synced(10)]).is_empty());
+    }
+
+    #[test]
+    fn a_voter_that_responds_only_to_heartbeats_counts_with_what_it_has_acknowledged() {
+        let successors = |logs: &[Option<Log>], in_contact: &[u64]| {
+            let mut survey = survey(true, logs);
+            survey.assume_logs(in_contact.iter().map(|id| (NodeId(*id), Index(10))).collect());
+            chosen_by(&survey)
+        };
+        assert_eq!(successors(&[None, None], &[2, 3]), [2, 3]);
+        assert!(successors(&[None, None], &[2]).is_empty(), "n2 cannot win alone");
+        assert!(successors(&[syncing(20), None], &[2, 3]).is_empty(), "n2 waits for its disk");
     }
 
     #[test]
