@@ -14,6 +14,10 @@ use super::{Health, Phase};
 use crate::error::{Error, Result};
 use crate::time::NEVER;
 
+/// A member that has stopped applying entries still sends progress notifications. Messages of this size cannot delay a health
+/// check, so they do not keep a stream on its member.
+const NOTIFICATION_BYTES_MAX: usize = 128;
+
 pub(super) struct State {
     pub core: Connection,
     pub phase: Phase,
@@ -38,7 +42,7 @@ pub(super) struct Pending {
     /// The received data. It is copied, so that a retained response does not pin a read buffer. The stream's
     /// flow-control window limits its size.
     pub data: BytesMut,
-    /// Whether data has arrived since the last health check started.
+    /// Whether data has arrived since the last health check started, other than a stream's short notifications.
     pub is_answered: bool,
     pub end: Option<Result<()>>,
     pub caller: Option<Waker>,
@@ -183,7 +187,7 @@ impl State {
             Event::Data { stream, data, end } => {
                 let Some(call) = self.calls.get_mut(&stream).filter(|call| call.end.is_none()) else { return };
                 call.data.extend_from_slice(&data);
-                call.is_answered = true;
+                call.is_answered |= call.is_unary || NOTIFICATION_BYTES_MAX < call.data.len();
                 self.woken.extend(call.caller.take());
                 if end {
                     self.end(stream, Err(Error::cut_off("the answer ends without a status")));
