@@ -96,6 +96,37 @@ fn the_liveness_check_finds_a_member_that_is_stuck_until_a_fault_ends() {
 }
 
 #[test]
+fn an_excused_quorum_must_still_serve_alone() {
+    let mutants = "[{ name = 'prevote-term-echo', on = 'n2' }, { name = 'prevote-term-echo', on = 'n3' }]";
+    let scenario = CLUSTER
+        .replace("nodes = 3", &format!("nodes = 3, mutants = {mutants}"))
+        .replace("n3 -/- others", "n3 -/- n1")
+        .replace("\"quiesce\"", "'quiesce', liveness = 'lasting_faults', faulty = 'n1'");
+    let text = sim("run", &scenario, &[]);
+    assert!(text.contains("the quorum n2, n3 has had no fault for 60s"), "{text}");
+}
+
+#[test]
+fn neither_a_slow_disk_nor_missing_relays_excuse_a_leader_that_commits_nothing() {
+    const STALLED: &str = r#"
+        scn = 2
+        name = "stalled"
+        cluster = { nodes = 5, indirect_paths = false }
+        client = [{ id = "w", on = "n3", mix = { put = 1 }, value_size = "2KiB", rate = 2, timeout = "1s" }]
+        step = [
+            { at = "2s", do = "transfer", to = "n1" },
+            { at = "3s", do = "cut", link = "n1, n2 -> n3, n4, n5", larger_than = 1400 },
+            { at = "3s", do = "disk", node = "n1", fsync = "300ms" },
+            { at = "4s", do = "quiesce", liveness = "lasting_faults", faulty = "n1, n2" },
+        ]
+    "#;
+    let text = sim("run", STALLED, &["--mutant", "minority-restarts-stall-timeout"]);
+    assert!(text.contains("the quorum n3, n4, n5 has had no fault for 60s"), "{text}");
+    let text = sim("run", STALLED, &[]);
+    assert!(text.contains(" ok") && !text.contains("FAILED"), "{text}");
+}
+
+#[test]
 fn only_the_group_that_is_not_served_is_blamed() {
     let wanted = [
         "`served(branch_office_on_the_island)` is false",

@@ -74,10 +74,8 @@ causes! {
     DegradedMember = "degraded member",
     /// A member that has never started needs more than a quorum to confirm that its ID is unused, and exits without that.
     FirstStart = "first start",
-    /// A member has turned relaying off, and a link to the leader is cut.
+    /// A link to the leader is cut, and a member has turned relaying off or has not been heard since all members restarted.
     NoRelay = "no relay",
-    /// An operator's recovery may have ended the member's cluster.
-    Recovery = "recovery",
     /// No member can make a snapshot file, because of a limit or of corrupt values.
     NoBackup = "no backup",
 }

@@ -11,7 +11,7 @@
 //! - A session does not claim to be alive after its lease has ended, or for longer than a TTL after a leader has received its last
 //!   keep-alive.
 //! - While no fault is active, a waiter whose key is first, or gone, stops waiting within [`WAKE_NANOS`]. That time starts
-//!   again if the network loses one of its own proposals.
+//!   again if the network loses one of its own proposals, or a Raft snapshot hides the result.
 
 mod writes;
 

@@ -7,8 +7,8 @@
 //!
 //! - It follows a leader outside the quorum over a link that is slow or lossy, but still delivers heartbeats.
 //! - Such a leader has a slow disk, and so expires leases late, or commits entries only now and then.
-//! - Such a leader has been replaced, but was still committing entries in the second half of the check.
-//! - A member has turned relaying off, and the leader's link to this member is cut, or to one that it needs to commit.
+//! - Such a leader has been replaced, or is the first successor, and was still committing entries in the second half of the check.
+//! - Relaying is off, and the leader's link to this member is cut, or to one that it needs to commit.
 //! - Too little time has passed on the clock of such a leader, on which leases and its own timeouts count.
 //!
 //! [`balanced`] requires the same of clients that leave the choice of a member to the library.
@@ -37,6 +37,7 @@ use crate::cluster::connection::Connection;
 use crate::cluster::simulated::resources::inspector;
 use crate::cluster::{Cluster, Host};
 use crate::env::net::{Effect, Kinds, Rule};
+use crate::observe::scrape::Scrape;
 
 /// The time in which operators' steps must end and the cluster must recover, before a minority loses power.
 const RECOVERED_WITHIN: Duration = Duration::from_nanos(Liveness::PHASE_MAX.0 as u64);
@@ -121,7 +122,8 @@ impl Nemesis {
         let faulty = faulty.map_or_else(Vec::new, |selector| self.meant(&selector, id, &[]));
         quorum.sort_by_key(|number| faulty.contains(number));
         // Learners keep running, because one may be promoted meanwhile.
-        let apart = (liveness == Liveness::Relayed && 3 <= quorum.len()).then(|| [quorum[0], quorum[1]]);
+        let can_relay = 3 <= quorum.len() && !self.forbids_relaying();
+        let apart = (liveness == Liveness::Relayed && can_relay).then(|| [quorum[0], quorum[1]]);
         let others = quorum.split_off((quorum.len() / 2 + 1).max(if apart.is_some() { 3 } else { 0 }));
         quorum.sort_unstable();
         let mut names = Vec::from_iter(quorum.iter().map(|number| format!("n{number}"))).join(", ");
@@ -165,10 +167,12 @@ impl Nemesis {
     /// Returns the first failure that has no excuse.
     async fn first_unserved(&self, quorum: &[u64], others: &[u64], clients: &[BalancedClient]) -> Option<Unserved> {
         let mut must_serve_alone = false;
+        let first_term = self.cluster.numbers().map(|number| self.term_of(number)).max().unwrap_or_default();
         let outcomes = self.require_service(quorum, clients, SERVED_WITHIN).await;
         // Finding an excuse takes time, in which the leader can change, so all are sought at once.
-        let excuses =
-            outcomes.iter().map(async |(_, outcome)| self.excuse(outcome.as_ref().err()?, quorum, others).await);
+        let excuses = outcomes
+            .iter()
+            .map(async |(_, outcome)| self.excuse(outcome.as_ref().err()?, quorum, others, first_term).await);
         let excuses = join_all(excuses).await;
         for ((member, outcome), excuse) in outcomes.into_iter().zip(excuses) {
             let rule = if member == MemberId::ANY { "liveness: balanced client" } else { "liveness: member" };
@@ -187,7 +191,7 @@ impl Nemesis {
         outcomes.into_iter().find_map(|(_, outcome)| outcome.err()).filter(|_| is_judged)
     }
 
-    async fn excuse(&self, failure: &Unserved, quorum: &[u64], others: &[u64]) -> Option<Cause> {
+    async fn excuse(&self, failure: &Unserved, quorum: &[u64], others: &[u64], first_term: u64) -> Option<Cause> {
         if self.misses_entries(quorum) {
             return Some(Cause::MissingEntries);
         }
@@ -216,7 +220,9 @@ impl Nemesis {
         if is_slow && (failure.service == Service::Expiry || !self.commits(leader).await) {
             return Some(Cause::DegradedMember);
         }
-        if is_hindered(&member) && (is_throttled || self.commits(leader).await) {
+        // Only the first successor gets more time, so that faulty members cannot pass leadership back and forth.
+        let is_new = self.term_of(leader) == first_term + 1 && self.has_committed_lately(leader);
+        if is_hindered(&member) && (is_throttled || is_new || self.commits(leader).await) {
             return Some(Cause::DegradedMember);
         }
         (self.round_on_clock_of(leader).await < EXPIRY_MAX).then_some(Cause::ClockDrift)
@@ -243,11 +249,25 @@ impl Nemesis {
         })
     }
 
-    /// Whether the link between two members is cut, while a member's flag keeps relaying off for the whole cluster.
+    /// Whether the link between two members is cut, while relaying is off for one of them.
     fn lacks_relay(&self, one: u64, other: u64) -> bool {
-        let (one, other) = (self.cluster.station(one), self.cluster.station(other));
-        let is_off = self.cluster.machines().iter().any(|machine| !machine.config.peer_indirect_paths);
-        is_off && (self.cluster.net.is_cut(one, other) || self.cluster.net.is_cut(other, one))
+        let is_cut = |from, to| self.cluster.net.is_cut(self.cluster.station(from), self.cluster.station(to));
+        (is_cut(one, other) || is_cut(other, one)) && [one, other].into_iter().any(|it| self.is_relaying_off(it))
+    }
+
+    /// Whether any member's flag keeps relaying off, or this one does not know that all have agreed. The agreement is not stored.
+    fn is_relaying_off(&self, number: u64) -> bool {
+        let member = inspector(self.cluster.machine(number));
+        let is_unsure = member.is_some_and(|member| Scrape::of(&*member).sum("evenkeel_relaying_enabled") == Some(0));
+        is_unsure || self.forbids_relaying()
+    }
+
+    fn forbids_relaying(&self) -> bool {
+        self.cluster.machines().iter().any(|machine| !machine.config.peer_indirect_paths)
+    }
+
+    fn term_of(&self, number: u64) -> u64 {
+        self.cluster.machine(number).observer.standing().term.0
     }
 
     /// Whether a member has committed an entry as the leader in the second half of the check. It did not have to step down before that.
@@ -256,12 +276,13 @@ impl Nemesis {
         last_commit.is_some_and(|at| self.run_log.now() < at + SERVED_WITHIN / 2)
     }
 
-    /// Whether the leader still commits entries.
+    /// Whether the leader still commits the entries that it has. Faulty links may keep all proposals away from it.
     async fn commits(&self, leader: u64) -> bool {
-        let committed = || self.cluster.machine(leader).observer.with(|seen| seen.committed);
-        let (before, write) = (committed(), Request::LeaseGrant { lease: LeaseId::NONE, ttl: 1 });
+        let observer = &self.cluster.machine(leader).observer;
+        let (before, write) =
+            (observer.with(|seen| seen.committed), Request::LeaseGrant { lease: LeaseId::NONE, ttl: 1 });
         join_all(self.cluster.numbers().map(|number| self.call_member(number, write.clone()))).await;
-        before < committed()
+        observer.with(|seen| before < seen.committed || seen.last_appended <= seen.committed)
     }
 
     /// Returns how long a round lasts by the member's clock.

@@ -5,7 +5,7 @@
 //! - [`timeline`] counts appends, fsyncs and snapshots over time.
 //! - [`stats`] measures the progress and latency of clients, and [`coverage`] records what a run has reached.
 //! - [`api`] records the RPCs and fields in use, and `copies` compares copies of the state with their source.
-//! - [`divergence`] tracks a member whose state was made to diverge.
+//! - [`divergence`] tracks a member whose state was made to diverge, and [`lock_waiters`] the proposals of clients that wait for a lock.
 //! - `traffic` checks the messages between members, which `message_peek` decodes in part.
 //! - `failpoints` tracks the steps that wait for a failpoint and the members that are paused at one.
 //! - [`server_log`] copies the members' log messages into the trace.
@@ -18,6 +18,7 @@ pub mod coverage;
 pub mod divergence;
 pub mod event_index;
 pub(crate) mod failpoints;
+pub mod lock_waiters;
 #[cfg(any(madsim, test))]
 pub mod message_peek;
 pub mod names;

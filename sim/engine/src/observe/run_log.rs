@@ -27,6 +27,7 @@ use super::coverage::Coverage;
 use super::divergence::Divergence;
 use super::event_index::EventIndex;
 use super::failpoints::Failpoints;
+use super::lock_waiters::LockWaiters;
 use super::stats::Stats;
 use super::{ops_text, trace_text};
 use crate::env::timer::Time;
@@ -91,10 +92,8 @@ pub struct Inner {
     pub failed_in_drill: bool,
     /// Whether the scenario refers to the branches that transactions take.
     pub tells_branches: bool,
-    /// For the key of each lock waiter, whether the network has lost a proposal with that key since the waiter last looked.
-    pub lost_proposals: BTreeMap<bytes::Bytes, bool>,
-    /// For each of those keys, the member that last forwarded a proposal with it.
-    pub proposers: BTreeMap<bytes::Bytes, u64>,
+    /// The clients that wait for a lock.
+    pub lock_waiters: LockWaiters,
 }
 
 /// The cluster version and the downgrade state.
@@ -137,8 +136,7 @@ impl RunLog {
             broken: false,
             failed_in_drill: false,
             tells_branches: false,
-            lost_proposals: BTreeMap::new(),
-            proposers: BTreeMap::new(),
+            lock_waiters: LockWaiters::default(),
         };
         let (points, coverage, api, divergence, requested_events) = Default::default();
         RunLog {
@@ -227,22 +225,6 @@ impl RunLog {
     pub fn recent_excuse(&self, cause: Cause, scope: Scope, period: Duration) -> Option<Cause> {
         let since = self.now().saturating_sub(period).as_nanos() as u64;
         self.lock().oracles.excuses().find(&[cause], scope, since)
-    }
-
-    /// Records that a member has forwarded this message with proposals.
-    pub fn note_proposal(&self, member: u64, message: &[u8]) {
-        let inner = &mut *self.lock();
-        let keys = inner.lost_proposals.keys().filter(|key| message.windows(key.len()).any(|window| window == *key));
-        inner.proposers.extend(keys.map(|key| (key.clone(), member)));
-    }
-
-    /// Counts the lock waiters' last proposals through a member as lost. It has installed a Raft snapshot, and never learns the
-    /// results of the entries in it.
-    pub fn lose_proposals_of(&self, member: u64) {
-        let inner = &mut *self.lock();
-        for (key, _) in inner.proposers.extract_if(.., |_, proposer| *proposer == member) {
-            inner.lost_proposals.entry(key).and_modify(|is_lost| *is_lost = true);
-        }
     }
 
     /// Records a violation of the check `name` that was found outside the checkers.

@@ -67,12 +67,10 @@ pub fn report(run_log: &RunLog, names: &Names, event: &NetEvent<'_>) {
         }
     }
     if name == "send" && *kind == MessageKind::Propose {
-        run_log.note_proposal(numbers.0, bytes);
+        run_log.lock().lock_waiters.forwarded(numbers.0, bytes);
     }
     if name == "lost" && *kind == MessageKind::Propose {
-        for (key, is_lost) in &mut run_log.lock().lost_proposals {
-            *is_lost |= bytes.windows(key.len()).any(|window| window == key);
-        }
+        run_log.lock().lock_waiters.lost(bytes);
     }
     if let NetEvent::Sent { kind, bytes, .. } = event {
         run_log.lock().oracles.note_message(MemberId(numbers.0), run_log.now().as_nanos() as u64);

@@ -43,7 +43,7 @@ fn of_step(action: &Action) -> Option<&'static str> {
         Action::Quiesce(_) => "loss of a minority",
         Action::Cut(cut) if cut.larger_than.is_some() => "only small messages",
         Action::Cut(cut) if cut.connections.is_some() => "hung connections",
-        Action::DiskStep(disk) if disk.hangs.is_some() => "a hung disk",
+        Action::DiskStep(disk) if disk.hangs == Some(true) => "a hung disk",
         Action::Slow(slow) if slow.hold.is_none() => "a link that stays slow",
         Action::Member(_) => "membership changes",
         Action::Users(_) => "users",

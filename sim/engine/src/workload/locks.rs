@@ -80,8 +80,7 @@ async fn compete(client: &Client, lease: LeaseId, ttl: i64, is_election: bool) -
         }),
     };
     client.tell_locks(LockEvent::GaveUp(lease));
-    run_log.lock().lost_proposals.remove(&contender.key());
-    run_log.lock().proposers.remove(&contender.key());
+    run_log.lock().lock_waiters.forget(&contender.key());
     if closes {
         client.tell_locks(LockEvent::Revokes(lease));
         session.close().await?;
@@ -163,10 +162,9 @@ impl Contender<'_> {
             .then(|| client.between("lock-timeout", Duration::ZERO, IMPATIENT.1));
         let waiting = async {
             while timeout.is_none() {
-                // A lossy network stays lossy after the faults end. A lost proposal delays its client until the request times
-                // out, so the time that the checker allows starts again.
-                let was_lost = client.shared.run_log.lock().lost_proposals.insert(self.key(), false);
-                if was_lost == Some(true) {
+                // A lossy network stays lossy after the faults end. An excuse restarts the time that the checker allows.
+                let excuse = client.shared.run_log.lock().lock_waiters.take_excuse(self.key());
+                if !client.shared.run_log.judges("locks: waiter's proposals", excuse) {
                     client.tell_locks(LockEvent::GaveUp(self.lease));
                 }
                 client.tell_locks(LockEvent::Waiting(self.lease, self.key()));

@@ -4,7 +4,7 @@
 
 use super::Findings;
 use crate::client::{ClientKnobsSpec, Operation};
-use crate::cluster::{Cluster, ClusterSpec};
+use crate::cluster::{Cluster, ClusterSpec, Transport};
 use crate::field::{Field, Scalar, Setting, Word};
 use crate::flags::Section;
 use crate::tree::Node;
@@ -59,8 +59,14 @@ pub(super) fn check(found: &mut Findings<'_>) {
             found.ignored(table, "recovered_rate", WITHOUT_QUIESCE);
         }
     }
+    let has_connections = scenario.cells().iter().any(|cell| {
+        scenario.cluster_in(cell).transport.is_some_and(|transport| can_be(&transport, &[Transport::Connections]))
+    });
     for (step, table) in scenario.steps.iter().zip(found.tables("step")) {
         check_step(found, &step.action, table);
+        if matches!(step.action, ActionSpec::Cut(_)) && !has_connections {
+            found.ignored(table, "connections", "without `transport = \"connections\"`: add that to `[cluster]`");
+        }
         if matches!(step.action, ActionSpec::Restart(_)) && !has_step("roll") {
             found.ignored(table, "boot", "without a `roll` step: add one, or remove the key");
         }

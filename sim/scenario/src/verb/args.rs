@@ -172,6 +172,7 @@ section! {
         /// The affected message types. By default, all peer messages are affected.
         matching as "match": Option<Messages> = unset(),
         /// Drops only messages above this size, as a link with a wrong MTU does. A connection stalls at its first larger write.
+        /// A step can have only one of `match`, `larger_than` and `connections`.
         larger_than: Option<Bytes> = unset(),
         /// Affects only this fraction of the existing connections, which hang while new ones work. They are reset when the fault
         /// ends. Members have connections only with `transport = "connections"`.
@@ -187,7 +188,8 @@ section! {
         link: Link = needed(),
         /// The affected message types. By default, all peer messages are affected.
         matching as "match": Option<Messages> = unset(),
-        /// Latency added to each message. The delay builds up gradually, by at most 0.5 s per second.
+        /// Latency added to each message. The delay builds up gradually, by at most 0.5 s per second. With
+        /// `transport = "connections"` it applies at once, so a long one begins like a cut.
         add: Spread<Nanos> = Some(Spread::fixed(Nanos::ZERO)),
         /// Bytes per second that each affected link carries. It cannot be combined with `match`.
         bandwidth: Option<Bytes> = unset(),
@@ -403,11 +405,11 @@ words! {
     /// The state of the other members while a quorum must provide full service.
     #[non_exhaustive]
     pub enum Liveness, "liveness check" {
-        /// They keep their current faults.
+        /// They keep their current faults. If a voter has not finished its first start, `minority_loss` is used instead.
         LastingFaults = "lasting_faults",
         /// They recover, and then lose power.
         MinorityLoss = "minority_loss",
-        /// The same, but two members of the quorum also lose their direct link.
+        /// The same, but two members of the quorum also lose their direct link, unless relaying is turned off.
         Relayed = "relayed",
     }
 }

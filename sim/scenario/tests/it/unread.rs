@@ -93,6 +93,8 @@ fn a_key_needs_what_it_modifies() {
     ] {
         check(&format!("step = [{{ at = '1s', do = {keys} }}]"), idle, effective, &format!("`{key}` has no effect"));
     }
+    let hangs = "cluster.transport = '@'\nstep = [{ at = '1s', do = 'cut', link = 'n1 -/- n2', connections = 0.5 }]";
+    check(hangs, "messages", "connections", "`connections` has no effect");
 }
 
 #[test]

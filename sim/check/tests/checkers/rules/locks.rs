@@ -118,6 +118,20 @@ fn a_waiter_notices_its_turn_within_eleven_seconds_without_a_fault() {
 }
 
 #[test]
+fn a_waiter_whose_time_has_started_again_must_still_notice_its_turn() {
+    differs(NAME, "but no key has been ahead of it since r3", |story, is_wrong| {
+        begin(story);
+        report(story, Waiting(LEASE, FIRST.into()));
+        story.see(Observation::Calm);
+        story.wait_until(10);
+        report(story, GaveUp(LEASE));
+        report(story, Waiting(LEASE, FIRST.into()));
+        story.wait_until(if is_wrong { 22 } else { 20 });
+        report(story, Waiting(LEASE, FIRST.into()));
+    });
+}
+
+#[test]
 fn an_ordinary_put_excuses_a_write_of_its_own_key_only() {
     differs(NAME, r#"its client has not given the value b"x""#, |story, is_wrong| {
         begin(story);

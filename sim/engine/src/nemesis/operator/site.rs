@@ -5,14 +5,12 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
-use evenkeel::cluster::{NOT_A_MEMBER, REMOVED};
 use evenkeel::config::{ClusterState, Config};
 use evenkeel::env::Env;
 use evenkeel::integrity::contradiction::LEADER_LACKS_ENTRIES;
 use evenkeel::member::incarnation::SUPERSEDED;
 use evenkeel::offline::Directory as Offline;
 use evenkeel::{Inspect, Inspector, ServeError, Server};
-use evenkeel_check::excuses::Cause;
 use evenkeel_disk_model::{Crash, Keep};
 use evenkeel_raft::{NodeId, Role, Term};
 use evenkeel_sim_base::record::trace::Value;
@@ -293,8 +291,7 @@ impl<'a> Site<'a> {
         let Some(Err(reason)) = ended else { return };
         self.kill(machine);
         self.log(&format!("{} exits: {reason}", name(machine)));
-        let excuse = [REMOVED, NOT_A_MEMBER].contains(&reason.as_str()).then_some(Cause::Recovery);
-        let is_explained = !self.nemesis.run_log.judges("recovery: exit", excuse) || self.may_exit(machine, &reason);
+        let is_explained = self.may_exit(machine, &reason);
         self.report(machine, require(is_explained, || format!("exits without a cause: {reason}")));
     }
 

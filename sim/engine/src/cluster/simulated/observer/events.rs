@@ -152,6 +152,7 @@ impl MemberObserver {
                 let now = self.run_log.now();
                 self.change(|seen| seen.appended.add(now, entries.len() as u64));
                 if let (Some(first), Some(last)) = (entries.first(), entries.last()) {
+                    self.change(|seen| seen.last_appended = last.index.0);
                     self.run_log.aside("appended", || {
                         let (text, ops) = trace_text::entries(entries, &self.names);
                         let (first, last, term) = (first.index.0, last.index.0, last.term.0);
@@ -300,7 +301,7 @@ impl MemberObserver {
                     seen.revision = revision;
                     seen.state_hash = state_hash;
                 });
-                self.run_log.lose_proposals_of(member.0);
+                self.run_log.lock().lock_waiters.snapshot_installed(member.0);
                 self.run_log.observe(Observation::StateReplaced { member, index: Index(index.0) });
                 self.found(index.0, revision, state_hash);
             }
