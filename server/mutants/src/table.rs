@@ -1,14 +1,6 @@
-//! The table of mutants. A row and a `mutant!` statement are all that a mutant of the server needs.
+//! The table of mutants. "Add a mutant" in `docs/testing/searching.md` explains its rows.
 //!
-//! A row has the variant, its number, its name in scenarios, its origin, a description, and its tests:
-//!
-//! - `gate(seed, check)`: a generated run at or shortly after `seed` must fail `check` in `sim mutants --gate`.
-//! - `scenario(file, check)`: the scenario must fail `check` with the mutant, and pass without it.
-//!
-//! A bug without either needs a repro file in `scenarios/regressions/` that enables it.
-//!
-//! Reports list the mutants in the order of the rows, so the known bugs come first. Numbers are part of the public API
-//! and never change. After an edit, `UPDATE_EXPECT=1 cargo test -p evenkeel-mutants` rewrites `scenarios/MUTANTS.md`.
+//! Reports list the mutants in the order of the rows, so the known bugs come first. Numbers are public and never change.
 
 use crate::row::Origin::{Benign, Canary, Own};
 use crate::row::{MutantInfo, adapted, known, mutant_table, scenario};
