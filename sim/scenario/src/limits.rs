@@ -2,7 +2,7 @@
 //!
 //! This crate does not know the names or the valid values of the limits. The caller passes them to [`Limits::check`].
 
-use crate::field::{Plain, Scalar, plain_fields};
+use crate::field::{Bytes, Plain, Scalar, plain_fields};
 use crate::flags;
 use crate::problem::{Problem, Source, unknown};
 use crate::read::Cx;
@@ -11,6 +11,9 @@ use crate::schema::deprecated;
 use crate::tree::{Node, Tree};
 use serde_json::{Map, Value, json};
 use std::ops::Range;
+
+/// A limit with this word in its name also accepts a size with a unit.
+const SIZE_WORD: &str = "bytes";
 
 /// One limit with its value.
 #[derive(Clone, Debug)]
@@ -81,13 +84,19 @@ impl Plain for Limits {
     const KIND: &'static str = "a table of limits such as { parked = 1 } (see `cargo sim limits`)";
     fn plain_schema() -> Value {
         let old = LIMITS.pairs.iter().map(|(old, current)| ((*old).to_owned(), deprecated(current, u64::single())));
-        json!({ "type": "object", "properties": Map::from_iter(old), "additionalProperties": u64::single() })
+        json!({
+            "type": "object",
+            "properties": Map::from_iter(old),
+            "patternProperties": { SIZE_WORD: Bytes::single() },
+            "additionalProperties": u64::single(),
+        })
     }
     fn read_plain(cx: &mut Cx<'_>, node: &Node) -> Option<Limits> {
         let Tree::Table(entries) = &node.tree else { return cx.wrong_type(node, Self::KIND) };
         let limits = entries.iter().map(|entry| {
-            let value = u64::read_one(cx, &entry.value)?;
             let current = LIMITS.current(&entry.key);
+            let is_size = entry.key.contains(SIZE_WORD);
+            let value = if is_size { Bytes::read_one(cx, &entry.value)?.0 } else { u64::read_one(cx, &entry.value)? };
             if current != entry.key && entries.iter().any(|other| other.key == current) {
                 cx.problem(entry.key_span.clone(), LIMITS.given_twice(current));
             }
@@ -123,5 +132,12 @@ mod tests {
         assert_eq!(wrong("{ inbux = 1 }"), [("unknown limit \"inbux\", did you mean \"inbox\"?".into(), 5)]);
         assert_eq!(wrong("{ inbox = 0 }"), [("inbox = 0 is below the minimum of 1".into(), 5)]);
         assert!(scenario("{ inbox = -1 }").is_err() && scenario("3").is_err());
+    }
+
+    #[test]
+    fn only_a_size_accepts_a_unit() {
+        let limits = |text: &str| scenario(text).map(|scenario| scenario.cluster.limits);
+        assert_eq!(limits("{ inbox_bytes = '8KiB' }").unwrap(), limits("{ inbox_bytes = 8192 }").unwrap());
+        assert!(limits("{ inbox = '8KiB' }").is_err());
     }
 }

@@ -5,10 +5,12 @@
 use super::Findings;
 use crate::client::{ClientKnobsSpec, Operation};
 use crate::cluster::{Cluster, ClusterSpec, Transport};
-use crate::field::{Field, Scalar, Setting, Word};
+use crate::field::{Field, Scalar, Setting, Share, Word};
 use crate::flags::Section;
+use crate::select::Selector;
+use crate::step::{StepSpec, TriggerSpec};
 use crate::tree::Node;
-use crate::verb::{ActionSpec, DiskError, DowngradeAction, MemberChange, OperatorAction};
+use crate::verb::{ActionSpec, DiskError, DowngradeAction, Liveness, MemberChange, OperatorAction};
 
 /// The client keys that only some operations of the random workload read, each with those operations.
 const KEYS_OF_OPERATIONS: &[(&[&str], &[Operation])] = {
@@ -67,6 +69,7 @@ pub(super) fn check(found: &mut Findings<'_>) {
         if matches!(step.action, ActionSpec::Cut(_)) && !has_connections {
             found.ignored(table, "connections", "without `transport = \"connections\"`: add that to `[cluster]`");
         }
+        check_liveness(found, step, table);
         if matches!(step.action, ActionSpec::Restart(_)) && !has_step("roll") {
             found.ignored(table, "boot", "without a `roll` step: add one, or remove the key");
         }
@@ -137,6 +140,26 @@ fn check_client(found: &mut Findings<'_>, knobs: &ClientKnobsSpec, table: &Node)
     }
 }
 
+fn check_liveness(found: &mut Findings<'_>, step: &StepSpec, table: &Node) {
+    let ActionSpec::Quiesce(quiesce) = &step.action else { return };
+    let start = match &step.trigger {
+        TriggerSpec::At(at) => at.extremes().into_iter().min().copied(),
+        TriggerSpec::After(..) | TriggerSpec::When { .. } => None,
+    };
+    match quiesce.faulty {
+        Some(Selector::All | Selector::Others) => found.ignored(table, "faulty", "with all members: select a minority"),
+        Some(Selector::SelfNode) if start.is_some() => {
+            found.ignored(table, "faulty", "with `self`, because no member triggers this step: name the member");
+        }
+        _ => {}
+    }
+    // A quorum fails the check only after a whole phase without service.
+    let end = found.scenario.run_for.as_ref().and_then(|end| end.extremes().into_iter().max().copied());
+    if end.is_some_and(|end| end <= start.unwrap_or_default() + Liveness::PHASE_MAX) {
+        found.ignored(table, "liveness", "because the run ends before the check can fail: raise `for` in `[run]`");
+    }
+}
+
 fn check_step(found: &mut Findings<'_>, action: &ActionSpec, table: &Node) {
     let mut needs = |key: &str, is_met: bool, what: &str| {
         if !is_met {
@@ -147,6 +170,10 @@ fn check_step(found: &mut Findings<'_>, action: &ActionSpec, table: &Node) {
         ActionSpec::DiskStep(disk) => {
             let fails = disk.error.as_ref().is_some_and(|error| can_be(error, &[DiskError::Eio]));
             needs("fraction", fails, "`error = \"eio\"`");
+        }
+        ActionSpec::Cut(cut) => {
+            let is_zero = |share: &Setting<Share>| share.extremes().iter().all(|share| share.0 == 0.0);
+            needs("connections", !cut.connections.as_ref().is_some_and(is_zero), "a fraction above 0");
         }
         ActionSpec::ClockStep(clock) => needs("for", clock.drift.is_some(), "`drift`; an `offset` is permanent"),
         ActionSpec::Restart(restart) => needs("stagger", !restart.node.is_single(), "several members in `node`"),

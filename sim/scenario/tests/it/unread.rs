@@ -95,6 +95,17 @@ fn a_key_needs_what_it_modifies() {
     }
     let hangs = "cluster.transport = '@'\nstep = [{ at = '1s', do = 'cut', link = 'n1 -/- n2', connections = 0.5 }]";
     check(hangs, "messages", "connections", "`connections` has no effect");
+    let share = hangs.replace('@', "connections").replace("0.5", "@");
+    check(&share, "0.0", "0.1", "needs a fraction above 0");
+}
+
+#[test]
+fn a_liveness_check_needs_a_minority_and_time() {
+    let step = "step = [{ at = '5s', do = 'quiesce', liveness = 'lasting_faults', faulty = '@' }]";
+    for idle in ["all", "others", "self"] {
+        check(step, idle, "leader", "`faulty` has no effect");
+    }
+    check(&format!("run.for = '@'\n{}", step.replace('@', "n1")), "65s", "130s", "`liveness` has no effect");
 }
 
 #[test]
