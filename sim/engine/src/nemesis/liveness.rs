@@ -108,6 +108,7 @@ impl Nemesis {
         if liveness == Liveness::LastingFaults && !self.may_faults_last() {
             liveness = Liveness::MinorityLoss;
         }
+        self.run_log.lock().liveness = Some(liveness);
         if liveness != Liveness::LastingFaults {
             if !self.recover_fully().await {
                 let message = format!(

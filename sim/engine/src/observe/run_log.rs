@@ -94,6 +94,8 @@ pub struct Inner {
     pub tells_branches: bool,
     /// The clients that wait for a lock.
     pub lock_waiters: LockWaiters,
+    /// The liveness check that has begun, which can be a weaker one than the scenario asks for.
+    pub liveness: Option<evenkeel_scenario::verb::Liveness>,
 }
 
 /// The cluster version and the downgrade state.
@@ -137,6 +139,7 @@ impl RunLog {
             failed_in_drill: false,
             tells_branches: false,
             lock_waiters: LockWaiters::default(),
+            liveness: None,
         };
         let (points, coverage, api, divergence, requested_events) = Default::default();
         RunLog {

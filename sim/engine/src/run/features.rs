@@ -13,12 +13,14 @@ const VERY_LONG: Nanos = Nanos::from_secs(60);
 /// No run reaches a larger quota.
 const SMALL_QUOTA_BYTES: u64 = 1 << 30;
 
-/// Returns the names of the scenario's features. A name may occur more than once.
-pub(super) fn of(resolved: &Resolved) -> impl Iterator<Item = &'static str> {
+/// Returns the names of the scenario's features, given the liveness check that ran. A name may occur more than once.
+pub(super) fn of(resolved: &Resolved, liveness: Option<Liveness>) -> impl Iterator<Item = &'static str> {
     let cluster = [
         (resolved.cluster.transport == Some(Transport::Connections), "peer transport"),
         ((1..SMALL_QUOTA_BYTES).contains(&resolved.cluster.quota.0), "a small quota"),
         (0.0 < resolved.cluster.net.loss.0, "lossy network"),
+        (liveness == Some(Liveness::LastingFaults), "lasting faults"),
+        (liveness.is_some_and(|it| it != Liveness::LastingFaults), "loss of a minority"),
     ];
     let clients = resolved.clients.iter().map(|group| &group.knobs).flat_map(|group| {
         [
@@ -39,8 +41,6 @@ pub(super) fn of(resolved: &Resolved) -> impl Iterator<Item = &'static str> {
 
 fn of_step(action: &Action) -> Option<&'static str> {
     Some(match action {
-        Action::Quiesce(quiesce) if quiesce.liveness? == Liveness::LastingFaults => "lasting faults",
-        Action::Quiesce(_) => "loss of a minority",
         Action::Cut(cut) if cut.larger_than.is_some() => "only small messages",
         Action::Cut(cut) if cut.connections.is_some() => "hung connections",
         Action::DiskStep(disk) if disk.hangs == Some(true) => "a hung disk",

@@ -610,7 +610,7 @@ impl Run {
         let highest_term = terms.max().unwrap_or(0);
         let inner = self.run_log.lock();
         counters.insert(summary::NEW_TERMS.to_owned(), summary::new_terms(&inner.happenings, highest_term));
-        counters.extend(features::of(&self.resolved).map(|name| (format!("{FEATURE}{name}"), 1)));
+        counters.extend(features::of(&self.resolved, inner.liveness).map(|name| (format!("{FEATURE}{name}"), 1)));
         let until = self.loaded.unwrap_or_else(|| self.run_log.now());
         counters.extend(summary::figures(&inner.happenings, &inner.stats, &self.view.groups, until));
         for event in inner.happenings.iter() {
