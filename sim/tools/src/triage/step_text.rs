@@ -52,7 +52,9 @@ pub(super) fn as_executed(verb: &str, arguments: &str, chosen: &[(&str, &str)], 
     let s = if are { "" } else { "s" };
     match verb {
         "cut" if given.of("larger_than").is_some() => {
-            format!("messages{} are dropped {}{hold}", given.told("larger_than", " larger than "), link())
+            let size = given.of("larger_than").unwrap_or_default();
+            let unit = if size.parse::<u64>().is_ok() { " bytes" } else { "" };
+            format!("messages larger than {size}{unit} are dropped {}{hold}", link())
         }
         "cut" if given.of("connections").is_some() => format!("existing connections hang {}{hold}", link()),
         "cut" => format!("messages are dropped {}{kinds}{hold}", link()),
@@ -297,6 +299,12 @@ mod tests {
                 r#"link = "minority -> voters", add = "1500us..70000001ns""#,
                 &[("minority", "n1 n2"), ("voters", "n1 n2 n3")],
                 "messages take 1500us..70 ms longer from n1, n2 to n1, n2, n3",
+            ),
+            (
+                "cut",
+                r#"link = "n2 -> n1", larger_than = 200"#,
+                &[],
+                "messages larger than 200 bytes are dropped from n2 to n1",
             ),
             ("cut", r#"link = "n1, n2 -/- n3""#, &[], "messages are dropped between {n1, n2} and n3"),
             ("clock", r#"node = "n1", offset = "-1255168983ns""#, &[], "the clock of n1 jumps by -1.3 s"),
