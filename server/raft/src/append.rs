@@ -54,7 +54,7 @@ impl Raft {
             differs !entries.is_empty() && conflict != Some(0) && last_new < self.log.last() => let conflict = Some(0));
         if let Some(new) = conflict {
             let keep = entries[new].index.prev();
-            if keep < self.committed {
+            if keep < self.last_protected() {
                 self.contradicted_by = Some(leader);
                 return;
             }

@@ -16,7 +16,7 @@ impl Hash for Raft {
         (configurations, hard_state, state, log, pending_writes, self.missing, self.contradicted_by).hash(hasher);
         let Raft { committed, delivered, applied, messages, read_states, snapshots_wanted, prev_soft_state: _, .. } =
             self;
-        (committed, delivered, applied, messages, read_states, snapshots_wanted).hash(hasher);
+        (committed, self.last_protected(), delivered, applied, messages, read_states, snapshots_wanted).hash(hasher);
         let Ticks { elapsed, timeout: _, since_heartbeat, leaderless: _, fast_timeouts_left } = ticks;
         match state {
             RoleState::Leader(_) => (elapsed, since_heartbeat).hash(hasher),

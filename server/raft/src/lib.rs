@@ -106,6 +106,8 @@ pub struct Raft {
     missing: Option<MissingEntries>,
     /// See `contradiction.rs`.
     contradicted_by: Option<NodeId>,
+    /// An index that was committed before this process started. See `contradiction.rs`.
+    committed_earlier: Index,
 
     log: Log,
     pending_writes: PendingWrites,
@@ -153,6 +155,7 @@ impl Raft {
             candidacy: Candidacy::default(),
             missing: None,
             contradicted_by: None,
+            committed_earlier: Index(0),
             pending_writes: PendingWrites::new(log.last(), hard_state),
             log,
             committed: applied,

@@ -126,6 +126,25 @@ fn entry_of_the_same_term_with_another_payload_is_a_conflict() {
 }
 
 #[test]
+fn entries_that_were_committed_before_a_restart_are_not_replaced() {
+    let same_term = Entry { term: Term(3), index: Index(2), payload: Payload::Data(Arc::from(&b"other"[..])) };
+    let later_term = Entry { term: Term(4), ..same_term.clone() };
+    for other in [same_term, later_term] {
+        for (protected, contradicting, kept) in [(1, None, 2), (2, Some(LEADER), 3)] {
+            let mut raft = follower(config());
+            append(&mut raft, 3, (0, 0), &[3, 3, 3], 0);
+            settle(&mut raft);
+            raft.protect_committed(Index(protected));
+            let (prev_index, prev_term, entries) = (Index(1), Term(3), vec![other.clone()]);
+            let request = Body::AppendRequest { prev_index, prev_term, entries, commit: Index(0), quiet: false };
+            receive(&mut raft, other.term.0, request);
+            assert_eq!((raft.contradicting_leader(), raft.last_index()), (contradicting, Index(kept)));
+            assert_eq!(raft.committed(), Index(0), "only a leader commits entries");
+        }
+    }
+}
+
+#[test]
 fn read_index_that_contradicts_committed_entries_confirms_no_read() {
     for (term, index, is_confirmed) in [(3, 4, true), (4, 5, true), (3, 3, false), (4, 4, false)] {
         let (mut raft, context) = (with_committed_entries(), ReadContext(1));
