@@ -88,13 +88,13 @@ pub async fn boot(config: &Config, env: &Env) -> Result<Booted, ServeError> {
             stored => return rejoin(config, env, plan, stored.is_some()).await,
         }
     }
-    let (ids, cluster, incarnation) = identify(config, env).await?;
+    let ((ids, cluster, incarnation), needs_repair) = identify(config, env).await?;
     let identity = Identity { cluster_id: ids.cluster, member_id: ids.member };
     let (booted, known) = match checkpoint::newest(&env.disk, identity, config.mutants).await {
         Ok(None) => return initialise(config, env, ids, cluster, incarnation).await,
         Ok(Some(found)) => {
             let known = (found.start, found.state.cluster().clone());
-            (recover(config, env, ids, incarnation, found).await, Some(known))
+            (recover(config, env, ids, incarnation, needs_repair, found).await, Some(known))
         }
         Err(error) if config.checks.rejoin && checkpoint::all_damaged(&*env.disk, identity).await => {
             (Err(damaged(config, error)), None)
@@ -131,50 +131,56 @@ async fn rejoin(config: &Config, env: &Env, plan: Plan, has_its_files: bool) -> 
     Ok(Booted { has_rejoined: true, ..booted })
 }
 
-/// Determines this member's IDs, its incarnation and, if it has no data yet, the initial cluster.
-async fn identify(config: &Config, env: &Env) -> Result<(Ids, Cluster, Record), ServeError> {
-    let stored = stored_identity(&*env.disk).await.map_err(|e| bad_data(config, e))?;
-    Ok(match stored {
-        // As in etcd, a member that has data ignores the `--initial-*` flags.
-        Some(stored) => {
-            let ids = Ids { cluster: stored.cluster_id, member: stored.member_id };
-            (ids, Cluster::default(), stored_incarnation(config, env, ids).await?)
-        }
-        None if config.force_new_cluster => {
-            return Err(ServeError::Config(
-                "--force-new-cluster needs a member with data, and this data directory is empty; use the data \
-                 directory of a member of the lost cluster"
-                    .into(),
-            ));
-        }
-        None if config.initial_cluster_state == ClusterState::Existing => {
-            // As in etcd, --initial-advertise-peer-urls is not checked: the cluster already knows this member's URLs.
-            let config = &join::without_repeated_urls(config);
-            bootstrap::own_urls(config)?;
-            join::existing(config, env, 0).await?
-        }
-        None => {
-            bootstrap::check_own_urls(config, env).await?;
-            let initial_members = bootstrap::initial_members(config)?;
-            // Earlier builds derived IDs from URLs as they were spelled, not from their canonical form. The other
-            // members may have bootstrapped the cluster with those IDs.
-            let spelled = bootstrap::initial_members_as_spelled(config)?;
-            let others = join::may_bootstrap(config, env, initial_members.0).await?;
-            let (ids, cluster) = if others == Others::Silent
-                && spelled.0 != initial_members.0
-                && join::may_bootstrap(config, env, spelled.0).await? == Others::There
-            {
-                spelled
-            } else {
-                initial_members
-            };
-            (ids, cluster, Record::bootstrapped(ids.cluster).with_founder(env, ids.member))
-        }
-    })
+/// Determines this member's IDs, its incarnation and, if it has no data yet, the initial cluster. Also returns whether a
+/// copy of the incarnation needs a repair.
+async fn identify(config: &Config, env: &Env) -> Result<((Ids, Cluster, Record), bool), ServeError> {
+    // As in etcd, a member that has data ignores the `--initial-*` flags.
+    if let Some(stored) = stored_identity(&*env.disk).await.map_err(|e| bad_data(config, e))? {
+        let ids = Ids { cluster: stored.cluster_id, member: stored.member_id };
+        let (incarnation, is_intact) = stored_incarnation(config, env, ids).await?;
+        return Ok(((ids, Cluster::default(), incarnation), !is_intact));
+    }
+    let identified = identify_new(config, env).await;
+    // The advice for an empty directory would destroy the WAL of a member that has lost only its checkpoint.
+    if identified.is_err()
+        && let Err(error @ WalError::NotEmpty { .. }) = Wal::discard(&*env.disk).await
+    {
+        return Err(bad_data(config, error));
+    }
+    Ok((identified?, false))
 }
 
-/// Reads the incarnation of a member that has data. A restored member becomes a founder at its first start.
-async fn stored_incarnation(config: &Config, env: &Env, ids: Ids) -> Result<Record, ServeError> {
+/// Determines the IDs, the initial cluster and the incarnation for a directory without a checkpoint.
+async fn identify_new(config: &Config, env: &Env) -> Result<(Ids, Cluster, Record), ServeError> {
+    if config.force_new_cluster {
+        return Err(ServeError::Config(
+            "--force-new-cluster needs a member with data, and this data directory is empty; use the data directory of a \
+             member of the lost cluster"
+                .into(),
+        ));
+    }
+    if config.initial_cluster_state == ClusterState::Existing {
+        // As in etcd, --initial-advertise-peer-urls is not checked: the cluster already knows this member's URLs.
+        let config = &join::without_repeated_urls(config);
+        bootstrap::own_urls(config)?;
+        return join::existing(config, env, 0).await;
+    }
+    bootstrap::check_own_urls(config, env).await?;
+    let initial_members = bootstrap::initial_members(config)?;
+    // Earlier builds derived IDs from URLs as they were spelled, not from their canonical form. The other members may have
+    // bootstrapped the cluster with those IDs.
+    let spelled = bootstrap::initial_members_as_spelled(config)?;
+    let others = join::may_bootstrap(config, env, initial_members.0).await?;
+    let is_spelled = others == Others::Silent
+        && spelled.0 != initial_members.0
+        && join::may_bootstrap(config, env, spelled.0).await? == Others::There;
+    let (ids, cluster) = if is_spelled { spelled } else { initial_members };
+    Ok((ids, cluster, Record::bootstrapped(ids.cluster).with_founder(env, ids.member)))
+}
+
+/// Reads the incarnation of a member that has data, and whether both copies were intact. A restored member becomes a founder at
+/// its first start.
+async fn stored_incarnation(config: &Config, env: &Env, ids: Ids) -> Result<(Record, bool), ServeError> {
     let unreadable = |error| {
         bad_data(
             config,
@@ -187,17 +193,11 @@ async fn stored_incarnation(config: &Config, env: &Env, ids: Ids) -> Result<Reco
     if record.is_superseded() && !config.force_new_cluster {
         return Err(ServeError::Refused(SUPERSEDED.into()));
     }
-    if !is_intact
-        && let Err(error) = record.write(&*env.disk).await
-        && !is_out_of_space(&error)
-    {
-        return Err(bad_data(config, error));
-    }
     if record.id().nonces.is_empty() && !record.is_unknown() {
         record = record.with_founder(env, ids.member);
         store_incarnation(config, env, &record).await?;
     }
-    Ok(record)
+    Ok((record, is_intact))
 }
 
 async fn store_incarnation(config: &Config, env: &Env, record: &Record) -> Result<(), ServeError> {
@@ -211,6 +211,7 @@ async fn recover(
     env: &Env,
     ids: Ids,
     mut incarnation: Record,
+    repairs_incarnation: bool,
     found: checkpoint::Loaded,
 ) -> Result<Booted, ServeError> {
     let disk = &env.disk;
@@ -231,8 +232,11 @@ async fn recover(
         env.observer.observe(Event::Distrusted { reason });
     }
     failpoint!(env, "boot.before_wal");
-    let survey =
-        Wal::survey(Arc::clone(disk), options(config, ids), found.start).await.map_err(|e| bad_wal(config, e))?;
+    let survey = Wal::survey(Arc::clone(disk), options(config, ids), found.start).await;
+    if survey.is_err() {
+        refuse_older_copy(config, env).await?;
+    }
+    let survey = survey.map_err(|e| bad_wal(config, e))?;
     let before = cluster_after(&found.state, survey.entries());
     let (left, has_data) = match config.force_new_cluster {
         true => (
@@ -244,6 +248,12 @@ async fn recover(
     let has_peers = !config.force_new_cluster && wal::has_other_voters(&before.configuration, ids.member);
     let (mut wal, mut recovered, missing) = open_wal(config, env, survey, &found, has_peers).await?;
     failpoint!(env, "boot.wal_read");
+    if repairs_incarnation
+        && let Err(error) = incarnation.write(&**disk).await
+        && !is_out_of_space(&error)
+    {
+        return Err(bad_data(config, error));
+    }
     if found.was_corrected {
         let identity = options(config, ids).identity;
         checkpoint::rewrite(disk, identity, found.base).await.map_err(|e| bad_data(config, e))?;
@@ -289,6 +299,9 @@ async fn recover(
     missing.into_iter().for_each(|missing| raft.set_missing_entries(missing));
     note_if_only_member(&raft, ids, &mut wal);
     let samples = LogSamples::load(&**disk, &raft).await;
+    let committed = samples.newest();
+    mutant!(config.mutants, enabled LogSamplesIgnored | RestartForgetsCommits => let committed = Index(0));
+    raft.protect_committed(committed);
     Ok(Booted { ids, incarnation, samples, raft, wal, state: found.state, storage, places, has_rejoined: false })
 }
 
@@ -306,24 +319,16 @@ async fn open_wal(
     found: &checkpoint::Loaded,
     has_peers: bool,
 ) -> Result<(Wal, Recovered, Option<MissingEntries>), ServeError> {
-    if !has_peers
-        && survey.entries().is_empty()
-        && (found.base == found.start.index || survey.is_superseded())
-        && Index(1) < found.start.index
-        && let Some(OlderCopy { revision, .. }) = Box::pin(OlderCopy::search(&env.disk)).await
-    {
-        let advice = format!(
-            "the WAL ends before the newest checkpoint, so an older copy was probably written over this directory. To return \
-             to that copy, which is at revision {revision}, run `evenkeel util accept-loss`"
-        );
-        return Err(damaged(config, advice));
+    let refusal = wal::refusal(&survey, found, has_peers).await;
+    if refusal.is_some() || OlderCopy::is_possible(&survey) {
+        refuse_older_copy(config, env).await?;
     }
-    let refusal = wal::refusal(&survey, &found.state, has_peers);
     mutant!(config.mutants, EndFileTrusted,
         when survey.has_end_file() && survey.loss().is_none() && !survey.has_partial_batch() =>
         let refusal = refusal.filter(|_| survey.missing_entries().is_some()));
     if let Some(refusal) = refusal {
-        return Err(damaged(config, refusal));
+        let is_unbounded = survey.loss().is_some_and(|loss| loss.kind == LossKind::Unbounded);
+        return Err(if is_unbounded { damaged(config, refusal) } else { bad_wal(config, refusal) });
     }
     // The previous process may have left a partial or a superseded checkpoint. Remove those before any write, because the disk
     // may be full. A directory that is refused keeps them, because an older checkpoint may be the one that fits the WAL.
@@ -355,6 +360,13 @@ async fn open_wal(
     Ok((wal, recovered, missing))
 }
 
+async fn refuse_older_copy(config: &Config, env: &Env) -> Result<(), ServeError> {
+    match Box::pin(OlderCopy::search(&env.disk)).await {
+        Some(copy) => Err(damaged(config, copy.advice())),
+        None => Ok(()),
+    }
+}
+
 fn note_if_only_member(raft: &Raft, ids: Ids, wal: &mut Wal) {
     if raft.configuration().members().into_iter().eq([evenkeel_raft::NodeId(ids.member)]) {
         wal.set_only_member();
@@ -369,12 +381,9 @@ async fn initialise(
     cluster: Cluster,
     incarnation: Record,
 ) -> Result<Booted, ServeError> {
-    // The samples of a previous member may be left.
-    _ = env.disk.remove(log_samples::FILE).await;
-    store_incarnation(config, env, &incarnation).await?;
     let state = State::new(Store::new(), cluster);
     let storage = state.cluster().level();
-    let mut wal = while_disk_is_full(env, || create_files(config, env, ids, &state)).await?;
+    let mut wal = while_disk_is_full(env, || create_files(config, env, ids, &state, &incarnation)).await?;
     let restored = Restored {
         hard_state: HardState::default(),
         snapshot: meta(&state),
@@ -415,8 +424,14 @@ where
     }
 }
 
-/// Creates the WAL and the first checkpoint. The error says whether the disk was full.
-async fn create_files(config: &Config, env: &Env, ids: Ids, state: &State) -> Result<Wal, (ServeError, bool)> {
+/// Creates the WAL, the incarnation files and the first checkpoint. The error says whether the disk was full.
+async fn create_files(
+    config: &Config,
+    env: &Env,
+    ids: Ids,
+    state: &State,
+    incarnation: &Record,
+) -> Result<Wal, (ServeError, bool)> {
     let disk = &env.disk;
     // A WAL without a checkpoint is left over from an interrupted initialization. Nothing in it was ever acknowledged.
     Wal::discard(&**disk).await.map_err(|e| (bad_data(config, e), false))?;
@@ -425,6 +440,9 @@ async fn create_files(config: &Config, env: &Env, ids: Ids, state: &State) -> Re
             || matches!(&error, WalError::Io { source, .. } if is_out_of_space(source));
         (bad_data(config, error), is_full)
     })?;
+    // Only now is it certain that the directory has no data. The samples of a previous member may be left.
+    _ = disk.remove(log_samples::FILE).await;
+    incarnation.write(&**disk).await.map_err(|e| (bad_data(config, &e), is_out_of_space(&e)))?;
     let written = checkpoint::write_initial(disk, ids, state, LogStart::BEGINNING).await;
     written.map_err(|error| (bad_data(config, &error), space::is_checkpoint_out_of_space(&error)))?;
     Ok(wal)

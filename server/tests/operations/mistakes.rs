@@ -248,6 +248,65 @@ async fn a_majority_on_old_copies_does_not_overwrite_the_member_that_returns() {
     assert_eq!(keys(&cluster.nodes[2]).await, "a b");
 }
 
+#[tokio::test]
+async fn three_members_refuse_copies_over_their_directories_until_all_accept_the_loss() {
+    let mut cluster = three(&server()).await;
+    let copies = ["copy1", "copy2", "copy3"].map(|name| cluster.directory().join(name));
+    kill(&mut cluster.nodes);
+    cluster.nodes.iter().zip(&copies).for_each(|(node, to)| copy(node.data(), to));
+    cluster.nodes.iter_mut().for_each(|node| node.add("--snapshot-count=2"));
+    cluster.start();
+    for _ in 0..10 {
+        call(&cluster.nodes[0], "KV/DeleteRange", "key: 'a'").await;
+    }
+    cluster.nodes.iter_mut().for_each(|node| drop(node.logged("saved snapshot to disk")));
+    kill(&mut cluster.nodes);
+    for (node, from) in cluster.nodes.iter_mut().zip(&copies) {
+        copy(from, node.data());
+        node.start();
+        fails_with(node, "an older copy was probably written over this directory");
+        assert!(!run(evenkeel(["util", "accept-loss"]).arg(node.data())).status.success());
+        output(evenkeel(["util", "accept-loss", "--force"]).arg(node.data()));
+    }
+    cluster.start();
+    for node in &cluster.nodes {
+        assert_eq!(keys(node).await, "a");
+    }
+}
+
+#[tokio::test]
+async fn the_old_members_stop_when_they_meet_one_that_was_restored_from_a_salvaged_file() {
+    let mut cluster = three(&server()).await;
+    let file = cluster.directory().join("salvaged");
+    kill(&mut cluster.nodes);
+    let (old, [new]) = cluster.nodes.split_at_mut(2) else { unreachable!() };
+    output(evenkeel(["util", "salvage", "--output"]).args([&file, new.data()]));
+    new.wipe();
+    let flag = |name: &str| new.arguments().iter().find_map(|it| it.strip_prefix(name)).unwrap().to_owned();
+    let (name, url) = (flag("--name="), flag("--initial-advertise-peer-urls="));
+    let members = format!("--initial-cluster={name}={url}");
+    let flags = ["--name", &name, "--initial-advertise-peer-urls", &url, &members, "--data-dir"];
+    output(evenkeel(["util", "snapshot", "restore"]).arg(&file).args(flags).arg(new.data()));
+    new.start();
+    assert_eq!(keys(new).await, "a");
+    old.iter_mut().for_each(Node::start);
+    old.iter_mut().for_each(|node| drop(fails_with(node, SUPERSEDED)));
+}
+
+#[tokio::test]
+async fn a_member_without_its_checkpoint_is_not_told_that_its_directory_is_empty() {
+    let mut cluster = three(&server()).await;
+    let node = &mut cluster.nodes[0];
+    node.kill();
+    let (path, aside) = (node.data().join("member/checkpoint"), node.data().with_extension("checkpoint"));
+    std::fs::rename(&path, &aside).unwrap();
+    node.start();
+    assert!(!fails_with(node, "checkpoint").contains("is empty"));
+    copy(&aside, &path);
+    node.start();
+    assert_eq!(keys(node).await, "a");
+}
+
 /// Restarts the members one at a time with another build.
 fn roll(nodes: &mut [Node], server: &Path) {
     for node in nodes.chunks_mut(1) {

@@ -43,6 +43,17 @@ pub struct Loaded {
     pub storage: Version,
     /// Whether the full checkpoint has a flipped bit, which was corrected in memory. The state hash has confirmed the correction.
     pub was_corrected: bool,
+    /// Whether the WAL is known to have had the last entry. Otherwise the state may be a Raft snapshot.
+    pub follows_wal: bool,
+}
+
+/// Where the state of a checkpoint comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Source {
+    /// The member has applied the entries of its own WAL.
+    Wal,
+    /// A Raft snapshot, or the data with which a directory begins.
+    Other,
 }
 
 /// Loads the newest readable checkpoint with its deltas. Returns `None` if there are no checkpoints.
@@ -70,12 +81,13 @@ pub async fn newest(disk: &Arc<dyn Disk>, identity: Identity, mutants: Mutants) 
         return Err(format!("the checkpoint at index {} contains the state of a different index or term", start.index));
     }
     let base = start.index;
-    let skipped = Box::pin(delta::apply_all(disk, identity, &mut state, &mut start)).await.err();
+    let skipped = Box::pin(delta::apply_all(disk, identity, &mut state, &mut start, |_, _| {})).await.err();
     mutant!(mutants, enabled CheckpointHalfJoint | RevDecrease =>
         let state = super::mutants::alter_loaded_state(state, mutants));
     let was_corrected = !reader.corrected_blocks().is_empty();
     mutant!(mutants, CheckpointNotCorrected, when was_corrected => return Err("the checkpoint is corrupt".into()));
-    Ok(Some(Loaded { state, start, base, skipped, storage, was_corrected }))
+    let follows_wal = reader.follows_wal() || base < start.index;
+    Ok(Some(Loaded { state, start, base, skipped, storage, was_corrected, follows_wal }))
 }
 
 /// Atomically replaces a checkpoint that [was corrected](Loaded::was_corrected) with an intact copy, so that it survives
@@ -84,7 +96,10 @@ pub(crate) async fn rewrite(disk: &Arc<dyn Disk>, identity: Identity, index: Ind
     tracing::error!(index = index.0, "corrected a flipped bit in the checkpoint; nothing is lost. Check the disk");
     let copy = async {
         let mut reader = open(&**disk, index, identity).await?;
-        let mut writer = CheckpointWriter::create(Arc::clone(disk), *reader.header()).await?;
+        let mut writer = match reader.follows_wal() {
+            true => CheckpointWriter::following_wal(Arc::clone(disk), *reader.header()).await?,
+            false => CheckpointWriter::create(Arc::clone(disk), *reader.header()).await?,
+        };
         while let Some(block) = reader.next_block().await? {
             for (kind, record) in block.records() {
                 if writer.push(kind, record) {
@@ -107,7 +122,7 @@ pub(crate) async fn merge_deltas(
     found: &Loaded,
     level: Release,
 ) -> Result<(), CheckpointError> {
-    match seal_at(disk, ids, &found.state, found.start, level, None).await {
+    match seal_at(disk, ids, &found.state, found.start, level).await {
         Err(error) if is_checkpoint_out_of_space(&error) => remove_temporary_files(&**disk).await,
         sealed => {
             sealed?.publish().await.map_err(space::in_doubt)?;
@@ -128,7 +143,7 @@ pub async fn write_initial(
     state: &State,
     start: LogStart,
 ) -> Result<(), CheckpointError> {
-    let sealed = seal_at(disk, ids, state, start, state.cluster().level(), None).await?;
+    let sealed = seal_at(disk, ids, state, start, state.cluster().level()).await?;
     sealed.publish().await.map(|_| ()).map_err(space::in_doubt)
 }
 
@@ -136,6 +151,7 @@ pub async fn write_initial(
 pub async fn write(
     stored: &Checkpoints,
     state: &State,
+    source: Source,
     permit: Option<PausePermit>,
 ) -> Result<Option<LogStart>, CheckpointError> {
     // Hold the lock throughout, so that pruning cannot remove a newer checkpoint or one that is being written.
@@ -150,7 +166,7 @@ pub async fn write(
     // until a migration removes it.
     let level = stored.storage().level().max(state.cluster().level());
     failpoint!(stored.context, "checkpoint.before_write");
-    let (sealed, start) = seal(stored, &newest, state, level, permit).await?;
+    let (sealed, start) = seal(stored, &newest, state, source, level, permit).await?;
     failpoint!(stored.context, "checkpoint.before_rename");
     let bytes = sealed.publish().await.map_err(space::in_doubt)?;
     failpoint!(stored.context, "checkpoint.written");
@@ -179,7 +195,7 @@ pub(super) async fn write_delta(
     failpoint!(context, "checkpoint.before_write");
     let sealing = async {
         mark_deltas(&*context.env.disk).await?;
-        let mut writer = create(&context.env.disk, context.ids, state, start).await?;
+        let mut writer = create(&context.env.disk, context.ids, state, start, Source::Wal).await?;
         let _ = writer.push(PREDECESSOR, &delta::predecessor(&[chain.base, chain.last]));
         fill(writer, &mut records::after(state, level, chain.revision), Some((context, permit.take()))).await
     };
@@ -196,7 +212,7 @@ pub(super) async fn write_delta(
 pub(crate) async fn migrate(stored: &Checkpoints, newest: &mut Index, state: &State) -> Result<(), CheckpointError> {
     let level = state.cluster().level();
     failpoint!(stored.context, "storage.migrate.before_checkpoint");
-    let (sealed, start) = seal(stored, newest, state, level, None).await?;
+    let (sealed, start) = seal(stored, newest, state, Source::Wal, level, None).await?;
     failpoint!(stored.context, "storage.migrate.before_commit");
     let bytes = sealed.publish().await.map_err(space::in_doubt)?;
     failpoint!(stored.context, "storage.migrate.after_commit");
@@ -212,7 +228,7 @@ pub(crate) async fn renew(stored: &Checkpoints, log: &WeakLog) -> Result<(), Che
         return Ok(()); // A Raft snapshot with its own checkpoint is about to replace the state.
     }
     let level = stored.storage().level().max(state.cluster().level());
-    let (sealed, start) = seal(stored, &newest, &state, level, None).await?;
+    let (sealed, start) = seal(stored, &newest, &state, Source::Wal, level, None).await?;
     let bytes = sealed.publish().await.map_err(space::in_doubt)?;
     published(stored, &mut newest, Chain::new(start, state.store.revision(), bytes), level).await?;
     drop(newest); // The WAL task may be waiting for this lock.
@@ -225,12 +241,16 @@ async fn seal(
     stored: &Checkpoints,
     newest: &Index,
     state: &State,
+    source: Source,
     level: Release,
     permit: Option<PausePermit>,
 ) -> Result<(Sealed, LogStart), CheckpointError> {
     let (context, start) = (&stored.context, start_of(stored, state));
     assert!(*newest <= start.index, "a checkpoint must not replace a newer one");
-    let sealing = seal_at(&context.env.disk, context.ids, state, start, level, Some((context, permit)));
+    let sealing = async {
+        let writer = create(&context.env.disk, context.ids, state, start, source).await?;
+        fill(writer, &mut records::of(state, level), Some((context, permit))).await
+    };
     Ok((measured(context, Box::pin(sealing)).await?, start))
 }
 
@@ -275,16 +295,15 @@ async fn published(
     prune(&*stored.context.env.disk, &[*newest]).await
 }
 
-/// Writes and syncs a checkpoint file. `running` is absent before the member has started.
+/// Writes and syncs a checkpoint file for a member that is not running.
 pub(super) async fn seal_at(
     disk: &Arc<dyn Disk>,
     ids: Ids,
     state: &State,
     start: LogStart,
     level: Release,
-    running: Option<(&Context, Option<PausePermit>)>,
 ) -> Result<Sealed, CheckpointError> {
-    fill(create(disk, ids, state, start).await?, &mut records::of(state, level), running).await
+    fill(create(disk, ids, state, start, Source::Other).await?, &mut records::of(state, level), None).await
 }
 
 async fn create(
@@ -292,9 +311,14 @@ async fn create(
     ids: Ids,
     state: &State,
     start: LogStart,
+    source: Source,
 ) -> Result<CheckpointWriter, CheckpointError> {
     let identity = Identity { cluster_id: ids.cluster, member_id: ids.member };
-    CheckpointWriter::create(Arc::clone(disk), CheckpointHeader { format: state.format(), identity, start }).await
+    let header = CheckpointHeader { format: state.format(), identity, start };
+    match source {
+        Source::Wal => CheckpointWriter::following_wal(Arc::clone(disk), header).await,
+        Source::Other => CheckpointWriter::create(Arc::clone(disk), header).await,
+    }
 }
 
 async fn fill<'a>(

@@ -274,13 +274,13 @@ async fn save(
     mut unused: BTreeSet<u32>,
     permit: Option<PausePermit>,
 ) -> (Index, bool) {
-    let mut written = checkpoint::write(stored, &state, permit).await;
+    let mut written = checkpoint::write(stored, &state, checkpoint::Source::Wal, permit).await;
     while written.as_ref().is_err_and(is_checkpoint_out_of_space) {
         drop(state);
         log.yield_space().await;
         stored.context.timer(CHECKS_PER_RETRY * stored.context.config.free_space_interval()).await;
         (state, unused) = stored.shared.checkpoint_state();
-        written = checkpoint::write(stored, &state, None).await;
+        written = checkpoint::write(stored, &state, checkpoint::Source::Wal, None).await;
         // A migration has written this state meanwhile, so no release follows.
         if matches!(written, Ok(None)) {
             log.reclaim_space().await;

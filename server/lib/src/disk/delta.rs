@@ -10,7 +10,7 @@ use std::sync::Arc;
 use evenkeel_mvcc::{Revision, Store};
 use evenkeel_raft::{Mutants, mutant};
 use evenkeel_storage::checkpoint::{CheckpointError, deltas, may_have_stale_deltas, open_delta};
-use evenkeel_storage::wal::{Identity, LossKind, Options};
+use evenkeel_storage::wal::{Identity, LossKind, Options, RecordedEnd};
 use evenkeel_storage::{CheckpointReader, Disk, LogStart, Wal, WalError};
 use evenkeel_types::thresholds;
 
@@ -82,18 +82,20 @@ impl From<BadRecords> for Skipped {
     }
 }
 
-/// Advances the `state` and the `start` of a full checkpoint by its deltas, up to the first one that cannot be used.
+/// Advances the `state` and the `start` of a full checkpoint by its deltas, up to the first one that cannot be used. `each` sees
+/// the result of every delta.
 ///
-/// After a start of an earlier release, they are used only if the WAL is corrupt, because that release must then have refused it.
-/// Even then, those of another full checkpoint or member are ignored.
+/// After a start of an earlier release, they are used only if the WAL is corrupt, so that nothing else has their entries, and only
+/// as far as they [are current](is_current). Those of another full checkpoint or member are always ignored.
 pub(crate) async fn apply_all(
     disk: &Arc<dyn Disk>,
     identity: Identity,
     state: &mut State,
     start: &mut LogStart,
+    mut each: impl FnMut(&State, LogStart),
 ) -> Result<(), Skipped> {
-    let base = *start;
-    if may_have_stale_deltas(&**disk).await? && !is_wal_corrupt(disk, identity, base).await {
+    let (base, may_be_stale) = (*start, may_have_stale_deltas(&**disk).await?);
+    if may_be_stale && !is_wal_corrupt(disk, identity, base).await {
         return Ok(());
     }
     for index in deltas(&**disk).await?.into_iter().filter(|index| base.index < *index) {
@@ -101,10 +103,24 @@ pub(crate) async fn apply_all(
             Err(CheckpointError::Foreign { .. }) => break,
             opened => opened?,
         };
+        if may_be_stale && !is_current(disk, identity, reader.header().start).await {
+            break;
+        }
         let Some(next) = apply(reader, &state.store, base, *start).await? else { break };
         (*state, *start) = next;
+        each(state, *start);
     }
     Ok(())
+}
+
+/// Whether no earlier release can have replaced the last entry of a delta: the WAL still has it, or no later term has begun.
+pub(crate) async fn is_current(disk: &Arc<dyn Disk>, identity: Identity, delta: LogStart) -> bool {
+    let survey = Wal::survey(Arc::clone(disk), Options::new(identity), delta).await.ok();
+    if survey.as_ref().is_some_and(|survey| !survey.is_superseded()) {
+        return true;
+    }
+    let recorded = RecordedEnd::read(&**disk, identity).await.ok().flatten().map(|end| end.term);
+    recorded.max(survey.map(|survey| survey.hard_state().term)).is_some_and(|term| term <= delta.term)
 }
 
 async fn is_wal_corrupt(disk: &Arc<dyn Disk>, identity: Identity, start: LogStart) -> bool {

@@ -74,7 +74,7 @@ async fn migrate_if_needed(stored: &Checkpoints) -> Result<(), CheckpointError> 
                     ),
                     "failed to update storage version"
                 );
-                checkpoint::write(stored, &state, None).await?;
+                checkpoint::write(stored, &state, checkpoint::Source::Wal, None).await?;
             }
         }
     }

@@ -43,7 +43,7 @@ async fn rewrite_newest(stored: &Checkpoints) -> Result<(), String> {
     if stored.context.config.mutants.bites(Mutant::DefragSkipsCi, || state.store.applied() != (index, term)) {
         state.store.misname(index, term);
         let level = stored.storage().level().max(state.cluster().level());
-        let sealed = seal_at(disk, ids, &state, start, level, None).await.map_err(|e| e.to_string())?;
+        let sealed = seal_at(disk, ids, &state, start, level).await.map_err(|e| e.to_string())?;
         sealed.publish().await.map_err(|e| e.to_string())?;
     }
     Ok(())

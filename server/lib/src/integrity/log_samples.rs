@@ -3,7 +3,8 @@
 //! That happens if other members were rolled back. The Raft core sees it only while it has the entries in memory and knows that
 //! they are committed, and not if both histories have used the same term. A member therefore keeps samples of its committed
 //! entries in a file: the first two of each recent term, and the newest. A leader sends its samples to each follower that has not
-//! acknowledged anything in its term.
+//! acknowledged anything in its term. An idle leader may not differ yet, so Raft also gets the newest sample at startup, and
+//! refuses to replace that entry or an earlier one.
 //!
 //! A sample stays true, so the file is never synced. Losing it only weakens the check.
 
@@ -72,6 +73,11 @@ impl LogSamples {
             firsts.pop();
         }
         LogSamples { firsts, newest, ..LogSamples::default() }
+    }
+
+    /// The newest entry that is known to be committed.
+    pub fn newest(&self) -> Index {
+        Index(self.newest.index)
     }
 
     /// Returns the task that writes the file. It ends after the last change.

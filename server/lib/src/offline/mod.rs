@@ -5,7 +5,8 @@ pub mod check;
 pub mod older_copy;
 pub mod salvage;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::error::Error;
 use std::sync::Arc;
 
 use evenkeel_mvcc::{Command, Revision, Store};
@@ -13,14 +14,14 @@ use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::{Entry, Index, Mutants, Payload, Position};
 use evenkeel_storage::checkpoint::stored_identity;
 use evenkeel_storage::wal::{Dump, Identity, Salvage, Survey};
-use evenkeel_storage::{Disk, Options, SegmentUse, ValueError, Wal, WalError, guard};
+use evenkeel_storage::{Disk, Options, Wal, WalError, guard};
 use prost::Message;
 
 use crate::cluster::apply::logged;
 use crate::cluster::started;
 use crate::disk::checkpoint::{self, Loaded};
 use crate::integrity::contradiction;
-use crate::integrity::wal::{has_other_voters, refusal};
+use crate::integrity::wal::{has_other_voters, last_values, refusal};
 use crate::member::Ids;
 use crate::member::incarnation::{Record, SUPERSEDED};
 use crate::metrics::RequestKind;
@@ -47,6 +48,7 @@ pub struct Directory {
     pub wal: Result<Survey, WalError>,
     /// If the member has stopped because the cluster has continued with another history: the error, with advice.
     pub contradiction: Option<&'static str>,
+    refusal: Option<String>,
 }
 
 /// What [`Directory::accept_loss`] has done.
@@ -72,7 +74,13 @@ impl Directory {
         let contradiction = is_marked.then_some(contradiction::LEADER_LACKS_ENTRIES);
         let (incarnation, _) = Record::read(&*disk, ids.cluster).await.map_err(|error| error.to_string())?;
         let contradiction = contradiction.or(incarnation.is_superseded().then_some(SUPERSEDED));
-        Ok(Directory { disk, ids, incarnation, checkpoint, wal, contradiction })
+        let mut directory = Directory { disk, ids, incarnation, checkpoint, wal, contradiction, refusal: None };
+        let has_other_voters = directory.has_other_voters();
+        directory.refusal = match &directory.wal {
+            Ok(survey) => refusal(survey, &directory.checkpoint, has_other_voters).await.map(|error| error.to_string()),
+            Err(error) => Some(error.to_string()),
+        };
+        Ok(directory)
     }
 
     /// Lets a member start again that has stopped because of a recovery. Returns false if it has not.
@@ -152,13 +160,7 @@ impl Directory {
 
     /// The reason why a member cannot start from this directory, if there is one.
     pub fn refusal(&self) -> Option<String> {
-        let state = &self.checkpoint.state;
-        match &self.wal {
-            Ok(survey) => refusal(survey, state, self.has_other_voters())
-                .map(|error| error.to_string())
-                .or_else(|| self.missing_segment(&survey.values().segments())),
-            Err(error) => Some(error.to_string()),
-        }
+        self.refusal.clone()
     }
 
     /// Discards what cannot be read, so that a member can start from the rest. Returns `None` if nothing has to be
@@ -192,12 +194,20 @@ impl Directory {
         }
         let accepted = Accepted { last: salvage.last(), highest: salvage.highest(), auth_changes };
         guard::install(&*self.disk).await.map_err(|error| format!("{}: {error}", guard::GUARD))?;
-        let written = salvage.write(&self.disk, Options::new(self.identity()), self.values_end()).await;
-        let start = written.map_err(|error| error.to_string())?;
-        checkpoint::write_initial(&self.disk, self.ids, &self.checkpoint.state, start)
-            .await
-            .map_err(|error| error.to_string())?;
+        self.continue_with(salvage).await.map_err(|error| error.to_string())?;
         Ok(Some(accepted))
+    }
+
+    /// Writes the kept entries to a new segment, and a checkpoint that starts there.
+    async fn continue_with(&self, salvage: Salvage) -> Result<(), Box<dyn Error + Send + Sync>> {
+        let values = last_values(&self.checkpoint.state);
+        let ends = values.iter().map(|it| (it.place.segment, it.place.offset.saturating_add(it.place.len))).collect();
+        let start = salvage.write(&self.disk, Options::new(self.identity()), ends).await?;
+        checkpoint::write_initial(&self.disk, self.ids, &self.checkpoint.state, start).await?;
+        for value in values {
+            Salvage::accept_segment(&*self.disk, value, start).await?;
+        }
+        Ok(())
     }
 
     fn identity(&self) -> Identity {
@@ -219,23 +229,6 @@ impl Directory {
 
     async fn readable(&self) -> Result<Salvage, String> {
         Salvage::read(&self.disk, self.identity(), self.checkpoint.start).await.map_err(|error| error.to_string())
-    }
-
-    /// For each segment that holds values of the checkpoint, the offset at which the last of them ends.
-    fn values_end(&self) -> BTreeMap<u32, u32> {
-        let mut ends = BTreeMap::<u32, u32>::new();
-        self.checkpoint.state.store.each_value(|at| {
-            if 0 < at.len {
-                let end = ends.entry(at.segment).or_default();
-                *end = at.offset.saturating_add(at.len).max(*end);
-            }
-        });
-        ends
-    }
-
-    fn missing_segment(&self, present: &[SegmentUse]) -> Option<String> {
-        let missing = self.values_end().into_keys().find(|needed| present.iter().all(|it| it.segment != *needed))?;
-        Some(ValueError::Gone { segment: missing }.to_string())
     }
 }
 

@@ -267,7 +267,7 @@ impl LogTask {
         mutant!(self.context.config.mutants, SnapWalOrder =>
             self.wal.commit(Batch { snapshot: Some(marker), ..Batch::default() }).await?);
         failpoint!(self.context, "snapshot.before_install");
-        let start = match checkpoint::write(&self.stored, &received.state, None).await {
+        let start = match checkpoint::write(&self.stored, &received.state, checkpoint::Source::Other, None).await {
             Ok(start) => start,
             Err(error) if space::is_checkpoint_out_of_space(&error) => {
                 let left = vec![LogWork::Write { write, received: Some(received) }];

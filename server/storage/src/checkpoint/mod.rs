@@ -10,6 +10,9 @@
 //! falls back to an older one and reports that. The fallback works only if the WAL reaches back far enough; otherwise
 //! opening the WAL fails with [`WalError::Gap`](crate::WalError::Gap) or `MissingSegment`.
 //!
+//! The header ends with an optional byte, which every release before 0.5.0 ignores. It is set if the WAL had the checkpoint's last
+//! entry, and so rules out that the file is a Raft snapshot whose installation a crash has interrupted.
+//!
 //! A *delta*, `INDEX.delta`, has the same layout and holds the changes since the preceding checkpoint or delta. The WAL is
 //! never released in reliance on a delta. Releases up to 0.3.0 ignore such files, and can give the WAL another history. At startup,
 //! they remove the empty file `deltas.tmp` because of its extension, so its absence shows that the deltas may be stale.
@@ -46,6 +49,9 @@ const DELTA_MARKER: &str = "deltas.tmp";
 pub const FORMAT_MAX: u32 = 3;
 /// The record kind of the header. Callers may use all other kinds.
 const KIND_HEADER: u8 = 255;
+/// The length of an encoded [`CheckpointHeader`], and the byte that may follow it.
+const HEADER_BYTES: usize = 40;
+const FOLLOWS_WAL: u8 = 1;
 
 /// Identifies the member that owns a checkpoint and the position at which the WAL continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,7 +6,9 @@ use evenkeel_raft::Index;
 use evenkeel_thresholds::CHECKPOINT_READ_BYTES;
 
 use super::blocks::{Block, BlockDecoder};
-use super::{CheckpointError, CheckpointHeader, KIND_HEADER, correct, delta_path, list, path};
+use super::{
+    CheckpointError, CheckpointHeader, FOLLOWS_WAL, HEADER_BYTES, KIND_HEADER, correct, delta_path, list, path,
+};
 use crate::advice::BadHeader;
 use crate::disk::{Disk, File, OpenMode, read_at};
 use crate::wal::Identity;
@@ -51,7 +53,7 @@ pub async fn stored_identity(disk: &dyn Disk) -> Result<Option<Identity>, Checkp
         let name = path(index);
         let file = disk.open(&name, OpenMode::Read).await.map_err(CheckpointError::io(&name, "opening"))?;
         match Blocks::new(file, &name, index).await?.header().await {
-            Ok(header) => return Ok(Some(header.identity)),
+            Ok((header, _)) => return Ok(Some(header.identity)),
             Err(error) => failure = failure.or(Some(error)),
         }
     }
@@ -79,7 +81,7 @@ async fn open_file(
     identity: Identity,
 ) -> Result<CheckpointReader, CheckpointError> {
     let file = disk.open(&name, OpenMode::Read).await.map_err(CheckpointError::io(&name, "opening"))?;
-    let header = Blocks::new(file.clone(), &name, index).await?.header().await?;
+    let (header, follows_wal) = Blocks::new(file.clone(), &name, index).await?.header().await?;
     if header.start.index != index {
         return Err(CheckpointError::Damaged {
             file: name,
@@ -99,12 +101,13 @@ async fn open_file(
     while verify.next().await?.is_some() {}
     let mut blocks = Blocks::new(file, &name, index).await?;
     blocks.header().await?;
-    Ok(CheckpointReader { header, blocks })
+    Ok(CheckpointReader { header, follows_wal, blocks })
 }
 
 /// A verified checkpoint.
 pub struct CheckpointReader {
     header: CheckpointHeader,
+    follows_wal: bool,
     blocks: Blocks,
 }
 
@@ -112,6 +115,12 @@ impl CheckpointReader {
     /// Returns the checkpoint's header.
     pub fn header(&self) -> &CheckpointHeader {
         &self.header
+    }
+
+    /// Returns whether the writer has declared that the WAL had the checkpoint's last entry. If the WAL ends earlier, it has
+    /// then lost entries, or is an older copy.
+    pub fn follows_wal(&self) -> bool {
+        self.follows_wal
     }
 
     /// Returns the file's length in bytes.
@@ -156,16 +165,18 @@ impl Blocks {
         })
     }
 
-    async fn header(&mut self) -> Result<CheckpointHeader, CheckpointError> {
+    /// Also returns whether the checkpoint [follows the WAL](CheckpointReader::follows_wal).
+    async fn header(&mut self) -> Result<(CheckpointHeader, bool), CheckpointError> {
         let bad = |file: &str, what| CheckpointError::Damaged { file: file.to_owned(), offset: 0, what };
         let Some(block) = self.next().await? else { return Err(bad(&self.name, "there is no header")) };
         let mut records = block.records();
-        match (records.next(), records.next()) {
-            (Some((KIND_HEADER, header)), None) => CheckpointHeader::decode(header).map_err(|header| match header {
-                BadHeader::OtherFormat => CheckpointError::OtherFormat { file: self.name.clone() },
-                BadHeader::Damaged(what) => bad(&self.name, what),
-            }),
-            _ => Err(bad(&self.name, "the first block is not a header")),
+        let (Some((KIND_HEADER, bytes)), None) = (records.next(), records.next()) else {
+            return Err(bad(&self.name, "the first block is not a header"));
+        };
+        match CheckpointHeader::decode(bytes) {
+            Ok(header) => Ok((header, bytes.get(HEADER_BYTES) == Some(&FOLLOWS_WAL))),
+            Err(BadHeader::OtherFormat) => Err(CheckpointError::OtherFormat { file: self.name.clone() }),
+            Err(BadHeader::Damaged(what)) => Err(bad(&self.name, what)),
         }
     }
 

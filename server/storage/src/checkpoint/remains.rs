@@ -3,7 +3,7 @@
 use evenkeel_raft::Index;
 
 use super::blocks::{Block, take_record};
-use super::{CheckpointError, CheckpointHeader, correct, list, path};
+use super::{CheckpointError, CheckpointHeader, correct, delta_path, list, path};
 use crate::advice::BadHeader;
 use crate::disk::{Disk, OpenMode, read_past_errors};
 
@@ -33,7 +33,20 @@ pub fn possible_records(bytes: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
 impl Remains {
     /// Reads a checkpoint into memory. With `corrects`, a block with one flipped bit is corrected and returned as intact.
     pub async fn read(disk: &dyn Disk, index: Index, corrects: bool) -> Result<Remains, CheckpointError> {
-        let name = path(index);
+        Remains::read_file(disk, path(index), index, corrects).await
+    }
+
+    /// Reads a delta into memory, and corrects nothing.
+    pub async fn read_delta(disk: &dyn Disk, index: Index) -> Result<Remains, CheckpointError> {
+        Remains::read_file(disk, delta_path(index), index, false).await
+    }
+
+    async fn read_file(
+        disk: &dyn Disk,
+        name: String,
+        index: Index,
+        corrects: bool,
+    ) -> Result<Remains, CheckpointError> {
         let file = disk.open(&name, OpenMode::Read).await.map_err(CheckpointError::io(&name, "opening"))?;
         let bytes = read_past_errors(&*file).await.map_err(CheckpointError::io(&name, "reading"))?;
         let mut remains = Remains { file: name, header: None, parts: Vec::new(), is_intact: true };

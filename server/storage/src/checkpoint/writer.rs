@@ -9,7 +9,9 @@ use evenkeel_raft::Index;
 use evenkeel_thresholds::CHECKPOINT_WRITE_BYTES;
 
 use super::blocks::BlockEncoder;
-use super::{CHECKPOINT_DIR, CheckpointError, CheckpointHeader, KIND_HEADER, delta_path, path, temporary_path};
+use super::{
+    CHECKPOINT_DIR, CheckpointError, CheckpointHeader, FOLLOWS_WAL, KIND_HEADER, delta_path, path, temporary_path,
+};
 use crate::disk::{Disk, File, OpenMode};
 
 /// A checkpoint that is being written. If it is dropped before [`CheckpointWriter::finish`], it leaves a temporary file
@@ -26,14 +28,24 @@ pub struct CheckpointWriter {
 impl CheckpointWriter {
     /// Begins a checkpoint.
     pub async fn create(disk: Arc<dyn Disk>, header: CheckpointHeader) -> Result<CheckpointWriter, CheckpointError> {
-        let index = header.start.index;
+        CheckpointWriter::begin(disk, header.start.index, &header.encode()).await
+    }
+
+    /// Begins a checkpoint whose last entry is durable in the WAL. See [`CheckpointReader::follows_wal`](super::CheckpointReader::follows_wal).
+    pub async fn following_wal(disk: Arc<dyn Disk>, header: CheckpointHeader) -> Result<Self, CheckpointError> {
+        let mut encoded = header.encode();
+        encoded.push(FOLLOWS_WAL);
+        CheckpointWriter::begin(disk, header.start.index, &encoded).await
+    }
+
+    async fn begin(disk: Arc<dyn Disk>, index: Index, header: &[u8]) -> Result<CheckpointWriter, CheckpointError> {
         disk.create_dir_all(CHECKPOINT_DIR).await.map_err(CheckpointError::io(CHECKPOINT_DIR, "creating"))?;
         disk.sync_dir("").await.map_err(CheckpointError::io(CHECKPOINT_DIR, "syncing the parent directory"))?;
         let name = temporary_path(index);
         let file = disk.open(&name, OpenMode::Create).await.map_err(CheckpointError::io(&name, "creating"))?;
         file.set_len(0).await.map_err(CheckpointError::io(&name, "truncating"))?;
         let mut encoder = BlockEncoder::new(index.0);
-        encoder.push(KIND_HEADER, &header.encode());
+        encoder.push(KIND_HEADER, header);
         encoder.close_block();
         Ok(CheckpointWriter { disk, index, file, name, written: 0, encoder })
     }

@@ -123,6 +123,26 @@ impl EndRecord {
     }
 }
 
+/// What the end file says. The WAL has reached at least this point.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RecordedEnd {
+    /// The newest segment.
+    pub segment: u32,
+    /// The last entry.
+    pub last: Position,
+    /// The member's term.
+    pub term: Term,
+}
+
+impl RecordedEnd {
+    /// Returns `None` unless the end file is an intact one of this member.
+    pub async fn read(disk: &dyn Disk, identity: Identity) -> Result<Option<RecordedEnd>, WalError> {
+        let record = EndRecord::read(disk, identity).await?;
+        Ok(record.map(|it| RecordedEnd { segment: it.segment, last: it.last, term: it.hard_state.term }))
+    }
+}
+
 /// Returns the newer of two hard states of one member.
 pub(super) fn newer_vote(one: HardState, other: HardState) -> HardState {
     if (one.term, one.vote.is_some()) < (other.term, other.vote.is_some()) { other } else { one }

@@ -30,6 +30,7 @@ mod fence;
 pub(crate) mod format;
 mod loss;
 mod mutants;
+mod older;
 pub(crate) mod pairing;
 mod recovery;
 mod relabel;
@@ -51,7 +52,7 @@ use bytes::Bytes;
 use evenkeel_raft::{Entry, HardState, Index, MissingEntries, Mutants, Term};
 
 pub use dump::{Dump, Dumped};
-pub use end::END_FILE;
+pub use end::{END_FILE, RecordedEnd};
 pub use error::{WalError, is_out_of_space};
 pub use loss::{Loss, LossKind};
 pub use release::{Release, Released};

@@ -103,6 +103,11 @@ impl Remains {
         Ok(remains)
     }
 
+    /// Returns the member that the files belong to, if any header is readable.
+    pub fn identity(&self) -> Option<Identity> {
+        self.identity
+    }
+
     fn conclude(&mut self, end_file: Option<EndRecord>) {
         // Only a later entry shows how many entries a gap had. A batch with a vote or with moved values does not.
         self.has_end &= end_file.is_some() && !self.is_after_gap;

@@ -5,6 +5,7 @@
 //! the first offset without an intact batch. Only one batch is in flight at a time, so an intact later batch header
 //! proves corruption at that offset. If there is none, the end records decide (`loss.rs`).
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use super::loss::Loss;
 use super::replay::Log;
 use super::scan::{BatchReader, RawBatch};
 use super::segment::{self, Listing};
-use super::{LogStart, Options, ValueLocation, Wal, WalError};
+use super::{LogStart, Options, ValueLocation, Wal, WalError, older};
 use crate::disk::{Disk, OpenMode};
 use crate::value_log::{SegmentEntry, ValueLog};
 
@@ -38,7 +39,10 @@ pub struct Survey {
     pub(super) hard_state: HardState,
     pub(super) missing: Option<MissingEntries>,
     pub(super) loss: Option<Loss>,
-    has_end_file: bool,
+    /// The segment that the end file names.
+    end_file_segment: Option<u32>,
+    /// The segments before the checkpoint's whose trailers name no later one. See `older.rs`.
+    pub(super) unfinished: BTreeSet<u32>,
     has_trailer: bool,
     has_partial_batch: bool,
 }
@@ -53,11 +57,16 @@ impl Wal {
             return Err(WalError::MissingSegment { file: segment::path(start.segment) });
         };
         let values = Arc::new(ValueLog::new(disk.clone(), options.cache_bytes));
+        let mut unfinished = BTreeSet::new();
         for &older in &listing.segments[..first] {
-            register(&values, &open(&*disk, older, &options).await?);
+            let reader = open(&*disk, older, &options).await?;
+            register(&values, &reader);
+            older::forget_if_salvaged(&mut unfinished, &reader);
+            unfinished.extend(older::is_unfinished(&reader).await.then_some(older));
         }
         let reader = open(&*disk, start.segment, &options).await?;
         register(&values, &reader);
+        older::forget_if_salvaged(&mut unfinished, &reader);
         let mut survey = Survey {
             disk,
             options,
@@ -72,7 +81,8 @@ impl Wal {
             hard_state: HardState::default(),
             missing: None,
             loss: None,
-            has_end_file: false,
+            end_file_segment: None,
+            unfinished,
             has_trailer: false,
             has_partial_batch: false,
         };
@@ -122,13 +132,19 @@ impl Survey {
 
     /// Returns whether the end file is intact. A directory written by an older build has none.
     pub fn has_end_file(&self) -> bool {
-        self.has_end_file
+        self.end_file_segment.is_some()
+    }
+
+    /// Returns whether the end file names an earlier segment than the checkpoint does. It may only lag after a crash, or it may
+    /// belong to an older copy of the directory.
+    pub fn has_outdated_end_file(&self) -> bool {
+        self.end_file_segment.is_some_and(|segment| segment < self.start.segment)
     }
 
     /// Returns whether the end file is missing or corrupt, although a trailer shows that a build that writes it has
     /// used this directory.
     pub fn has_lost_end_file(&self) -> bool {
-        self.has_trailer && !self.has_end_file
+        self.has_trailer && !self.has_end_file()
     }
 
     /// Returns whether the header of an unreadable batch is at the readable end, as after a torn write.
@@ -199,7 +215,7 @@ impl Survey {
         let end_file = EndRecord::read(&*self.disk, identity).await?;
         mutant!(self.options.mutants, TailCorruptionAsTorn => let (trailer, end_file) = (None, None));
         mutant!(self.options.mutants, MidlogAsTorn => let (trailer, end_file) = (None, None));
-        (self.has_end_file, self.has_trailer) = (end_file.is_some(), trailer.is_some());
+        (self.end_file_segment, self.has_trailer) = (end_file.map(|record| record.segment), trailer.is_some());
         self.loss = Loss::find(end, self.last().index.next(), (trailer, end_file), unreadable);
         self.hard_state = self.log.hard_state;
         for record in trailer.iter().chain(&end_file) {

@@ -9,7 +9,7 @@ use evenkeel::disk::backup::pages::SnapshotFile;
 use evenkeel::disk::backup::read::{self, Fault, Versions};
 use evenkeel::disk::checkpoint::write_initial;
 use evenkeel::member::Ids;
-use evenkeel::offline::salvage::{AUTH_IS_LOST, Options, Salvaged, salvage};
+use evenkeel::offline::salvage::{AUTH_IS_LOST, NO_COMPLETE_STATE, Options, Salvaged, salvage};
 use evenkeel::state::values::ValueReader;
 use evenkeel::state::{Cluster, State, auth, format, replay};
 use evenkeel_auth::{Caller, Proof};
@@ -245,6 +245,10 @@ async fn the_report_accounts_for_every_difference_from_the_model() {
             } else {
                 salvaged
             };
+            if stop_at_gap && salvaged.as_ref().is_err_and(|reason| reason == NO_COMPLETE_STATE) {
+                assert!(files.iter().any(|file| file.ends_with(".seg")), "{case}");
+                continue;
+            }
             let salvaged = salvaged.expect(&case);
             let ((found, is_enabled), report) = (saved(&salvaged).await, &salvaged.report);
             assert_eq!(disk.changes(), changes, "{case}");
@@ -254,8 +258,7 @@ async fn the_report_accounts_for_every_difference_from_the_model() {
             }
             assert!(report.is_complete() || files.iter().any(|file| *file != history.checkpoint), "{case}");
             if stop_at_gap {
-                let is_found = |past: &Keys| past.iter().filter(|(key, _)| !report.lost_keys.contains(key)).eq(&found);
-                assert!(history.past.iter().any(is_found), "{case}: the member never had this state");
+                assert!(history.past.contains(&found), "{case}: the member never had this state");
                 continue;
             }
             let last_damaged = files.iter().rfind(|file| file.ends_with(".seg"));

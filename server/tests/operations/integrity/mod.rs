@@ -8,6 +8,7 @@ mod lost_entries;
 mod metrics;
 mod offline;
 mod rejoin;
+mod two_moments;
 
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;

@@ -40,15 +40,12 @@ pub async fn run(dir: &Path, format: Format) -> Result<(), String> {
             let mut report = directory.check(progress).await.map_err(|why| format!("{}: {why}", dir.display()))?;
             let advice = match OlderCopy::find(&disk, &directory).await {
                 None => advice(&report, &directory).await,
-                Some(OlderCopy { revision, loss, .. }) => {
-                    report.verdict = report.verdict.max(Verdict::Degraded);
-                    report.lost_entries = Some((loss.last.index.0 + 1, loss.highest.0));
-                    report.lost_auth_changes = loss.auth_changes;
-                    format!(
-                        "An older copy was probably written over this directory. To return to that copy, which is intact and at \
-                         revision {revision}, run `evenkeel util accept-loss`. {}",
-                        auth_warning(&report.lost_auth_changes)
-                    )
+                Some(copy) => {
+                    let advice = copy.advice();
+                    report.verdict = Verdict::Unusable;
+                    report.lost_entries = Some((copy.loss.last.index.0 + 1, copy.loss.highest.0));
+                    report.lost_auth_changes = copy.loss.auth_changes;
+                    format!("The member does not start, because {advice}. {}", auth_warning(&report.lost_auth_changes))
                 }
             };
             (report, advice)

@@ -28,7 +28,7 @@ pub struct Salvage {
     /// Path to the WAL directory, if it is no longer where the member had it.
     #[arg(long)]
     wal_dir: Option<PathBuf>,
-    /// Ignore everything after the first lost entry, so that the file has a state that the member once had.
+    /// Ignore everything after the first lost entry or value, so that the file has a state that the member once had.
     #[arg(long)]
     stop_at_gap: bool,
     /// Leave authentication disabled, even if the lost data may have enabled it.
@@ -143,7 +143,8 @@ fn warnings(report: &Report) -> Vec<String> {
 }
 
 async fn write(mut file: File, parent: &Path, salvaged: &Salvaged) -> io::Result<()> {
-    let mut snapshot = SnapshotFile::begin(&salvaged.state, &salvaged.values).await.map_err(io::Error::other)?;
+    let snapshot = SnapshotFile::of_incarnation(&salvaged.state, &salvaged.values, salvaged.incarnation.as_ref());
+    let mut snapshot = snapshot.await.map_err(io::Error::other)?;
     while let Some(bytes) = snapshot.next_bytes().await.map_err(io::Error::other)? {
         file.write_all(&bytes)?;
     }

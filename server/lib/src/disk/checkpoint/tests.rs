@@ -63,12 +63,12 @@ async fn what_a_cluster_was_founded_with_is_durable_once_a_snapshot_of_entry_0_i
     let (stored, writer) = joined(&dir).await;
     assert_eq!(voters(&stored).await, []);
     let snapshot = State::new(Store::new(), Cluster::bootstrap(members()));
-    let written = write(&stored, &snapshot, None).await.unwrap();
+    let written = write(&stored, &snapshot, Source::Other, None).await.unwrap();
     assert_eq!(written.map(|start| start.index), Some(Index(0)));
     assert_eq!(voters(&stored).await, [NodeId(1), NodeId(2)]);
     // Once is enough.
     writer.replace(snapshot.clone(), |_| {});
-    assert_eq!(write(&stored, &snapshot, None).await.unwrap(), None);
+    assert_eq!(write(&stored, &snapshot, Source::Other, None).await.unwrap(), None);
 }
 
 /// Applies `count` puts of new keys.
@@ -94,7 +94,7 @@ async fn a_delta_has_the_size_of_its_changes_and_a_corrupt_one_ends_the_chain() 
     let mut state = State::new(Store::new(), Cluster::bootstrap(members()));
     put_keys(&mut state, 70_000);
     assert_eq!(write_delta(&stored, &state, 1, &mut None).await.unwrap(), None);
-    write(&stored, &state, None).await.unwrap();
+    write(&stored, &state, Source::Wal, None).await.unwrap();
     for _ in 0..16 {
         put_keys(&mut state, 100);
         assert_eq!(write_delta(&stored, &state, 0, &mut None).await.unwrap(), None);

@@ -1,8 +1,10 @@
-//! Uses the remains of a corrupt checkpoint.
+//! Uses the remains of a corrupt checkpoint, and the intact deltas after one.
 //!
 //! A checkpoint is sorted by key, so each run of corrupt blocks loses one range of keys. That range is filled from the entries
 //! that were replayed so far, and from the records that can still be decoded in those blocks. The checksum in such a record
 //! confirms its value but not its key, so the key is reported as uncertain. Users and roles are never taken from a corrupt block.
+//!
+//! A delta has all users, leases and members, and the keys that have changed since its predecessor.
 
 use std::collections::BTreeMap;
 
@@ -26,6 +28,7 @@ const IN_CORRUPT_BLOCK: &str = "its part of the checkpoint is corrupt";
 #[derive(Default)]
 pub(super) struct Fragments {
     pub index: Index,
+    is_delta: bool,
     format: Option<u32>,
     cluster: Option<Cluster>,
     revision: Option<Revision>,
@@ -50,6 +53,16 @@ impl Fragments {
         if found.lost_ranges.is_empty() {
             found = Fragments { index, format: found.format, unverified: found.verified, ..Fragments::default() };
             found.search(&[]);
+        }
+        found
+    }
+
+    /// Decodes an intact delta.
+    pub fn of_delta(index: Index, file: &Remains) -> Fragments {
+        let format = file.header.map(|header| header.format);
+        let mut found = Fragments { index, is_delta: true, format, ..Fragments::default() };
+        for (kind, record) in file.parts.iter().flatten().flat_map(|block| block.records()) {
+            found.take(kind, record);
         }
         found
     }
@@ -87,7 +100,7 @@ impl Fragments {
     }
 
     /// Improves a replay that has reached this checkpoint's index.
-    pub fn add_to(self, replay: &mut Replay<'_>) {
+    pub fn add_to(&self, replay: &mut Replay<'_>) {
         if !replay.report.is_approximate {
             return;
         }
@@ -97,41 +110,62 @@ impl Fragments {
             replay.state.set_auth(auth.clone());
         }
         replay.may_need_auth = self.auth.is_none() && !has_no_users && (replay.may_need_auth || self.format.is_some());
-        if !self.is_empty() && !replay.stops_at_gap {
-            self.replace_keys(replay);
+        if self.is_empty() || replay.stops_at_gap {
+            return;
         }
+        if let Some(cluster) = &self.cluster {
+            replay.report.has_other_members = 1 < cluster.members.len();
+            replay.state.change_cluster(|old| old.clone_from(cluster));
+        }
+        if self.is_delta { self.update_keys(replay) } else { self.replace_keys(replay) }
     }
 
-    fn replace_keys(self, replay: &mut Replay<'_>) {
-        let Fragments { verified: mut rows, unverified, mut lost_ranges, .. } = self;
-        let Replay { state, report, .. } = replay;
-        lost_ranges.retain(|range| !range.is_empty());
-        let is_lost = |key: &Key| lost_ranges.iter().any(|range| range.contains(key));
-        let revision = rows.values().map(|row| row.main).chain(self.revision).fold(state.store.revision(), Ord::max);
-        let replayed = partial::current(&state.store).filter(|row| is_lost(&row.key));
-        let (doubted, certain): (Vec<_>, Vec<_>) = replayed.partition(|row| report.doubts(&state.store, &row.key));
-        let doubted = Vec::from_iter(doubted.into_iter().filter(|row| !rows.contains_key(&row.key)));
-        let fillers = doubted.into_iter().chain(unverified.into_values().filter(|row| is_lost(&row.key)));
-        // No write has the revision of the empty store, so the rows whose revisions are unknown get that one.
-        for row in fillers.chain(certain.iter().cloned()) {
-            let (main, create) = (Revision::EMPTY_STORE, Revision::EMPTY_STORE);
-            rows.insert(row.key.clone(), VersionRow { main, create, version: 1, ..row });
+    /// Replaces the keys that a delta has.
+    fn update_keys(&self, replay: &mut Replay<'_>) {
+        let Replay { state, report, renumbered_after, .. } = replay;
+        let mut rows = self.verified.clone();
+        for row in partial::current(&state.store).filter(|row| !self.verified.contains_key(&row.key)) {
+            let is_estimate = renumbered_after.is_some_and(|last| last < row.main);
+            rows.insert(row.key.clone(), if is_estimate { without_revision(row) } else { row });
         }
+        report.uncertain_keys.retain(|key, _| !self.verified.contains_key(key));
+        self.install(replay, rows, self.leases.clone());
+    }
+
+    /// Gives the replay a store with these versions and leases.
+    fn install(&self, replay: &mut Replay<'_>, mut rows: BTreeMap<Key, VersionRow>, leases: Vec<LeaseRecord>) {
+        let store = &mut replay.state.store;
+        let revision = self.verified.values().map(|row| row.main).chain(self.revision).fold(store.revision(), Ord::max);
         rows.retain(|_, row| row.kind != VersionKind::Tombstone);
         rows.values_mut().filter(|row| row.main == Revision::EMPTY_STORE).zip(0..).for_each(|(row, sub)| row.sub = sub);
-        report.uncertain_keys =
-            rows.keys().filter(|key| is_lost(key)).map(|key| (key.clone(), IN_CORRUPT_BLOCK)).collect();
-        certain.iter().for_each(|row| _ = report.uncertain_keys.remove(&row.key));
-        (report.lost_entries, report.outdated_up_to, report.lost_ranges) = (Vec::new(), None, lost_ranges);
-        let (header, leases) =
-            (Header { revision, ..state.store.header() }, state.store.lease_records().chain(self.leases));
-        state.store = partial::store_of(header, leases, rows.into_values().collect());
-        if let Some(cluster) = self.cluster {
-            report.has_other_members = 1 < cluster.members.len();
-            state.change_cluster(|old| *old = cluster);
-        }
+        *store = partial::store_of(Header { revision, ..store.header() }, leases, rows.into_values().collect());
         replay.renumbered_after = Some(revision);
     }
+
+    fn replace_keys(&self, replay: &mut Replay<'_>) {
+        let Replay { state, report, .. } = replay;
+        let lost_ranges = Vec::from_iter(self.lost_ranges.iter().filter(|range| !range.is_empty()).cloned());
+        let is_lost = |key: &Key| lost_ranges.iter().any(|range| range.contains(key));
+        let replayed = partial::current(&state.store).filter(|row| is_lost(&row.key));
+        let (doubted, certain): (Vec<_>, Vec<_>) = replayed.partition(|row| report.doubts(&state.store, &row.key));
+        let doubted = doubted.into_iter().filter(|row| !self.verified.contains_key(&row.key));
+        let unverified = self.unverified.values().filter(|row| is_lost(&row.key)).cloned();
+        let mut rows = self.verified.clone();
+        for row in doubted.chain(unverified).chain(certain.iter().cloned()) {
+            rows.insert(row.key.clone(), without_revision(row));
+        }
+        let exists = |row: &&VersionRow| row.kind != VersionKind::Tombstone && is_lost(&row.key);
+        report.uncertain_keys = rows.values().filter(exists).map(|row| (row.key.clone(), IN_CORRUPT_BLOCK)).collect();
+        certain.iter().for_each(|row| _ = report.uncertain_keys.remove(&row.key));
+        (report.lost_entries, report.outdated_up_to, report.lost_ranges) = (Vec::new(), None, lost_ranges);
+        let leases = state.store.lease_records().chain(self.leases.iter().cloned()).collect();
+        self.install(replay, rows, leases);
+    }
+}
+
+/// No write has the revision of the empty store, so the rows whose revisions are unknown get that one.
+fn without_revision(row: VersionRow) -> VersionRow {
+    VersionRow { main: Revision::EMPTY_STORE, create: Revision::EMPTY_STORE, version: 1, ..row }
 }
 
 fn version(kind: u8, mut record: &[u8]) -> Option<VersionRow> {
