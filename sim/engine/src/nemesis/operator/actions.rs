@@ -74,6 +74,7 @@ impl Site<'_> {
                 CopiedDirectory => self.start_copy(machine).await,
                 Replace => {
                     let flags = Config { initial_cluster_state: ClusterState::Existing, replace: true, ..flags };
+                    self.with(machine, |it| it.was_replaced = true);
                     self.install(machine, self.empty_directory(), flags);
                 }
                 Add => self.add(machine).await,
@@ -218,6 +219,7 @@ impl Site<'_> {
     async fn add(&self, machine: usize) {
         let clusters = self.find(|it| it.ready_since().is_some() && !it.listed(false).contains(&machine));
         let Some(through) = self.pick("cluster", &clusters) else { return };
+        self.with(machine, |it| it.was_added = true);
         _ = self.client(through).member_add([peer_url(machine)], None).await;
         let mut members = self.with(through, |it| it.listed(false));
         members.insert(machine);
@@ -272,7 +274,10 @@ impl Site<'_> {
         }
         self.log(&format!("all members except {} start from earlier copies", name(survivor)));
         self.start_all(&others).await;
-        self.all_write(&others).await;
+        // The log of an idle leader does not differ yet when the survivor returns.
+        if self.below("idle", 2) != 0 {
+            self.all_write(&others).await;
+        }
         self.sleep(ELECTION * self.below("absence", 10) as u32).await;
         // A power loss at this moment could cost the survivor its record of what was committed.
         if self.serve(survivor).await.is_err() {

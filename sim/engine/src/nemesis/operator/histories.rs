@@ -74,7 +74,11 @@ impl Histories {
             Origin::Restored(_) => own.origin == self.0[history].origin,
             Origin::Forced | Origin::RolledBack => false,
         };
-        directory.history == history || is_same_origin && !(directory.has_stored && own.has_committed)
+        // A rolled-back history that has written nothing of its own is still a prefix of the one that it came from.
+        let is_prefix = own.origin == Origin::RolledBack
+            && self.incarnation(directory.history) == self.incarnation(history)
+            && own.keys.iter().all(|(revision, key)| self.0[history].keys.get(revision) == Some(key));
+        directory.history == history || is_prefix || is_same_origin && !(directory.has_stored && own.has_committed)
     }
 
     /// The history in which a rolled-back one began. Both are the same incarnation.

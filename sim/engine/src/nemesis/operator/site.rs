@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
+use evenkeel::cluster::{NOT_A_MEMBER, REMOVED};
 use evenkeel::config::{ClusterState, Config};
 use evenkeel::env::Env;
 use evenkeel::integrity::contradiction::LEADER_LACKS_ENTRIES;
@@ -97,6 +98,9 @@ pub struct Machine {
     pub process: Option<Process>,
     /// Since when its links and its disk have had no fault.
     pub healthy_since: Option<Duration>,
+    /// Whether the operator has ever asked a cluster to add a member here, or to replace one.
+    pub was_added: bool,
+    pub was_replaced: bool,
 }
 
 impl Machine {
@@ -162,7 +166,15 @@ impl<'a> Site<'a> {
             site.net.listens(station(machine), &peer_url(machine));
             let (directory, config) = (site.empty_directory(), site.config(machine, &site.machines()));
             let (earlier, healthy_since) = (Vec::new(), Some(Duration::ZERO));
-            site.state().machines.push(Machine { directory, earlier, config, process: None, healthy_since });
+            site.state().machines.push(Machine {
+                directory,
+                earlier,
+                config,
+                process: None,
+                healthy_since,
+                was_added: false,
+                was_replaced: false,
+            });
         }
         site
     }
@@ -297,8 +309,10 @@ impl<'a> Site<'a> {
 
     fn may_exit(&self, machine: usize, reason: &str) -> bool {
         let (own, state) = (self.lineage(machine).history, self.state());
-        let histories = &state.histories;
+        let (histories, Machine { was_added, was_replaced, .. }) = (&state.histories, &state.machines[machine]);
         match reason {
+            REMOVED => *was_replaced,
+            NOT_A_MEMBER => *was_added || *was_replaced,
             SUPERSEDED => histories.has_recovery(own) || histories.has_lost_race(own),
             LEADER_LACKS_ENTRIES => {
                 (own + 1..histories.0.len()).any(|later| histories.incarnation(later) == histories.incarnation(own))
