@@ -2,9 +2,10 @@
 //!
 //! That happens if other members were rolled back. The Raft core sees it only while it has the entries in memory and knows that
 //! they are committed, and not if both histories have used the same term. A member therefore keeps samples of its committed
-//! entries in a file: the first two of each recent term, and the newest. A leader sends its samples to each follower that has not
-//! acknowledged anything in its term. An idle leader may not differ yet, so Raft also gets the newest sample at startup, and
-//! refuses to replace that entry or an earlier one.
+//! entries in a file: the first two and the last of each recent term. A leader sends its samples to each follower that has not
+//! acknowledged anything in its term. If two leaders began a term at different indexes, the end of the previous term shows
+//! that. Otherwise the second entries differ. An idle leader may not differ yet, so Raft also gets the newest sample at startup,
+//! and refuses to replace that entry or an earlier one.
 //!
 //! A sample stays true, so the file is never synced. Losing it only weakens the check.
 
@@ -25,7 +26,7 @@ use crate::state::format;
 
 /// The name of the file.
 pub const FILE: &str = "log-samples";
-/// The maximum number of samples, which covers half as many terms.
+/// The maximum number of samples, which covers a third as many terms.
 const SAMPLES_MAX: usize = 32;
 /// The minimum time between two writes of the file.
 const WRITE_INTERVAL: Duration = Duration::from_millis(200);
@@ -33,8 +34,8 @@ const WRITE_INTERVAL: Duration = Duration::from_millis(200);
 /// The samples of one member's log.
 #[derive(Default)]
 pub struct LogSamples {
-    /// The first entries of each term.
-    firsts: Vec<Sample>,
+    /// The first entries of each term, and the last one of each term that has ended.
+    kept: Vec<Sample>,
     newest: Sample,
     /// The end of the log when this member was last elected.
     elected: Sample,
@@ -63,16 +64,16 @@ impl LogSamples {
     /// Reads the file, without the samples of entries that the member has lost since.
     pub async fn load(disk: &dyn Disk, raft: &Raft) -> LogSamples {
         let stored: Option<pb::LogSamples> = small_file::read(disk, FILE).await.unwrap_or_default();
-        let mut firsts = stored.unwrap_or_default().samples;
-        firsts.retain(|Sample { term, index, .. }| {
+        let mut kept = stored.unwrap_or_default().samples;
+        kept.retain(|Sample { term, index, .. }| {
             *index <= raft.last_index().0 && raft.term_at(Index(*index)).is_none_or(|own| own.0 == *term)
         });
-        let newest = firsts.last().copied().unwrap_or_default();
+        let newest = kept.last().copied().unwrap_or_default();
         // The newest sample is not one of the first two of its term.
-        if 2 < firsts.iter().filter(|sample| sample.term == newest.term).count() {
-            firsts.pop();
+        if 2 < kept.iter().filter(|sample| sample.term == newest.term).count() {
+            kept.pop();
         }
-        LogSamples { firsts, newest, ..LogSamples::default() }
+        LogSamples { kept, newest, ..LogSamples::default() }
     }
 
     /// The newest entry that is known to be committed.
@@ -100,9 +101,9 @@ impl LogSamples {
     }
 
     fn all(&self) -> impl Iterator<Item = &Sample> {
-        self.firsts
+        self.kept
             .iter()
-            .chain(Some(&self.newest).filter(|it| self.firsts.last().is_some_and(|last| last.index < it.index)))
+            .chain(Some(&self.newest).filter(|it| self.kept.last().is_some_and(|last| last.index < it.index)))
     }
 
     /// Notes entries that are committed and durable.
@@ -111,10 +112,13 @@ impl LogSamples {
             if entry.index.0 <= self.newest.index {
                 continue;
             }
+            if self.newest.term != entry.term.0 {
+                self.kept = self.all().copied().collect();
+            }
             self.newest = Sample { term: entry.term.0, index: entry.index.0, request: 0 };
-            if self.firsts.iter().nth_back(1).is_none_or(|sample| sample.term != entry.term.0) {
-                self.firsts.push(Sample { request: request_id(entry), ..self.newest });
-                self.firsts.drain(..self.firsts.len().saturating_sub(SAMPLES_MAX));
+            if self.kept.iter().nth_back(1).is_none_or(|sample| sample.term != entry.term.0) {
+                self.kept.push(Sample { request: request_id(entry), ..self.newest });
+                self.kept.drain(..self.kept.len().saturating_sub(SAMPLES_MAX));
                 self.is_sent = false;
             }
         }
@@ -137,7 +141,7 @@ impl LogSamples {
         let unmatched = || raft.progress().filter(|(_, progress)| progress.matched == Index(0)).map(|(id, _)| id);
         if !self.is_sent || !unmatched().eq(self.unmatched.iter().copied()) {
             (self.unmatched, self.is_sent) = (unmatched().collect(), true);
-            let samples = self.firsts.iter().copied().chain([self.elected]).collect();
+            let samples = self.kept.iter().copied().chain([self.elected]).collect();
             context.incarnation.send_samples(self.unmatched.clone(), pb::LogSamples { samples });
         }
     }
@@ -155,6 +159,28 @@ impl LogSamples {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The samples of a log whose entries have these terms.
+    fn sampled(terms: &[u64]) -> LogSamples {
+        let entry = |(index, term): (u64, &u64)| Entry {
+            term: evenkeel_raft::Term(*term),
+            index: Index(index),
+            payload: Payload::Empty,
+        };
+        let mut samples = LogSamples::default();
+        samples.committed(&Vec::from_iter((1..).zip(terms).map(entry)));
+        samples
+    }
+
+    #[test]
+    fn logs_that_begin_a_term_at_different_indexes_conflict() {
+        let log = |first: usize, last| sampled(&[vec![2; first - 1], vec![3; last + 1 - first]].concat());
+        for first in 2..12 {
+            let (own, leader) = (log(6, 20), log(first, 30));
+            let conflicts = leader.kept.iter().any(|theirs| own.all().any(|own| conflict(own, theirs)));
+            assert_eq!(conflicts, first != 6, "the leader's term begins at {first}");
+        }
+    }
 
     #[test]
     fn samples_conflict_only_if_no_log_has_both() {
