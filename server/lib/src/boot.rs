@@ -12,6 +12,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_history::table::{self, Start, Startup};
 use evenkeel_mvcc::Store;
 use evenkeel_raft::types::SnapshotMeta;
 use evenkeel_raft::{Entry, HardState, Index, MissingEntries, Raft, Restored, Term, mutant};
@@ -21,7 +22,7 @@ use evenkeel_storage::{LogStart, Recovered, ValueLocation, Wal, WalError, guard,
 use evenkeel_types::thresholds;
 
 use crate::cluster::join::{self, Others};
-use crate::cluster::{self, bootstrap, force_check, force_new};
+use crate::cluster::{self, bootstrap, force_check, force_new, refused};
 use crate::config::{ClusterState, Config};
 use crate::disk::checkpoint;
 use crate::disk::delta::Skipped;
@@ -31,7 +32,7 @@ use crate::integrity::contradiction;
 use crate::integrity::log_samples::{self, LogSamples};
 use crate::integrity::rejoin::{ASIDE, Plan};
 use crate::integrity::wal;
-use crate::member::incarnation::{Record, SUPERSEDED};
+use crate::member::incarnation::{Record, files, random};
 use crate::member::{Ids, failpoint, space};
 use crate::offline::older_copy::OlderCopy;
 use crate::release::{self, Release};
@@ -68,6 +69,16 @@ pub fn member_id(peer_urls: &[String], token: &str) -> u64 {
     cluster::member_id(peer_urls, token, None)
 }
 
+/// What the flags ask for in a directory with this state.
+fn startup(config: &Config, state: table::State) -> Startup {
+    let start = match config.initial_cluster_state {
+        _ if config.force_new_cluster => Start::Force,
+        ClusterState::New => Start::New,
+        ClusterState::Existing => Start::Existing,
+    };
+    table::on_start(state, start)
+}
+
 /// Bootstraps a cluster, joins one, or recovers from the data directory.
 pub async fn boot(config: &Config, env: &Env) -> Result<Booted, ServeError> {
     if !guard::install(&*env.disk).await.map_err(|e| bad_data(config, format!("{}: {e}", guard::GUARD)))? {
@@ -75,8 +86,10 @@ pub async fn boot(config: &Config, env: &Env) -> Result<Booted, ServeError> {
             "the disk is too full to create the file member/snap; if etcd is started on this directory, it erases it"
         );
     }
-    if contradiction::prevents_start(config, &*env.disk).await.map_err(|e| bad_data(config, e))? {
-        return Err(bad_data(config, contradiction::LEADER_LACKS_ENTRIES));
+    if contradiction::was_found(config, &*env.disk).await.map_err(|e| bad_data(config, e))?
+        && let Startup::Refuse(refusal) = startup(config, table::State::Contradicted)
+    {
+        return Err(bad_data(config, refusal.message(&config.data_dir)));
     }
     if config.checks.rejoin
         && let Some(plan) = Plan::unfinished(&*env.disk).await.map_err(|e| bad_data(config, e))?
@@ -152,30 +165,32 @@ async fn identify(config: &Config, env: &Env) -> Result<((Ids, Cluster, Record),
 
 /// Determines the IDs, the initial cluster and the incarnation for a directory without a checkpoint.
 async fn identify_new(config: &Config, env: &Env) -> Result<(Ids, Cluster, Record), ServeError> {
-    if config.force_new_cluster {
-        return Err(ServeError::Config(
-            "--force-new-cluster needs a member with data, and this data directory is empty; use the data directory of a \
-             member of the lost cluster"
-                .into(),
-        ));
+    match startup(config, table::State::Empty) {
+        Startup::Bootstrap => found_cluster(config, env).await,
+        Startup::Join => {
+            // As in etcd, --initial-advertise-peer-urls is not checked: the cluster already knows this member's URLs.
+            let config = &join::without_repeated_urls(config);
+            bootstrap::own_urls(config)?;
+            join::existing(config, env, 0).await
+        }
+        Startup::Refuse(refusal) => Err(refused(config, refusal)),
+        other => unreachable!("{other:?} needs data"),
     }
-    if config.initial_cluster_state == ClusterState::Existing {
-        // As in etcd, --initial-advertise-peer-urls is not checked: the cluster already knows this member's URLs.
-        let config = &join::without_repeated_urls(config);
-        bootstrap::own_urls(config)?;
-        return join::existing(config, env, 0).await;
-    }
+}
+
+/// Derives the IDs, the initial cluster and the incarnation from the flags, unless a peer objects.
+async fn found_cluster(config: &Config, env: &Env) -> Result<(Ids, Cluster, Record), ServeError> {
+    let ask = async |ids| join::may_bootstrap(config, env, ids).await.map_err(|refusal| refused(config, refusal));
     bootstrap::check_own_urls(config, env).await?;
     let initial_members = bootstrap::initial_members(config)?;
     // Earlier builds derived IDs from URLs as they were spelled, not from their canonical form. The other members may have
     // bootstrapped the cluster with those IDs.
     let spelled = bootstrap::initial_members_as_spelled(config)?;
-    let others = join::may_bootstrap(config, env, initial_members.0).await?;
-    let is_spelled = others == Others::Silent
-        && spelled.0 != initial_members.0
-        && join::may_bootstrap(config, env, spelled.0).await? == Others::There;
+    let others = ask(initial_members.0).await?;
+    let is_spelled =
+        others == Others::Silent && spelled.0 != initial_members.0 && ask(spelled.0).await? == Others::There;
     let (ids, cluster) = if is_spelled { spelled } else { initial_members };
-    Ok((ids, cluster, Record::bootstrapped(ids.cluster).with_founder(env, ids.member)))
+    Ok((ids, cluster, Record::bootstrapped(ids.cluster).with_founder(ids.member, random(env))))
 }
 
 /// Reads the incarnation of a member that has data, and whether both copies were intact. A restored member becomes a founder at
@@ -189,19 +204,20 @@ async fn stored_incarnation(config: &Config, env: &Env, ids: Ids) -> Result<(Rec
             ),
         )
     };
-    let (mut record, is_intact) = Record::read(&*env.disk, ids.cluster).await.map_err(unreadable)?;
-    if record.is_superseded() && !config.force_new_cluster {
-        return Err(ServeError::Refused(SUPERSEDED.into()));
+    let (mut record, is_intact) = files::read(&*env.disk, ids.cluster).await.map_err(unreadable)?;
+    if let Startup::Refuse(refusal) = startup(config, table::State::of(&record)) {
+        return Err(refused(config, refusal));
     }
     if record.id().nonces.is_empty() && !record.is_unknown() {
-        record = record.with_founder(env, ids.member);
+        record = record.with_founder(ids.member, random(env));
         store_incarnation(config, env, &record).await?;
     }
     Ok((record, is_intact))
 }
 
 async fn store_incarnation(config: &Config, env: &Env, record: &Record) -> Result<(), ServeError> {
-    let write = || async { record.write(&*env.disk).await.map_err(|e| (bad_data(config, &e), is_out_of_space(&e))) };
+    let write =
+        || async { files::write(&*env.disk, record).await.map_err(|e| (bad_data(config, &e), is_out_of_space(&e))) };
     while_disk_is_full(env, write).await
 }
 
@@ -240,7 +256,9 @@ async fn recover(
     let before = cluster_after(&found.state, survey.entries());
     let (left, has_data) = match config.force_new_cluster {
         true => (
-            force_check::check(config, env, ids, &incarnation, &before, survey.last()).await?,
+            force_check::check(config, env, ids, &incarnation, &before, survey.last())
+                .await
+                .map_err(|it| refused(config, it))?,
             Index(0) < survey.last().index,
         ),
         false => (Vec::new(), Index(1) < survey.last().index),
@@ -249,7 +267,7 @@ async fn recover(
     let (mut wal, mut recovered, missing) = open_wal(config, env, survey, &found, has_peers).await?;
     failpoint!(env, "boot.wal_read");
     if repairs_incarnation
-        && let Err(error) = incarnation.write(&**disk).await
+        && let Err(error) = files::write(&**disk, &incarnation).await
         && !is_out_of_space(&error)
     {
         return Err(bad_data(config, error));
@@ -272,8 +290,9 @@ async fn recover(
     if config.force_new_cluster
         || force_new::just_forced(ids.member, &recovered).is_some_and(|it| incarnation.forced_term() < it)
     {
-        incarnation =
-            incarnation.forced(env, recovered.hard_state.term.0, has_data, left).with_founder(env, ids.member);
+        incarnation = incarnation
+            .forced(random(env), recovered.hard_state.term.0, has_data, left)
+            .with_founder(ids.member, random(env));
         store_incarnation(config, env, &incarnation).await?;
         contradiction::resolve(&*env.disk).await.map_err(|e| bad_data(config, e))?;
     }
@@ -442,7 +461,7 @@ async fn create_files(
     })?;
     // Only now is it certain that the directory has no data. The samples of a previous member may be left.
     _ = disk.remove(log_samples::FILE).await;
-    incarnation.write(&**disk).await.map_err(|e| (bad_data(config, &e), is_out_of_space(&e)))?;
+    files::write(&**disk, incarnation).await.map_err(|e| (bad_data(config, &e), is_out_of_space(&e)))?;
     let written = checkpoint::write_initial(disk, ids, state, LogStart::BEGINNING).await;
     written.map_err(|error| (bad_data(config, &error), space::is_checkpoint_out_of_space(&error)))?;
     Ok(wal)

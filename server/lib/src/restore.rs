@@ -26,7 +26,7 @@ use crate::disk::backup::load::{self, LoadError};
 use crate::disk::backup::read::{self, Fault};
 use crate::disk::checkpoint;
 use crate::member::Ids;
-use crate::member::incarnation::Record;
+use crate::member::incarnation::{Record, files};
 use crate::release::{Release, Version};
 use crate::state::{Bump, State};
 
@@ -144,7 +144,8 @@ pub async fn restore(
     let backup = u64::from(contents.hash) | (contents.dropped_grants.len() as u64) << 32;
     let ids = Ids { cluster: cluster_id([founder.cluster, backup, revision.unsigned_abs()]), ..founder };
     wal.relabel(boot::options(config, ids).identity).await.map_err(unwritten)?;
-    Record::restored(ids.cluster, None, contents.incarnation().as_ref()).write(&**disk).await.map_err(unwritten)?;
+    let record = Record::restored(ids.cluster, None, contents.incarnation().as_ref());
+    files::write(&**disk, &record).await.map_err(unwritten)?;
 
     let left_out = contents.alarms.iter().map(|alarm| alarm.alarm().as_str_name());
     let alarm_warnings = Vec::from_iter(

@@ -8,10 +8,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use evenkeel_history::{Refusal, recovery};
 use evenkeel_proto::peer::Query;
 use evenkeel_raft::mutant;
 
-use super::{cluster_id, member_id, query};
+use super::{cluster_id, member_id, query, refused};
 use crate::config::{ClusterState, Config};
 use crate::env::Env;
 use crate::error::ServeError;
@@ -127,14 +128,9 @@ pub async fn check_not_running(
     let question = Query { cluster_id: ids.cluster, ..Query::default() };
     for url in &own.peer_urls {
         if let Ok(answer) = query::ask_within(env, url, &question, ORIGINAL_TIMEOUT).await
-            && answer.from == ids.member
-            && answer.incarnation.is_none_or(|theirs| record.agrees_with(&theirs.into()))
+            && recovery::is_original(ids.member, record, &answer)
         {
-            return Err(ServeError::Refused(format!(
-                "data directory {} is a copy of member {:x}, which is running at {url}; two processes must not run as one \
-                 member. To look at the copy's data, start it with --force-new-cluster on these other URLs",
-                config.data_dir, ids.member
-            )));
+            return Err(refused(config, Refusal::Copy(ids.member, url.clone())));
         }
     }
     Ok(())

@@ -2,7 +2,7 @@
 //!
 //! **Reporting.** A member with an empty log takes no part in Raft until enough voters have recorded its start
 //! ([`super::started`]) to form a quorum together with it. This costs no availability, because fewer members could
-//! neither commit an entry nor elect a leader. [`super::join`] relies on these records to stop a member with an empty
+//! neither commit an entry nor elect a leader. [`evenkeel_history::empty`] relies on these records to stop a member with an empty
 //! data directory from reusing the ID.
 //!
 //! **Checking.** A joining member may have taken its ID from an uncommitted entry, because the cluster may need its
@@ -19,15 +19,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use evenkeel_history::responses;
 use evenkeel_proto::peer::QueryAnswer;
 use evenkeel_raft::{Index, NodeId, Raft, mutant, quorum};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
-use super::{NOT_A_MEMBER, forward, join, query, removal, started};
+use super::{NOT_A_MEMBER, forward, query, removal, started};
 use crate::consensus::Consensus;
 use crate::env::QUERY_TIMEOUT;
-use crate::member::{Context, address};
+use crate::member::Context;
 use crate::state::shared::Shared;
 
 /// The most peer URLs that are queried.
@@ -184,7 +185,7 @@ impl Task {
         if is_urgent {
             peer.next_query = Duration::ZERO;
         }
-        if is_recorded(self.context.ids.member, &self.answers(), &self.recorded_by) {
+        if responses::is_recorded(self.context.ids.member, &self.answers(), &self.recorded_by) {
             self.done.store(true, Ordering::Relaxed);
         }
     }
@@ -197,7 +198,8 @@ impl Task {
         let answers = self.answers();
         let is_leaderless = self.consensus.standing().leader.is_none()
             && LEADERLESS_ELECTIONS * self.context.config.election_timeout <= waited;
-        let superseded = || is_superseded(self.context.ids.member, &self.shared.published().peer_urls(), &answers);
+        let superseded =
+            || responses::was_dropped(self.context.ids.member, &self.shared.published().peer_urls(), &answers);
         !self.is_member() && (answers.iter().any(|answer| answer.unknown) || is_leaderless && superseded())
     }
 
@@ -231,22 +233,4 @@ async fn report(
         response = Ok(answer);
     }
     (url, is_long, response)
-}
-
-/// Whether the members that have recorded the start of `own` are a quorum together with it, in the newest log that has
-/// it.
-pub(super) fn is_recorded(own: u64, answers: &[QueryAnswer], recorded_by: &BTreeSet<u64>) -> bool {
-    join::newest(answers.iter().filter(|answer| join::lists(answer, own))).is_some_and(|judge| {
-        join::deciding(&judge.members).iter().all(|voters| {
-            voters.len() / 2 < voters.iter().filter(|voter| **voter == own || recorded_by.contains(voter)).count()
-        })
-    })
-}
-
-/// Whether the logs show that the entry which added `own` is not committed, and that another ID has its URLs.
-pub(super) fn is_superseded(own: u64, urls: &[String], answers: &[QueryAnswer]) -> bool {
-    let Some(judge) = join::newest(answers) else { return false };
-    !answers.iter().any(|answer| join::lists(answer, own))
-        && judge.members.iter().any(|member| address::overlap(&member.peer_urls, urls))
-        && join::overlap_every_quorum(judge, answers.iter().map(|answer| answer.from).collect())
 }

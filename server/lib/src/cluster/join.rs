@@ -1,36 +1,12 @@
-//! Startup with an empty data directory: decides whether the member may bootstrap a cluster from its flags, or which ID
-//! it has in a running cluster.
-//!
-//! A member must never return under an ID whose votes and acknowledged entries were lost with its disk. It therefore
-//! takes an ID only if the other members show that no process has taken part in Raft under that ID.
-//!
-//! Before a member takes part, its start is recorded by enough voters to form a quorum together with it
-//! ([`super::first_start`]). Each keeps that record until it has applied the member's name. A voter that responds with
-//! neither the record nor the name is a *witness*. An ID is unused if the witnesses overlap every quorum.
-//!
-//! One response, the *judge*, determines which members exist and vote, and only its member list is compared with the
-//! flags. The judge is a response that the leader has confirmed. If there is none, it is the response with the most
-//! up-to-date log in Raft's sense, and its list includes uncommitted entries, because the cluster may need this
-//! member's vote to commit them.
-//!
-//! The overlap is guaranteed only if the voters are the same when the start is recorded and when it is looked up. A
-//! leader therefore does not change the voters while a running voter has no name
-//! ([`rules::unpublished_voter`](super::rules::unpublished_voter)). A committed name reaches every later voter through
-//! the Raft log, and the record of a member that died without a name is passed on to all members ([`super::started`]).
-//!
-//! A used ID can still be taken again in three cases:
-//!
-//! - With `--initial-cluster-state new`, no member that has the record responds, and those that respond have empty
-//!   logs. This is indistinguishable from the bootstrap of a cluster whose other members start later. The
-//!   member begins another incarnation then, so those that knew its previous directory refuse it.
-//! - The voters changed before the name was committed, and the members that have the record could neither pass it on
-//!   nor respond.
-//! - The lost member, or the voters that it reported to, ran a build that does not record starts, and the name was not
-//!   committed.
+//! Startup with an empty data directory: queries the peers for [`evenkeel_history::empty`], which decides whether the member
+//! may bootstrap a cluster from its flags, or which ID it has in a running cluster.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use evenkeel_history::empty::{self, Flags, Found, Started, Step};
+use evenkeel_history::responses::{current, is_majority, is_same_cluster, newest};
+use evenkeel_history::{Refusal, Verdict};
 use evenkeel_proto::peer::query::Question;
 use evenkeel_proto::peer::{Query, QueryAnswer, Replace, WhoIsThere};
 use evenkeel_proto::store as pb;
@@ -39,7 +15,7 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 
-use super::{bootstrap, forward, query};
+use super::{bootstrap, forward, query, refused};
 use crate::config::Config;
 use crate::env::Env;
 use crate::error::ServeError;
@@ -67,102 +43,13 @@ pub(super) fn others(config: &Config) -> impl Iterator<Item = &String> {
     config.initial_cluster.iter().filter(|(name, _)| *name != config.name).flat_map(|(_, urls)| urls)
 }
 
-fn already_bootstrapped(id: u64) -> ServeError {
-    ServeError::Refused(format!(
-        "member {id:x} has already been bootstrapped, but its data directory is empty. Check --data-dir and its \
-         mount. If the data is lost, it cannot rejoin under this ID: start it with --initial-cluster-state existing \
-         --replace to replace it with a new member, or run `etcdctl member remove {id:x}` and `etcdctl member add` \
-         first"
-    ))
-}
-
-fn in_doubt(id: u64) -> ServeError {
-    ServeError::Refused(format!(
-        "member {id:x} may have been bootstrapped before: its data directory is empty, and too few voters respond to \
-         rule that out. Start the other members first, and check that this one can reach them. If this member has had \
-         data, start it with --initial-cluster-state existing --replace to replace it with a new member"
-    ))
-}
-
-fn not_replaced(id: u64, reason: &str) -> ServeError {
-    ServeError::Refused(format!(
-        "--replace cannot replace member {id:x}: {reason}. The other voters must be a quorum without it: start them, \
-         or, if they are lost too, start one that has data with --force-new-cluster. If they are running and one of them \
-         logs that it may have lost acknowledged entries, follow the advice in that message first"
-    ))
-}
-
-/// The response with the most up-to-date log in Raft's sense. Equal logs list the same members. Among responses that do
-/// not report a log position, this picks the one with the most members.
-pub(super) fn newest<'a>(answers: impl IntoIterator<Item = &'a QueryAnswer>) -> Option<&'a QueryAnswer> {
-    answers.into_iter().max_by_key(|answer| (answer.last_term, answer.last_index, answer.members.len()))
-}
-
-/// The voter sets of the configuration that this member list implies. There are two during a joint configuration, when
-/// both a replaced member and its successor are voters.
-pub(super) fn deciding(members: &[pb::Member]) -> Vec<BTreeSet<u64>> {
-    let voters: BTreeSet<u64> = members.iter().filter(|member| !member.is_learner).map(|member| member.id).collect();
-    let but = |left: u64| voters.iter().copied().filter(|id| *id != left).collect();
-    match members.iter().find(|member| !member.is_learner && voters.contains(&member.replaces)) {
-        Some(successor) => vec![but(successor.id), but(successor.replaces)],
-        None => vec![voters],
+fn flags(config: &Config) -> Flags<'_> {
+    Flags {
+        name: &config.name,
+        initial_cluster: &config.initial_cluster,
+        replace: config.replace,
+        mutants: config.mutants,
     }
-}
-
-/// Whether every quorum of the judge's voters includes one of these members.
-pub(super) fn overlap_every_quorum(judge: &QueryAnswer, members: BTreeSet<u64>) -> bool {
-    deciding(&judge.members).iter().all(|voters| {
-        let majority = voters.len() / 2 + 1;
-        voters.len().saturating_sub(majority) < voters.intersection(&members).count()
-    })
-}
-
-/// Whether these responses come from a majority of the judge's voters.
-fn is_majority<'a>(judge: &QueryAnswer, answers: impl IntoIterator<Item = &'a QueryAnswer>) -> bool {
-    let members = BTreeSet::from_iter(answers.into_iter().map(|answer| answer.from));
-    deciding(&judge.members).iter().all(|voters| voters.len() / 2 < voters.intersection(&members).count())
-}
-
-/// Whether so many voters have no record of a start of `own` that no quorum can have recorded one.
-///
-/// A voter that recorded the start may have been removed before it passed the record on. Only a majority is certain to include
-/// another holder then. A new voter cannot insist on one, because it may be needed for the quorum, so it only waits for one.
-fn never_started(judge: &QueryAnswer, answers: &[QueryAnswer], own: u64) -> bool {
-    let is_witness = |it: &&QueryAnswer| is_same_cluster(judge, it) && !knows_start(it, own) && it.from != own;
-    let witnesses = answers.iter().filter(is_witness);
-    match judge.members.iter().any(|member| member.id == own && member.is_learner) {
-        true => is_majority(judge, witnesses),
-        false => overlap_every_quorum(judge, witnesses.map(|answer| answer.from).collect()),
-    }
-}
-
-/// Whether the responses prove that the member `id`, which their newest log lists, has never taken part in Raft.
-pub fn has_never_started(answers: &[QueryAnswer], id: u64) -> bool {
-    !answers.iter().any(|answer| knows_start(answer, id))
-        && newest(answers).is_some_and(|judge| lists(judge, id) && never_started(judge, answers, id))
-}
-
-pub(super) fn knows_start(answer: &QueryAnswer, id: u64) -> bool {
-    answer.started.contains(&id) || answer.members.iter().any(|member| member.id == id && !member.name.is_empty())
-}
-
-pub(super) fn lists(answer: &QueryAnswer, id: u64) -> bool {
-    answer.members.iter().any(|member| member.id == id)
-}
-
-fn incarnation_of(answer: &QueryAnswer) -> Option<Record> {
-    answer.incarnation.clone().map(Record::from).filter(|record| !record.is_unknown())
-}
-
-/// Whether two responses come from one cluster and, as far as they show, from one incarnation.
-fn is_same_cluster(one: &QueryAnswer, other: &QueryAnswer) -> bool {
-    one.cluster_id == other.cluster_id
-        && incarnation_of(one).zip(incarnation_of(other)).is_none_or(|(a, b)| a.agrees_with(&b))
-}
-
-/// The listed members without those that are being replaced: one for each machine.
-fn current(answer: &QueryAnswer) -> impl Iterator<Item = &pb::Member> {
-    answer.members.iter().filter(|member| answer.members.iter().all(|other| other.replaces != member.id))
 }
 
 /// What a bootstrapping member found when it queried its peers.
@@ -174,9 +61,8 @@ pub enum Others {
     Silent,
 }
 
-/// Checks that this member may bootstrap. It may if no peer responds, if the peers' logs are all empty, or if enough
-/// voters of the running cluster confirm that it has never started.
-pub async fn may_bootstrap(config: &Config, env: &Env, ids: Ids) -> Result<Others, ServeError> {
+/// Checks that this member may bootstrap.
+pub async fn may_bootstrap(config: &Config, env: &Env, ids: Ids) -> Result<Others, Refusal> {
     mutant!(config.mutants, WipedDiskAccepted => return Ok(Others::Silent));
     let question =
         Query { cluster_id: ids.cluster, from: ids.member, question: Some(membership_query()), incarnation: None };
@@ -186,13 +72,7 @@ pub async fn may_bootstrap(config: &Config, env: &Env, ids: Ids) -> Result<Other
     // The first member of a cluster that has grown, as under kubeadm, still has flags that name no peer.
     if others(config).next().is_none() && env.network.is_contacted().await {
         mutant!(config.mutants, BootstrapIgnoresCallers => return Ok(Others::Silent));
-        return Err(ServeError::Refused(format!(
-            "a cluster with a member at these peer URLs has already been bootstrapped and is running, but the data directory \
-             {} is empty. Check --data-dir and its mount. To join that cluster, list its members in --initial-cluster and set \
-             --initial-cluster-state existing, and add --replace if this member has lost its data. To create a new cluster \
-             on purpose, stop the old one first",
-            config.data_dir
-        )));
+        return Err(Refusal::Called);
     }
     for round in 0..ROUNDS {
         if 0 < round {
@@ -200,66 +80,24 @@ pub async fn may_bootstrap(config: &Config, env: &Env, ids: Ids) -> Result<Other
         }
         let (mut pending, mut answers): (FuturesUnordered<_>, _) = (others(config).map(ask).collect(), Vec::new());
         // Once a running cluster has confirmed that this member is new, a peer that does not respond must not delay it.
-        while !is_confirmed_as_new(&answers, ids.member)
+        while !empty::is_confirmed_as_new(&answers, ids.member)
             && let Some(answer) = pending.next().await
         {
             match answer {
                 Ok(answer) if answer.error.is_empty() => answers.push(answer),
-                Ok(other) => check_never_served(config, ids, &other)?,
-                Err(members) => check_never_served(config, ids, &QueryAnswer { members, ..Default::default() })?,
+                Ok(other) => empty::check_place(&flags(config), ids, &other)?,
+                Err(members) => {
+                    empty::check_place(&flags(config), ids, &QueryAnswer { members, ..Default::default() })?
+                }
             }
         }
         mutant!(config.mutants, BootstrapAwaitsAllPeers => while pending.next().await.is_some() {});
-        let judge = answers.iter().find(|answer| answer.confirmed).or_else(|| newest(&answers));
-        if answers.iter().any(|answer| answer.removed) {
-            return Err(initial_member_removed(config, judge.expect("there is a response"), &answers));
-        }
-        if answers.iter().any(|answer| knows_start(answer, ids.member)) {
-            return Err(already_bootstrapped(ids.member));
-        }
-        answers.iter().try_for_each(|answer| check_never_served(config, ids, answer))?;
-        let runs_already = answers.iter().any(|answer| answer.confirmed || !answer.log_is_empty);
-        // A member that the newest log has removed may have started before its removal.
-        let judge = judge.filter(|judge| lists(judge, ids.member));
-        if !runs_already || judge.is_some_and(|judge| never_started(judge, &answers, ids.member)) {
+        if empty::may_bootstrap(&flags(config), ids, &answers)? == Verdict::Start {
             return Ok(if answers.is_empty() { Others::Silent } else { Others::There });
         }
         tracing::warn!("the cluster is running already; waiting until enough voters confirm that this member is new");
     }
-    Err(in_doubt(ids.member))
-}
-
-/// Fails if a member list shows that this machine has served before, even in etcd or under other IDs.
-fn check_never_served(config: &Config, ids: Ids, answer: &QueryAnswer) -> Result<(), ServeError> {
-    let own_urls = bootstrap::own_urls(config)?;
-    let is_own = |member: &&pb::Member| member.id == ids.member || address::overlap(&member.peer_urls, own_urls);
-    let has_started = |member: &&pb::Member| !member.client_urls.is_empty() || answer.started.contains(&member.id);
-    let Some(own) = answer.members.iter().filter(is_own).find(has_started) else { return Ok(()) };
-    mutant!(config.mutants, BootstrapIgnoresOtherCluster => return Ok(()));
-    Err(ServeError::Refused(format!(
-        "member {:x} has already been bootstrapped at these peer URLs, according to a running peer, but the data directory {} \
-         is empty. Check --data-dir and its mount. If the data is lost, replace the member. To create a new cluster on \
-         purpose, stop all members of the old one first",
-        own.id, config.data_dir
-    )))
-}
-
-fn is_confirmed_as_new(answers: &[QueryAnswer], own: u64) -> bool {
-    let judge = answers.iter().find(|answer| answer.confirmed);
-    judge.is_some_and(|judge| lists(judge, own) && never_started(judge, answers, own) && is_majority(judge, answers))
-}
-
-/// Builds the error for a removed bootstrap ID. The machine may still belong to the cluster under a later ID.
-fn initial_member_removed(config: &Config, judge: &QueryAnswer, answers: &[QueryAnswer]) -> ServeError {
-    let own = bootstrap::own_urls(config).unwrap_or_default();
-    match current(judge).find(|member| address::overlap(&member.peer_urls, own)).map(|member| member.id) {
-        None => ServeError::Refused(super::REMOVED.into()),
-        Some(id) if answers.iter().any(|answer| knows_start(answer, id)) => already_bootstrapped(id),
-        Some(id) => ServeError::Refused(format!(
-            "the cluster is running already and expects member {id:x} at this member's peer URLs; start it with \
-             --initial-cluster-state existing"
-        )),
-    }
+    Err(Refusal::InDoubt(ids.member))
 }
 
 fn membership_query() -> Question {
@@ -284,23 +122,27 @@ pub async fn existing(config: &Config, env: &Env, cluster_id: u64) -> Result<(Id
         }
         let (has_leader, surveyed) = (!survey.confirmed_by.is_empty(), env.clock.monotonic());
         mutant!(config.mutants, SuccessorNeedsNoLeader,
-            when !has_leader && matches!(survey.found, Ok(Found { start: Start::Never, .. })) =>
+            when !has_leader && matches!(survey.found, Ok(Found { started: Started::Never, .. })) =>
             wants_replacement = false);
-        let error = match survey.found {
+        let stepped = survey.found.map(|found| (found.step(&flags(config), wants_replacement, has_leader), found));
+        let error = match stepped {
             Err(error) => error,
-            Ok(found) if wants_replacement && has_leader && found.needs_replacement() => {
-                match replace(config, env, found.ids, &survey.confirmed_by, timeout).await {
+            Ok((Step::Start, Found { ids, judge, record, .. })) => {
+                let members = judge.members.into_iter().map(MemberInfo::from_proto).collect();
+                return Ok((ids, Cluster { members, ..Cluster::default() }, record));
+            }
+            Ok((Step::Replace, Found { ids, .. })) => {
+                match replace(config, env, ids, &survey.confirmed_by, timeout).await {
                     // The next survey finds the successor, and checks it like any other new member.
                     Ok(()) => {
                         wants_replacement = false;
                         continue;
                     }
-                    Err(reason) => not_replaced(found.ids.member, &reason),
+                    Err(reason) => refused(config, Refusal::NotReplaced(ids.member, reason)),
                 }
             }
-            Ok(found) if wants_replacement && !has_leader && found.must_wait_for_leader() => {
-                // The others may be unable to elect a leader until each of them knows that this member's log is gone.
-                let requests = found.lost().into_iter().flat_map(|lost| {
+            Ok((Step::AwaitLeader(lost), Found { ids, .. })) => {
+                let requests = lost.into_iter().flat_map(|lost| {
                     others(config).map(move |url| replace(config, env, lost, std::slice::from_ref(url), timeout))
                 });
                 tokio::select! {
@@ -308,21 +150,9 @@ pub async fn existing(config: &Config, env: &Env, cluster_id: u64) -> Result<(Id
                     _ = join_all(requests) => {}
                     () = env.clock.sleep(ROUND_PAUSE) => {}
                 }
-                not_replaced(found.ids.member, "the cluster has no leader")
+                refused(config, Refusal::NotReplaced(ids.member, "the cluster has no leader".into()))
             }
-            Ok(Found { ids, cluster, start: Start::Never }) => {
-                return Ok((ids, cluster, survey.incarnation.unwrap_or_else(|| Record::unknown(ids.cluster))));
-            }
-            Ok(Found { ids, start: Start::InDoubt, .. }) if config.replace => ServeError::Refused(format!(
-                "the replacement cannot start as member {:x} yet, because too few voters respond. Check that the other \
-                 members run and can be reached, and then start this member again",
-                ids.member
-            )),
-            Ok(Found { ids, start: Start::InDoubt, .. }) => in_doubt(ids.member),
-            Ok(Found { ids, start: Start::Known, .. }) if config.replace => {
-                not_replaced(ids.member, "it has already been bootstrapped, and the cluster did not add a replacement")
-            }
-            Ok(Found { ids, start: Start::Known, .. }) => already_bootstrapped(ids.member),
+            Ok((Step::Refuse(refusal), _)) => refused(config, refusal),
         };
         round += 1;
         let waits_for_leader = config.replace && matches!(error, ServeError::Refused(_));
@@ -353,48 +183,9 @@ pub fn initial_cluster(config: &Config, own_urls: &[String], answer: &QueryAnswe
     current(answer).map(entry).collect()
 }
 
-/// The member that the cluster has at this machine's URLs.
-#[derive(Debug)]
-struct Found {
-    ids: Ids,
-    cluster: Cluster,
-    start: Start,
-}
-
-/// Whether a process has run under an ID.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Start {
-    Never,
-    InDoubt,
-    Known,
-}
-
-impl Found {
-    /// A learner is replaced only when it is known to have started. Otherwise it may be the successor that an earlier
-    /// process asked for. The next process may start under its ID, and a request that is still pending would remove it.
-    fn needs_replacement(&self) -> bool {
-        self.start == Start::Known || !self.cluster.is_learner(self.ids.member)
-    }
-
-    /// Without a leader, a replacement can only start as an unused voter, whose vote the election may need. A learner may
-    /// be a successor whose addition is never committed. It would then exit, and have forgotten to replace its predecessor.
-    fn must_wait_for_leader(&self) -> bool {
-        self.start != Start::Never || self.cluster.is_learner(self.ids.member)
-    }
-
-    /// The member whose data this machine has lost, if that is known.
-    fn lost(&self) -> Option<Ids> {
-        let own = self.ids.member;
-        let member = if self.needs_replacement() { own } else { self.cluster.predecessor(own)? };
-        Some(Ids { member, ..self.ids })
-    }
-}
-
 /// The result of querying the other members once.
 struct Survey {
     found: Result<Found, ServeError>,
-    /// The incarnation of that cluster, if a member has reported one.
-    incarnation: Option<Record>,
     /// The URLs of the members whose responses a leader has confirmed.
     confirmed_by: Vec<String>,
     /// The members according to a judge, if they include this machine and do not match `--initial-cluster`.
@@ -435,12 +226,14 @@ async fn survey(config: &Config, env: &Env, cluster_id: u64, timeout: Duration) 
         }
         // A confirmed list without this machine may come from a member that was bootstrapped alone by mistake.
         if answers.iter().any(|answer| answer.confirmed && current(answer).any(is_own) && is_majority(answer, &answers))
-            && !matches!(identify(config, &answers), Some(Ok(Found { start: Start::InDoubt, .. })))
+            && !matches!(identify(config, &answers), Some(Ok(Found { started: Started::InDoubt, .. })))
         {
             break;
         }
     }
-    if !confirmed_by.is_empty() && matches!(identify(config, &answers), Some(Ok(Found { start: Start::InDoubt, .. }))) {
+    if !confirmed_by.is_empty()
+        && matches!(identify(config, &answers), Some(Ok(Found { started: Started::InDoubt, .. })))
+    {
         let forwarded =
             join_all(silent.iter().map(|url| forward::ask(env, &reached, url, question, SURVEY_TIMEOUT))).await;
         for answer in forwarded.into_iter().flatten() {
@@ -469,12 +262,10 @@ async fn survey(config: &Config, env: &Env, cluster_id: u64, timeout: Duration) 
         found.is_err() && differs && is_advertised && members.iter().any(|(name, _)| *name == config.name)
     });
     // A request to replace the member must not go to another cluster.
-    let judge = judge(config, &answers);
+    let judge = empty::judge(&flags(config), &answers);
     let is_judged = |answer: &QueryAnswer| judge.is_some_and(|judge| is_same_cluster(judge, answer));
     let confirmed_by = confirmed_by.into_iter().filter(|(_, answer)| is_judged(answer)).map(|(url, _)| url).collect();
-    let reported = answers.iter().filter(|answer| answer.confirmed && is_judged(answer));
-    let incarnation = judge.into_iter().chain(reported).find_map(incarnation_of);
-    Survey { found, incarnation, confirmed_by, newer_members }
+    Survey { found, confirmed_by, newer_members }
 }
 
 /// The first outcome within `timeout`. The query is repeated meanwhile, so that a lost one costs only [`ROUND_PAUSE`].
@@ -535,72 +326,17 @@ async fn normalize_urls(config: &Config, env: &Env, mut answer: QueryAnswer) -> 
     answer
 }
 
-fn judge<'a>(config: &Config, answers: &'a [QueryAnswer]) -> Option<&'a QueryAnswer> {
-    let confirmed = answers.iter().filter(|answer| answer.confirmed);
-    confirmed.max_by_key(|answer| matched(config, answer).is_ok()).or_else(|| newest(answers))
-}
-
 /// Determines this member's ID and whether it has started before. Returns `None` if there are no responses.
 fn identify(config: &Config, answers: &[QueryAnswer]) -> Option<Result<Found, ServeError>> {
-    let judge = judge(config, answers)?;
-    if let Some(other) = answers.iter().find(|answer| !judge.confirmed && !is_same_cluster(judge, answer)) {
-        return Some(Err(ServeError::Config(format!(
-            "the members in --initial-cluster belong to different clusters, {:x} and {:x}, or to different incarnations of one; \
-             stop those whose data you do not want to keep",
-            judge.cluster_id, other.cluster_id
-        ))));
-    }
-    Some(matched(config, judge).map(|(ids, cluster)| {
-        let start = if answers.iter().any(|answer| is_same_cluster(judge, answer) && knows_start(answer, ids.member)) {
-            Start::Known
-        } else if never_started(judge, answers, ids.member) {
-            Start::Never
-        } else {
-            Start::InDoubt
-        };
-        mutant!(config.mutants, MinorityRulesOutStart,
-            when start == Start::InDoubt && overlap_every_quorum(judge, answers.iter().map(|it| it.from).collect()) =>
-            let start = Start::Never);
-        mutant!(config.mutants, UnnamedVoterNotReplaced,
-            when config.replace && !cluster.members[&ids.member].has_started() =>
-            let start = Start::Never);
-        Found { ids, cluster, start }
-    }))
+    let (flags, checked) = (flags(config), |found: Found| check_release(config, &found.judge).map(|()| found));
+    let found = empty::identify(&flags, empty::judge(&flags, answers)?, answers);
+    Some(found.map_err(|refusal| refused(config, refusal)).and_then(checked))
 }
 
-/// Matches the cluster with the flags by peer URLs, as etcd does.
-fn matched(config: &Config, answer: &QueryAnswer) -> Result<(Ids, Cluster), ServeError> {
-    let told: Vec<String> =
-        config.initial_cluster.iter().map(|(name, urls)| format!("{name}={}", urls.join(","))).collect();
-    let wrong = |why: &str| {
-        Err(ServeError::Config(format!(
-            "error validating peerURLs {{{}}}: {why}; --initial-cluster must list the members that `etcdctl member \
-             list` shows, this one included, with their peer URLs",
-            told.join(" ")
-        )))
-    };
-    if current(answer).count() != config.initial_cluster.len() {
-        return wrong("member count is unequal");
-    }
-    let mut own = None;
-    for member in current(answer) {
-        let Some((name, _)) = config.initial_cluster.iter().find(|(_, told)| address::same(told, &member.peer_urls))
-        else {
-            return wrong(&format!(
-                "unmatched member while checking PeerURLs: no entry in --initial-cluster has the URLs of member {:x} \
-                 ({})",
-                member.id,
-                member.peer_urls.join(",")
-            ));
-        };
-        if *name == config.name {
-            own = Some(member);
-        }
-    }
-    let Some(own) = own else { return wrong("unmatched member while checking PeerURLs: this one is not a member") };
+/// Fails if the cluster uses a data format or a version that this member does not support.
+fn check_release(config: &Config, answer: &QueryAnswer) -> Result<(), ServeError> {
     format::known(answer.data_format).map_err(ServeError::Config)?;
-    let ours = config.release.version();
-    if answer.cluster_version.parse::<Version>().is_ok_and(|theirs| ours < theirs) {
+    if answer.cluster_version.parse::<Version>().is_ok_and(|theirs| config.release.version() < theirs) {
         return Err(ServeError::Config(format!(
             "incompatible with current running cluster: it is at version {}, this member at {}; start the cluster's \
              release, or downgrade the cluster first",
@@ -608,9 +344,7 @@ fn matched(config: &Config, answer: &QueryAnswer) -> Result<(Ids, Cluster), Serv
             config.release.cluster()
         )));
     }
-    let ids = Ids { cluster: answer.cluster_id, member: own.id };
-    let members: BTreeMap<u64, MemberInfo> = answer.members.iter().cloned().map(MemberInfo::from_proto).collect();
-    Ok((ids, Cluster { members, ..Cluster::default() }))
+    Ok(())
 }
 
 #[cfg(test)]

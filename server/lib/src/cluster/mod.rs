@@ -17,6 +17,8 @@
 //! - [`removal`]: how a member learns that it was removed.
 //! - [`attributes`], the cluster [`version`], its [`downgrade`] and the [`space_alarm`]: other replicated metadata.
 //!
+//! The modules for starts and recoveries only ask peers and act. The crate `evenkeel-history` makes their decisions.
+//!
 //! A voter that is being replaced keeps its vote until its successor, which starts as a learner, has caught up. One
 //! joint configuration change then swaps them, so the number of voters never drops. The old member is removed when the
 //! joint configuration ends, because it counts towards the outgoing quorum until then. In the meantime both are listed
@@ -37,7 +39,6 @@ pub mod first_start;
 pub mod force_check;
 pub mod force_new;
 mod forward;
-mod founders;
 pub mod join;
 pub mod peer_check;
 mod propose;
@@ -49,25 +50,24 @@ pub mod space_alarm;
 pub mod started;
 pub mod version;
 
+use evenkeel_history::Refusal;
+pub use evenkeel_history::refusal::{NOT_A_MEMBER, REMOVED};
 use evenkeel_proto::store as pb;
 use evenkeel_raft::{MemberChange, NodeId};
 pub use evenkeel_types::ids::{cluster_id, member_id};
 
+use crate::config::Config;
+use crate::error::ServeError;
 use crate::state::{Cluster, MemberInfo};
 
 pub use evenkeel_proto::store::MembershipChange;
 pub use evenkeel_proto::store::membership_change::Change;
 
-/// The error with which a removed member stops.
-pub const REMOVED: &str = "the member has been permanently removed from the cluster; to bring this machine back, \
-                           move its data directory aside, add it with `etcdctl member add`, and start it with \
-                           --initial-cluster-state existing";
-
-/// The error with which a member stops if the entry that added it was never committed.
-pub const NOT_A_MEMBER: &str = "this process is not a member of the cluster: the request that added its ID was lost \
-                                before it was committed. Move its data directory aside, run `etcdctl member add` again \
-                                unless `etcdctl member list` shows its peer URLs, and start it with \
-                                --initial-cluster-state existing";
+/// The error for a start that the rules of `evenkeel-history` refuse.
+pub(crate) fn refused(config: &Config, refusal: Refusal) -> ServeError {
+    let message = refusal.message(&config.data_dir);
+    if refusal.is_about_flags() { ServeError::Config(message) } else { ServeError::Refused(message) }
+}
 
 /// Whether there is at least one URL, and all are valid member URLs.
 pub fn urls_are_valid(urls: &[String]) -> bool {

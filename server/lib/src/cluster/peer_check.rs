@@ -1,31 +1,21 @@
 //! Asks silent peers what has become of them. A peer sends nothing to a member that it has removed, or whose
-//! [incarnation] it has left, so even a leader with a quorum must ask.
-//!
-//! | The response shows | This member |
-//! |---|---|
-//! | that this member was removed | stops |
-//! | a recovery from its incarnation, at a URL of its member list | stops, and keeps its data |
-//! | any other incarnation | reports the mismatch |
-//!
-//! Only a response can stop a member, because only then has it chosen the address, and verified the peer's certificate.
-//!
-//! A member whose incarnation is unknown asks all peers. It adopts the incarnation of one that has seen it take part. If all
-//! peers support incarnations and none has one, it becomes the first founder of one. `founders.rs` has the rules for
-//! members without entries.
+//! [incarnation] it has left, so even a leader with a quorum must ask. A member whose incarnation is unknown asks all peers.
+//! [`evenkeel_history::table`] says what it does about each response.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use evenkeel_history::peer::{self, Member, Response};
+use evenkeel_history::table::{self, Reaction};
 use evenkeel_proto::peer::QueryAnswer;
 use evenkeel_raft::{NodeId, Raft, mutant};
 use futures_util::future::join_all;
 
 use super::first_start::FirstStart;
-use super::founders::Founder;
 use super::roster::Roster;
-use super::{join, query, removal, started};
+use super::{query, removal, started};
 use crate::env::QUERY_TIMEOUT;
 use crate::member::incarnation::{self, Record};
 use crate::member::{Context, address};
@@ -126,9 +116,9 @@ impl PeerCheck {
         };
         let chosen = self.chosen.clone();
         tokio::spawn(async move {
-            let (mut answers, founder) = (round.ask_all(&targets).await, round.founder(&record));
-            let supports = |member: &NodeId| answers.iter().any(|it| it.from == member.0 && it.error.is_empty());
-            if may_found && members.iter().all(supports) {
+            let (mut answers, member) = (round.ask_all(&targets).await, round.member(&record));
+            let founder = member.founder();
+            if may_found && peer::may_found(members.iter().map(|id| id.0), &answers) {
                 round.adopt(|own| own).await;
             } else if answers.iter().any(|answer| founder.may_join(answer)) {
                 answers.extend(round.ask_all(&heard).await);
@@ -155,8 +145,7 @@ impl PeerCheck {
         }
         let (context, is_moving) = (context.clone(), self.is_moving.clone());
         tokio::spawn(async move {
-            let record =
-                if record.is_unknown() { record } else { record.with_founder(&context.env, context.ids.member) };
+            let record = if record.is_unknown() { record } else { with_founder(&context, record) };
             if incarnation::replace(&context, |own| record.has_left(&own).then(|| record.clone())).await {
                 tracing::info!(incarnation = %record, "took the cluster incarnation of the other founders");
             }
@@ -175,14 +164,25 @@ impl PeerCheck {
     }
 }
 
+fn with_founder(context: &Context, record: Record) -> Record {
+    record.with_founder(context.ids.member, incarnation::random(&context.env))
+}
+
 /// This includes entries that the member may have lost.
 fn last_index(raft: &Raft) -> u64 {
     raft.last_index().max(raft.reported_position().index).0
 }
 
 impl Round {
-    fn founder<'a>(&self, record: &'a Record) -> Founder<'a> {
-        Founder { id: self.context.ids.member, record, last_index: self.last_index }
+    fn member<'a>(&self, record: &'a Record) -> Member<'a> {
+        Member {
+            ids: self.context.ids,
+            record,
+            last_index: self.last_index,
+            is_joining: self.is_joining,
+            takes_part: self.first_start.is_done(),
+            mutants: self.context.config.mutants,
+        }
     }
 
     async fn ask_all(&self, targets: &[(String, bool)]) -> Vec<QueryAnswer> {
@@ -198,56 +198,27 @@ impl Round {
             () = context.lifecycle.stopped() => return None,
             answer = query::exchange(&context.env, url, &question, QUERY_TIMEOUT) => answer.ok()?,
         };
-        let own = context.incarnation.record();
-        // An earlier release that was forced separately has removed this member from another cluster.
-        let is_former_peer = !is_configured && own.former_peer_urls().iter().any(|former| former == url);
-        if answer.error.is_empty() && answer.removed && !is_former_peer {
-            removal::removed(context);
+        let claims_url = is_configured && !answer.error.is_empty() && self.claims(&answer, url).await;
+        let is_known = started::is_applied(self.shared.state().cluster(), answer.from);
+        let response = Response { url, answer: &answer, is_configured, claims_url, is_known };
+        let peer = self.member(&context.incarnation.record()).classify(&response);
+        let theirs = answer.incarnation.clone().map(Record::from);
+        match (table::on_response(peer), &theirs) {
+            (Reaction::Leave, _) => removal::removed(context),
+            (Reaction::Adopt(record), _) => self.adopt(|_| record).await,
+            (Reaction::Report, Some(theirs)) => incarnation::report_mismatch(context, answer.from, theirs),
+            (Reaction::Yield(reason), Some(theirs)) => {
+                incarnation::report_mismatch(context, answer.from, theirs);
+                tracing::error!(url, remote_incarnation = %theirs, "a peer reports a recovery from this cluster");
+                incarnation::stop_for(context, theirs, &reason).await;
+            }
+            (Reaction::Continue, _) | (_, None) => {}
         }
-        let theirs = Record::from(answer.incarnation.clone()?);
-        if !answer.error.is_empty() {
-            self.mismatch(is_configured.then_some(url), &answer, &own, theirs).await;
-        } else if is_configured && own.is_unknown() && !theirs.is_unknown() {
-            self.adopt(|_| theirs).await;
-        }
-        Some(answer)
+        theirs.and(Some(answer))
     }
 
-    async fn mismatch(&self, configured_url: Option<&str>, answer: &QueryAnswer, own: &Record, theirs: Record) {
-        let (context, member) = (&self.context, self.context.ids.member);
-        let is_same_cluster = configured_url.is_some() && answer.cluster_id == context.ids.cluster;
-        let is_expected = is_same_cluster && join::lists(answer, member);
-        // This member has adopted the incarnation while the query was in flight.
-        if own.matches(member, (answer.from, theirs.id())) {
-            return;
-        }
-        let may_return = self.founder(own).may_return(answer, &theirs);
-        if own.is_unknown() && is_same_cluster && (answer.may_adopt || may_return || is_expected && self.is_joining) {
-            return self.adopt(|own| own.moved_to(&theirs, answer.from)).await;
-        }
-        if self.founder(own).may_join(answer) {
-            return;
-        }
-        // In these cases the peer may be about to change its incarnation. If it cannot, its own query is reported.
-        let may_adopt = theirs.is_unknown() && self.first_start.is_done();
-        let may_follow =
-            own.is_unknown() && answer.log_is_empty && !started::is_applied(self.shared.state().cluster(), answer.from);
-        if !(is_same_cluster && (may_adopt || may_follow)) {
-            incarnation::report_mismatch(context, answer.from, &theirs);
-        }
-        let is_recovery = answer.is_in_use && theirs.supersedes(own);
-        mutant!(context.config.mutants, AnyMismatchStops, differs !is_recovery => let is_recovery = true);
-        if let Some(url) = configured_url
-            && is_recovery
-            && self.is_listed_at(answer, url).await
-        {
-            tracing::error!(url, remote_incarnation = %theirs, "a peer reports a recovery from this cluster");
-            incarnation::stop_for(context, &theirs).await;
-        }
-    }
-
-    /// Whether the responder's own cluster has a member at `url`. A rehearsal may merely listen on all addresses.
-    async fn is_listed_at(&self, answer: &QueryAnswer, url: &str) -> bool {
+    /// Whether the responder's own cluster has a member at `url`.
+    async fn claims(&self, answer: &QueryAnswer, url: &str) -> bool {
         let urls = Vec::from_iter(answer.members.iter().flat_map(|member| member.peer_urls.clone()));
         address::resolve_to_overlap(&self.context.env, &urls, &[url.to_owned()]).await
     }
@@ -255,8 +226,7 @@ impl Round {
     /// Replaces an unknown incarnation.
     async fn adopt(&self, record: impl FnOnce(Record) -> Record) {
         let context = &self.context;
-        let adopted =
-            |own: Record| own.is_unknown().then(|| record(own).with_founder(&context.env, context.ids.member));
+        let adopted = |own: Record| own.is_unknown().then(|| with_founder(context, record(own)));
         if incarnation::replace(context, adopted).await {
             tracing::info!(incarnation = %context.incarnation.record(), "adopted a cluster incarnation");
         }

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use evenkeel_history::peer;
 use evenkeel_proto::peer::query::Question;
 use evenkeel_proto::peer::{Query, QueryAnswer, Replace};
-use evenkeel_proto::store::incarnation::Kind;
 use evenkeel_proto::{membershippb, store as pb};
 use evenkeel_raft::ready::Role;
-use evenkeel_raft::{Index, Payload, Position, Raft, Term, mutant};
+use evenkeel_raft::{Index, Payload, Position, Raft, mutant};
 use prost::Message;
 use tokio::sync::oneshot;
 
@@ -209,10 +209,9 @@ async fn respond(membership: &Arc<Membership>, mut query: Query, log: Log) -> Re
         let published = known.members.iter().filter(|(_, info)| !info.client_urls.is_empty()).map(|(id, _)| id);
         started.extend(published.chain(log.names.keys()));
     }
-    let may_adopt = query.cluster_id == cluster && started.contains(&query.from) && !record.has_founder(query.from);
-    // In the other cases one side may be about to change its incarnation. If it cannot, it reports that itself.
-    if let Some(theirs) = theirs.filter(|_| mismatch.is_some() && !record.is_unknown())
-        && !(theirs.is_unknown() && (may_adopt || theirs.agrees_with(&record) || log.end.index == Index(0)))
+    let may_adopt = query.cluster_id == cluster && peer::may_adopt(&record, &started, query.from);
+    if let Some(theirs) = theirs.filter(|_| mismatch.is_some())
+        && peer::reports_caller(&record, log.end, &theirs, may_adopt)
     {
         incarnation::report_mismatch(context, query.from, &theirs);
     }
@@ -233,8 +232,7 @@ async fn respond(membership: &Arc<Membership>, mut query: Query, log: Log) -> Re
     Ok(QueryAnswer {
         error: mismatch.unwrap_or_default(),
         incarnation: Some(record.shared()),
-        // The entries that a restore writes have term 1.
-        is_in_use: record.kind() == Kind::Forced || Term(1) < log.end.term,
+        is_in_use: peer::is_in_use(&record, log.end),
         may_adopt,
         cluster_id: cluster,
         cluster_version,

@@ -23,20 +23,12 @@ use std::time::Duration;
 
 use evenkeel_storage::Disk;
 
+pub use evenkeel_history::Ids;
 #[doc(hidden)]
 pub use event::Nobody;
 pub use event::{Event, InjectedFault, NoopObserver, Observer, Occasion, StateView};
 pub use network::{Accepted, Inbound, MessageKind, Network, Peer, QUERY_TIMEOUT};
 pub use old_paths::*;
-
-/// The identity of a member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ids {
-    /// The cluster ID.
-    pub cluster: u64,
-    /// The member ID.
-    pub member: u64,
-}
 
 /// Everything that a member can access outside its own memory.
 #[derive(Clone)]

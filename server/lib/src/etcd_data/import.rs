@@ -28,7 +28,7 @@ use crate::cluster::started;
 use crate::config::Config;
 use crate::disk::backup::load::{self, LoadError};
 use crate::disk::checkpoint;
-use crate::member::incarnation::Record;
+use crate::member::incarnation::{Record, files};
 use crate::release::Release;
 use crate::state::values::ValueReader;
 use crate::state::{Cluster, State, imported, replay};
@@ -116,7 +116,7 @@ pub async fn import(
     let recorded = origin::exported(&source.log, contents).unwrap_or_default().started;
     mutant!(config.mutants, ImportDropsStartRecords, differs !recorded.is_empty() => let recorded = Vec::new());
     started::restore(&**disk, state.cluster(), &recorded).await.map_err(unwritten)?;
-    incarnation(config, source, &state).write(&**disk).await.map_err(unwritten)?;
+    files::write(&**disk, &incarnation(config, source, &state)).await.map_err(unwritten)?;
     let (index, term) = state.store.applied();
     let start = LogStart { segment, index: Index(index), term: Term(term) };
     base.wal.sync_end_file().await.map_err(unwritten)?;

@@ -7,6 +7,7 @@
 use std::io;
 use std::sync::Arc;
 
+pub use evenkeel_history::refusal::LEADER_LACKS_ENTRIES;
 use evenkeel_raft::mutant;
 use evenkeel_storage::{Disk, OpenMode};
 
@@ -14,12 +15,6 @@ use crate::config::Config;
 use crate::member::Context;
 
 const MARKER: &str = "leader-lacks-entries";
-
-/// The error with which the member stops, and with which it refuses to start.
-pub const LEADER_LACKS_ENTRIES: &str = "the leader lacks entries that this member has committed; the machine or data \
-    directory of another member was probably rolled back. This data directory may hold the only copy of acknowledged writes, \
-    so keep it. To go on without them, move it aside and start this member with --initial-cluster-state existing --replace. \
-    To keep them instead of the cluster's newer writes, stop all members and start this one with --force-new-cluster";
 
 /// Creates the marker file and stops the member.
 pub(crate) async fn stop(context: Arc<Context>) {
@@ -31,10 +26,10 @@ pub(crate) async fn stop(context: Arc<Context>) {
     context.fail(LEADER_LACKS_ENTRIES.into());
 }
 
-/// Whether an earlier process has found a contradiction, and the operator has not chosen to keep this member's history.
-pub(crate) async fn prevents_start(config: &Config, disk: &dyn Disk) -> io::Result<bool> {
+/// Whether an earlier process has found a contradiction.
+pub(crate) async fn was_found(config: &Config, disk: &dyn Disk) -> io::Result<bool> {
     mutant!(config.mutants, ContradictionForgotten => return Ok(false));
-    Ok(is_marked(disk).await? && !config.force_new_cluster)
+    is_marked(disk).await
 }
 
 /// Whether the marker file exists.

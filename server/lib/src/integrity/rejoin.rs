@@ -31,7 +31,7 @@ use crate::cluster::{apply, join};
 use crate::config::Config;
 use crate::env::Env;
 use crate::error::ServeError;
-use crate::member::incarnation::Record;
+use crate::member::incarnation::{Record, files};
 use crate::member::{Ids, address};
 use crate::state::Cluster;
 
@@ -164,7 +164,7 @@ async fn stored_peer_urls(env: &Env, checkpoint: Option<(LogStart, Cluster)>) ->
 /// The first response from one of `urls` that a leader has confirmed.
 async fn confirmed_members(config: &Config, env: &Env, ids: Ids, urls: &[String]) -> Option<QueryAnswer> {
     // The corrupt files may be all that is left of another history.
-    let incarnation = Some(Record::read(&*env.disk, ids.cluster).await.ok()?.0.shared());
+    let incarnation = Some(files::read(&*env.disk, ids.cluster).await.ok()?.0.shared());
     let question = Query {
         cluster_id: ids.cluster,
         from: ids.member,

@@ -23,7 +23,7 @@ use crate::disk::checkpoint::{self, Loaded};
 use crate::integrity::contradiction;
 use crate::integrity::wal::{has_other_voters, last_values, refusal};
 use crate::member::Ids;
-use crate::member::incarnation::{Record, SUPERSEDED};
+use crate::member::incarnation::{Record, SUPERSEDED, files};
 use crate::metrics::RequestKind;
 use crate::state::hash_kv::hash_kv;
 use crate::state::lookup::NoValues;
@@ -72,7 +72,7 @@ impl Directory {
         let is_marked = contradiction::is_marked(&*disk).await.map_err(|error| error.to_string())?;
         let ids = Ids { cluster: identity.cluster_id, member: identity.member_id };
         let contradiction = is_marked.then_some(contradiction::LEADER_LACKS_ENTRIES);
-        let (incarnation, _) = Record::read(&*disk, ids.cluster).await.map_err(|error| error.to_string())?;
+        let (incarnation, _) = files::read(&*disk, ids.cluster).await.map_err(|error| error.to_string())?;
         let contradiction = contradiction.or(incarnation.is_superseded().then_some(SUPERSEDED));
         let mut directory = Directory { disk, ids, incarnation, checkpoint, wal, contradiction, refusal: None };
         let has_other_voters = directory.has_other_voters();
@@ -86,7 +86,7 @@ impl Directory {
     /// Lets a member start again that has stopped because of a recovery. Returns false if it has not.
     pub async fn resume(self) -> Result<bool, String> {
         let Some(record) = self.incarnation.resumed() else { return Ok(false) };
-        record.write(&*self.disk).await.map(|()| true).map_err(|error| error.to_string())
+        files::write(&*self.disk, &record).await.map(|()| true).map_err(|error| error.to_string())
     }
 
     /// The members whose [first start](started) this one has recorded.

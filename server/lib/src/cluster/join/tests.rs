@@ -1,5 +1,6 @@
 //! Tests of how a joining member determines its ID from its peers' responses.
 
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -12,7 +13,6 @@ use evenkeel_storage::real::RealDisk;
 use prost::Message;
 
 use super::*;
-use crate::cluster::first_start::{is_recorded, is_superseded};
 use crate::env::queue::Sender;
 use crate::env::real::secrets::RealSecrets;
 use crate::env::{Clock, Inbound, MessageKind, Network, NoopObserver, Peer};
@@ -39,14 +39,6 @@ fn answer() -> QueryAnswer {
 }
 
 #[test]
-fn it_takes_the_id_of_the_member_with_its_urls_and_votes_for_nobody() {
-    let (ids, cluster) = matched(&config(), &answer()).expect("it fits");
-    assert_eq!(ids, Ids { cluster: 7, member: 103 });
-    assert_eq!(cluster.members.keys().copied().collect::<Vec<_>>(), [101, 102, 103]);
-    assert!(cluster.configuration.members().is_empty());
-}
-
-#[test]
 fn what_does_not_fit_is_refused() {
     type Change = fn(&mut Config, &mut QueryAnswer);
     let rows: [(Change, &str); 4] = [
@@ -58,22 +50,8 @@ fn what_does_not_fit_is_refused() {
     for (change, reason) in rows {
         let (mut config, mut answer) = (config(), answer());
         change(&mut config, &mut answer);
-        let refused = matched(&config, &answer).expect_err(reason).to_string();
+        let refused = identify(&config, &[answer]).expect("somebody answers").expect_err(reason).to_string();
         assert!(refused.contains(reason), "{refused}");
-    }
-}
-
-#[test]
-fn half_of_the_voters_never_suffice_for_a_learner_or_for_an_early_decision() {
-    for is_learner in [true, false] {
-        let mut members = answer().members;
-        members[2].is_learner = is_learner;
-        // With the new voter, there are only two voters if the second one is a learner.
-        members[0].is_learner = !is_learner;
-        let from = |from| QueryAnswer { from, confirmed: true, members: members.clone(), ..answer() };
-        let (one, both) = ([from(101)], [from(101), from(102)]);
-        assert_eq!(never_started(&one[0], &one, 103), !is_learner);
-        assert!(never_started(&both[0], &both, 103) && !is_confirmed_as_new(&one, 103));
     }
 }
 
@@ -215,7 +193,10 @@ async fn an_id_is_taken_only_when_nobody_can_have_seen_it_start() {
     for (row, (says, expected)) in rows.iter().enumerate() {
         let (_dir, config, env) = world(says);
         let outcome = existing(&config, &env, 0).await;
-        assert!(outcome.as_ref().map_or(true, |(ids, ..)| *ids == OURS));
+        if let Ok((ids, cluster, _)) = &outcome {
+            assert_eq!((*ids, cluster.members.len()), (OURS, says.len() + 1));
+            assert!(cluster.configuration.members().is_empty(), "it does not campaign");
+        }
         assert_eq!(refusal(outcome), *expected, "row {row}");
     }
 }
@@ -286,7 +267,8 @@ async fn a_cluster_is_founded_only_when_it_cannot_have_run_with_this_member() {
     ];
     for (row, (says, expected)) in rows.iter().enumerate() {
         let (_dir, config, env) = world(says);
-        assert_eq!(refusal(may_bootstrap(&config, &env, OURS).await), *expected, "row {row}");
+        let outcome = may_bootstrap(&config, &env, OURS).await.map_err(|refusal| refused(&config, refusal));
+        assert_eq!(refusal(outcome), *expected, "row {row}");
     }
 }
 
@@ -299,152 +281,6 @@ fn listed(id: u64, name: &str) -> pb::Member {
 fn says(from: u64, end: (u64, u64), members: &[pb::Member]) -> QueryAnswer {
     let (last_term, last_index) = end;
     QueryAnswer { cluster_id: 7, from, members: members.to_vec(), last_term, last_index, ..QueryAnswer::default() }
-}
-
-/// The fourth of four asks: whom it finds itself to be, or why not.
-fn judged(answers: &[QueryAnswer]) -> Result<u64, String> {
-    let cluster = (1..=4).map(|n| (format!("n{n}"), url(n))).collect();
-    let config = Config { name: "n4".into(), initial_cluster: cluster, ..Config::default() };
-    let Found { ids, start, .. } = identify(&config, answers).expect("somebody answers").map_err(|e| e.to_string())?;
-    match start {
-        Start::Never => Ok(ids.member),
-        Start::InDoubt => Err(in_doubt(ids.member).to_string()),
-        Start::Known => Err(already_bootstrapped(ids.member).to_string()),
-    }
-}
-
-fn three() -> Vec<pb::Member> {
-    [101, 102, 103].map(|id| listed(id, "started")).into()
-}
-
-fn with(mut members: Vec<pb::Member>, member: pb::Member) -> Vec<pb::Member> {
-    members.push(member);
-    members
-}
-
-#[test]
-fn the_newest_log_is_the_judge() {
-    let (now, fourth) = (with(three(), listed(104, "")), || listed(104, ""));
-    // The third is dead, and the others need this one's vote.
-    let lags: [&[pb::Member]; 5] = [
-        &now,
-        &three(),
-        &with(three(), listed(105, "removed since")),
-        &with(three(), listed(94, "removed since, with these URLs")),
-        &with(three(), pb::Member { peer_urls: url(9), ..fourth() }),
-    ];
-    for lagging in lags {
-        for (first, second) in [(101, 102), (102, 101)] {
-            let answers = [says(first, (2, 9), &now), says(second, (2, 8), lagging)];
-            assert_eq!(judged(&answers), Ok(104), "{lagging:?}");
-            let answers = [says(second, (1, 12), lagging), says(first, (2, 9), &now)];
-            assert_eq!(judged(&answers), Ok(104), "a longer log of an earlier term lags: {lagging:?}");
-        }
-        let alone = judged(&[says(101, (2, 9), &now)]).expect_err("one of four, of which three decide");
-        assert!(alone.contains("may have been bootstrapped before"), "{alone}");
-    }
-    // Who lags has the name: then it is committed, perhaps.
-    let named = with(three(), listed(104, "n4"));
-    let started = judged(&[says(101, (2, 9), &now), says(102, (2, 8), &named)]).expect_err("it has started");
-    assert!(started.contains("member 68 has already been bootstrapped"), "{started}");
-}
-
-#[test]
-fn whom_the_newest_log_has_removed_stays_out() {
-    let before = with(three(), listed(104, ""));
-    let refused = judged(&[says(101, (2, 9), &three()), says(102, (2, 8), &before)]).expect_err("removed");
-    assert!(refused.contains("member count is unequal"), "{refused}");
-}
-
-#[test]
-fn whom_the_newest_log_has_promoted_is_counted() {
-    let learner = pb::Member { is_learner: true, ..listed(103, "n3") };
-    let stale = [listed(101, "n1"), listed(102, "n2"), learner, listed(104, "")];
-    let now = with(three(), listed(104, ""));
-    assert_eq!(judged(&[says(101, (2, 8), &stale), says(102, (2, 8), &stale)]), Ok(104));
-    // The one that was promoted is a witness; the judge's voters are four, and one witness does not do.
-    assert_eq!(judged(&[says(101, (2, 8), &stale), says(103, (2, 9), &now)]), Ok(104));
-    assert!(judged(&[says(103, (2, 9), &now)]).is_err());
-}
-
-#[test]
-fn both_halves_of_a_joint_configuration_need_witnesses() {
-    let successor = pb::Member { replaces: 103, ..listed(203, "new") };
-    let joint = [listed(101, "a"), listed(102, "b"), listed(103, "old"), successor.clone(), listed(104, "")];
-    let ends = |ids: &[u64]| ids.iter().map(|id| says(*id, (2, 9), &joint)).collect::<Vec<_>>();
-    let rows: [(&[u64], bool); 4] =
-        [(&[101, 102], true), (&[101, 103], false), (&[101, 203], false), (&[101, 103, 203], true)];
-    for (who, enough) in rows {
-        let answers = ends(who);
-        assert_eq!(never_started(&answers[0], &answers, 104), enough, "{who:?}");
-    }
-    let learner = pb::Member { is_learner: true, ..successor };
-    let before = [listed(101, "a"), listed(102, "b"), listed(103, "old"), learner, listed(104, "")];
-    assert_eq!(deciding(&before), [[101, 102, 103, 104].into()]);
-}
-
-#[test]
-fn members_of_another_cluster_tell_nothing() {
-    let now = with(three(), listed(104, ""));
-    let stranger = QueryAnswer { cluster_id: 8, ..says(102, (1, 1), &three()) };
-    let refused = judged(&[says(101, (2, 9), &now), stranger]).expect_err("two clusters");
-    assert!(refused.contains("belong to different clusters"), "{refused}");
-}
-
-#[test]
-fn of_members_that_do_not_say_where_their_logs_end_who_knows_most_is_the_judge() {
-    let now = with(three(), listed(104, ""));
-    for answers in
-        [[says(101, (0, 0), &now), says(102, (0, 0), &three())], [says(101, (0, 0), &three()), says(102, (0, 0), &now)]]
-    {
-        assert_eq!(judged(&answers), Ok(104));
-    }
-}
-
-/// This is why an empty disk cannot take an ID that has voted or acknowledged entries.
-#[test]
-fn the_voters_that_recorded_a_start_overlap_the_witnesses_that_would_deny_it() {
-    for (voters, is_learner) in (1..=6).flat_map(|voters| [(voters, false), (voters, true)]) {
-        let others: Vec<pb::Member> = (1..=voters).map(|id| listed(id, "started")).collect();
-        let members = with(others, pb::Member { is_learner, ..listed(9, "") });
-        let answers = |ids: &BTreeSet<u64>| ids.iter().map(|id| says(*id, (1, 1), &members)).collect::<Vec<_>>();
-        let judge = says(1, (1, 1), &members);
-        for chosen in 0..1_u64 << voters {
-            let (recorders, rest): (BTreeSet<u64>, _) = (1..=voters).partition(|id| chosen >> (id - 1) & 1 == 1);
-            let takes_part = is_recorded(9, &answers(&recorders), &recorders);
-            // Half of the voters are not enough for a learner, in case a recorder has just been removed.
-            let may_deny = !takes_part && (!is_learner || recorders.len() < rest.len());
-            assert_eq!(never_started(&judge, &answers(&rest), 9), may_deny, "{recorders:?} of {voters}");
-        }
-    }
-}
-
-#[test]
-fn without_a_leader_an_id_is_given_up_only_when_the_logs_have_another_one_for_its_urls() {
-    let (ours, other) = (with(three(), listed(104, "")), with(three(), listed(204, "")));
-    let rows: [(&[&[pb::Member]], bool); 5] = [
-        (&[&other, &other], true),
-        (&[&three(), &other], true),
-        (&[&other], false),
-        (&[&ours, &other, &other], false),
-        (&[&three(), &three(), &three()], false),
-    ];
-    for (row, (logs, expected)) in rows.into_iter().enumerate() {
-        let answers: Vec<_> = (101..).zip(logs).map(|(id, members)| says(id, (2, id), members)).collect();
-        assert_eq!(is_superseded(104, &url(4), &answers), expected, "row {row}");
-    }
-}
-
-#[test]
-fn a_machine_that_is_a_member_under_a_later_id_is_not_told_that_it_was_removed() {
-    let told = |third: Option<pb::Member>| {
-        let members: Vec<pb::Member> = [listed(101, "a"), listed(102, "b")].into_iter().chain(third).collect();
-        let answers = [says(101, (2, 9), &members)];
-        initial_member_removed(&config(), &answers[0], &answers).to_string()
-    };
-    assert!(told(None).contains("permanently removed"));
-    assert!(told(Some(listed(203, "n3"))).contains("member cb has already been bootstrapped"));
-    assert!(told(Some(listed(203, ""))).contains("expects member cb"));
 }
 
 #[tokio::test]
@@ -460,15 +296,4 @@ async fn a_replacement_does_not_start_as_a_successor_that_may_never_be_committed
             Err(error) => assert!(!confirmed && error.to_string().contains("the cluster has no leader"), "{error}"),
         }
     }
-}
-
-#[test]
-fn a_learner_is_replaced_only_when_it_is_known_to_have_started() {
-    let needs = |is_learner, start| {
-        let members = [MemberInfo::from_proto(pb::Member { is_learner, ..listed(103, "") })].into();
-        Found { ids: OURS, cluster: Cluster { members, ..Cluster::default() }, start }.needs_replacement()
-    };
-    let starts = [Start::Never, Start::InDoubt, Start::Known];
-    assert_eq!(starts.map(|start| needs(true, start)), [false, false, true]);
-    assert_eq!(starts.map(|start| needs(false, start)), [true; 3]);
 }

@@ -1,22 +1,6 @@
-//! The cluster incarnation, which tells apart histories that have the same cluster ID and member IDs.
-//!
-//! Each bootstrap, restore and forced recovery begins an incarnation. Its ID has two parts:
-//!
-//! - The *origin* identifies the initial data, so the founders can compute it independently.
-//! - Each founder draws a *nonce* at its first start. Members send all nonces that they know with every message, and keep
-//!   those that they receive. A member that is added later copies the ID.
-//!
-//! Two IDs match unless they differ in the origin, or in the nonce of a founder. This needs no Raft entry, which earlier
-//! releases and etcd would have to carry. The first leader has the nonces of a quorum of the founders, and every member
-//! stores them before its next write to the WAL. Two histories of one origin therefore both know a nonce of some founder.
-//! These differ unless one directory has taken part in both, which it would have refused.
-//!
-//! Data from etcd or an earlier release has an *unknown* incarnation, without nonces. `cluster/peer_check.rs` gives it one.
-//! Messages of earlier releases have no ID, and are accepted.
+//! The cluster incarnation of a running member: it is sent with every message, and stored whenever it changes.
 
-pub mod record;
-#[cfg(test)]
-mod tests;
+pub mod files;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -24,6 +8,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
+pub use evenkeel_history::Record;
+use evenkeel_history::Refusal;
+pub use evenkeel_history::refusal::SUPERSEDED;
 use evenkeel_proto::peer::Trailer;
 use evenkeel_proto::store::{IncarnationId, LogSamples};
 use evenkeel_raft::{NodeId, mutant};
@@ -32,13 +19,8 @@ use prost::Message;
 use tokio::sync::Notify;
 
 use super::Context;
-pub use record::Record;
-
-/// The error with which a member stops, and refuses to start, once a peer has reported a recovery from its cluster.
-pub const SUPERSEDED: &str = "a peer was recovered from this member's cluster with --force-new-cluster or a restore, so this \
-    member has stopped. Keep its data directory, which may have writes that the recovered cluster lacks. To join that cluster, \
-    move the directory aside and add the member there, or restore the same file here. If the recovery was a mistake, \
-    stop the recovered members, run `evenkeel util resume DATA_DIR` here, and start this member again";
+use crate::env::Env;
+use crate::util::random::RandomPurpose;
 
 /// At most one mismatch is logged in this time.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -63,6 +45,12 @@ struct Current {
     samples: (Vec<NodeId>, Vec<u8>),
     /// The peers whose latest message had no ID.
     earlier_peers: BTreeSet<NodeId>,
+}
+
+/// The random number for a nonce or an origin. The clock is mixed in because an embedding program may give every start the same
+/// seed.
+pub fn random(env: &Env) -> u64 {
+    RandomPurpose::Incarnation.number(env.seed ^ env.clock.wall().as_nanos() as u64)
 }
 
 fn trailer(record: &Record) -> Vec<u8> {
@@ -199,9 +187,9 @@ async fn write(context: &Context, record: &Record) -> io::Result<()> {
     if context.lifecycle.outcome().is_some_and(|outcome| outcome.is_err()) {
         return Err(io::ErrorKind::Interrupted.into());
     }
-    record.write(&*context.env.disk).await.inspect_err(|error| {
+    files::write(&*context.env.disk, record).await.inspect_err(|error| {
         if !is_out_of_space(error) {
-            context.fail(format!("writing member/{} failed: {error}", record::FILES[0]));
+            context.fail(format!("writing member/{} failed: {error}", files::FILES[0]));
         }
     })
 }
@@ -225,12 +213,12 @@ pub fn report_mismatch(context: &Context, peer: u64, theirs: &Record) {
 }
 
 /// Stops the member, and keeps it from starting again, because `recovery` has taken the place of its cluster.
-pub async fn stop_for(context: &Context, recovery: &Record) {
+pub async fn stop_for(context: &Context, recovery: &Record, reason: &Refusal) {
     tokio::select! {
         biased;
         _ = replace(context, |own| Some(own.superseded_by(recovery))) => {}
         // A disk that hangs must not keep the member serving.
         () = context.timer(context.config.election_timeout) => {}
     }
-    context.lifecycle.stop(Err(SUPERSEDED.to_owned()));
+    context.lifecycle.stop(Err(reason.message(&context.config.data_dir)));
 }

@@ -27,7 +27,7 @@ use self::fragments::Fragments;
 use self::replay::Replay;
 use super::NO_WAL;
 use crate::disk::backup::partial;
-use crate::member::incarnation::Record;
+use crate::member::incarnation::{Record, files};
 use crate::state::State;
 use crate::state::values::ValueReader;
 
@@ -174,7 +174,7 @@ impl Attempt {
             report.history_from = Some(state.store.compacted());
         }
         let incarnation = match wal.identity() {
-            Some(identity) => Record::read(&**disk, identity.cluster_id).await.ok().map(|(record, _)| record),
+            Some(identity) => files::read(&**disk, identity.cluster_id).await.ok().map(|(record, _)| record),
             None => None,
         };
         Ok(Attempt { salvaged: Salvaged { state, values, report, incarnation }, unfiltered, lost, may_need_auth })

@@ -23,8 +23,8 @@ use futures_util::future::join_all;
 use prost::Message;
 use tokio::sync::oneshot;
 
+use crate::cluster::query;
 use crate::cluster::roster::Roster;
-use crate::cluster::{join, query};
 use crate::disk::log::Log;
 use crate::member::{Context, address};
 
@@ -205,7 +205,7 @@ async fn ask_twice(context: &Arc<Context>, voters: &BTreeMap<NodeId, Vec<String>
             match response {
                 Some(response) => reached = reached.max(counted_position(*voter, response, missing)),
                 // A voter that was added and has never started holds no entries.
-                None if join::has_never_started(&witnesses, voter.0) => {}
+                None if evenkeel_history::responses::has_never_started(&witnesses, voter.0) => {}
                 None => silent.push(*voter),
             }
         }

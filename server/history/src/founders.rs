@@ -1,4 +1,4 @@
-//! Brings founders that began with different releases into one [incarnation](crate::member::incarnation).
+//! Brings founders that began with different releases into one incarnation.
 //!
 //! A founder that began with an earlier release has an unknown incarnation, and the others have a new one. Once all run this
 //! release, the sides refuse each other. A founder is *blank* until it has an entry from a leader. It has no history to mix
@@ -11,11 +11,11 @@ use std::collections::BTreeSet;
 use evenkeel_proto::peer::QueryAnswer;
 use evenkeel_proto::store::incarnation::Kind;
 
-use super::join;
-use crate::member::incarnation::Record;
+use crate::Record;
+use crate::responses::lists;
 
 /// Whether a log that ends at `last_index` is blank, in a cluster of which some founders have `record`.
-pub fn is_blank(record: &Record, last_index: u64) -> bool {
+fn is_blank(record: &Record, last_index: u64) -> bool {
     record.follows_from_cluster_id() && last_index <= u64::from(record.kind() == Kind::Restored)
 }
 
@@ -26,14 +26,17 @@ fn is_named(answer: &QueryAnswer, member: u64) -> bool {
 
 /// A member that may have to change sides.
 pub struct Founder<'a> {
+    /// Its member ID.
     pub id: u64,
+    /// Its incarnation.
     pub record: &'a Record,
+    /// The end of its log.
     pub last_index: u64,
 }
 
 impl Founder<'_> {
     fn record_in(&self, answer: &QueryAnswer) -> Option<Record> {
-        let is_peer = answer.cluster_id == self.record.cluster_id() && join::lists(answer, self.id);
+        let is_peer = answer.cluster_id == self.record.cluster_id() && lists(answer, self.id);
         answer.incarnation.clone().filter(|_| is_peer).map(Record::from)
     }
 

@@ -1,22 +1,25 @@
-//! What a member knows about its incarnation, and the two files in which it keeps that.
+//! The cluster incarnation, which tells apart histories that have the same cluster ID and member IDs.
 //!
-//! The files have the same contents, and are overwritten one after the other. One of them is therefore intact after a crash
-//! or a fault of the disk, and an update needs no free space.
+//! Each bootstrap, restore and forced recovery begins an incarnation. Its ID has two parts:
+//!
+//! - The *origin* identifies the initial data, so the founders can compute it independently.
+//! - Each founder draws a *nonce* at its first start. Members send all nonces that they know with every message, and keep
+//!   those that they receive. A member that is added later copies the ID.
+//!
+//! Two IDs match unless they differ in the origin, or in the nonce of a founder. This needs no Raft entry, which earlier
+//! releases and etcd would have to carry. The first leader has the nonces of a quorum of the founders, and every member
+//! stores them before its next write to the WAL. Two histories of one origin therefore both know a nonce of some founder.
+//! These differ unless one directory has taken part in both, which it would have refused.
+//!
+//! Data from etcd or an earlier release has an *unknown* incarnation, without nonces. [`crate::peer`] gives it one.
+//! Messages of earlier releases have no ID, and are accepted.
 
-use std::{fmt, io};
+use std::fmt;
 
 use evenkeel_proto::store::incarnation::Kind;
 use evenkeel_proto::store::{Incarnation, IncarnationId};
-use evenkeel_storage::{Disk, OpenMode};
 use evenkeel_types::ids::cluster_id as hash_of;
-use prost::Message;
 
-use crate::env::Env;
-use crate::member::small_file;
-use crate::util::random::RandomPurpose;
-
-/// The names of the files.
-pub const FILES: [&str; 2] = ["incarnation", "incarnation.copy"];
 /// The maximum number of nonces in an ID, and the maximum length of a record's other lists.
 const LIST_MAX: usize = 16;
 
@@ -41,11 +44,6 @@ fn agree(one: &IncarnationId, other: &IncarnationId) -> bool {
 fn is_same(one: &IncarnationId, other: &IncarnationId) -> bool {
     let have_met = one.nonces.iter().take(LIST_MAX).any(|nonce| other.nonces.contains(nonce));
     agree(one, other) && (have_met || one.nonces.is_empty() || other.nonces.is_empty())
-}
-
-/// The clock is mixed in because an embedding program may give every start the same seed.
-fn random(env: &Env) -> u64 {
-    RandomPurpose::Incarnation.number(env.seed ^ env.clock.wall().as_nanos() as u64)
 }
 
 impl From<Incarnation> for Record {
@@ -89,17 +87,17 @@ impl Record {
     }
 
     /// Begins the incarnation that a member forces in `term`. If it has no data, that is no recovery.
-    pub fn forced(&self, env: &Env, term: u64, has_data: bool, left: Vec<String>) -> Record {
-        let record = Record::new(self.0.cluster_id, Kind::Forced, random(env), has_data.then_some(self));
+    pub fn forced(&self, random: u64, term: u64, has_data: bool, left: Vec<String>) -> Record {
+        let record = Record::new(self.0.cluster_id, Kind::Forced, random, has_data.then_some(self));
         let mut former_peer_urls = left;
         former_peer_urls.truncate(LIST_MAX);
         Record(Incarnation { forced_term: term, former_peer_urls, ..record.0 })
     }
 
     /// Makes `member` a founder. The record must be durable before the member sends it.
-    pub fn with_founder(mut self, env: &Env, member: u64) -> Record {
+    pub fn with_founder(mut self, member: u64, random: u64) -> Record {
         if !has_nonce(self.id(), member) {
-            self.learn(&IncarnationId { origin: 0, nonces: vec![member << 32 | random(env) >> 32] });
+            self.learn(&IncarnationId { origin: 0, nonces: vec![member << 32 | random >> 32] });
         }
         self
     }
@@ -165,7 +163,7 @@ impl Record {
     }
 
     /// Adds the nonces of a matching ID, and returns whether one was new.
-    pub(super) fn learn(&mut self, other: &IncarnationId) -> bool {
+    pub fn learn(&mut self, other: &IncarnationId) -> bool {
         let nonces = &mut self.0.id.get_or_insert_default().nonces;
         let before = nonces.len();
         for nonce in &other.nonces {
@@ -218,41 +216,15 @@ impl Record {
         &self.0.former_peer_urls
     }
 
+    /// All of it, as the member's own directory has it.
+    pub fn stored(&self) -> &Incarnation {
+        &self.0
+    }
+
     /// The part that holds for all members, as peers, backups and exports get it.
     pub fn shared(&self) -> Incarnation {
         let Incarnation { cluster_id, id, kind, ancestors, .. } = self.0.clone();
         Incarnation { cluster_id, id, kind, ancestors, ..Incarnation::default() }
-    }
-
-    /// Reads the record of a member of this cluster. Also returns whether both files are in order.
-    pub async fn read(disk: &dyn Disk, cluster_id: u64) -> io::Result<(Record, bool)> {
-        let (mut copies, mut errors) = (Vec::new(), Vec::new());
-        for name in FILES {
-            match small_file::read::<Incarnation>(disk, name).await {
-                Ok(copy) => copies.push(copy.filter(|copy| copy.cluster_id == cluster_id)),
-                Err(error) => errors.push(io::Error::new(error.kind(), format!("member/{name}: {error}"))),
-            }
-        }
-        let is_intact = errors.is_empty() && copies[0] == copies[1];
-        match copies.into_iter().flatten().next() {
-            Some(record) => Ok((record.into(), is_intact)),
-            // A crash during the very first write leaves one invalid file.
-            None if errors.len() < 2 && errors.iter().all(|it| it.kind() == io::ErrorKind::InvalidData) => {
-                Ok((Record::unknown(cluster_id), true))
-            }
-            None => Err(errors.remove(0)),
-        }
-    }
-
-    /// Stores the record durably.
-    pub async fn write(&self, disk: &dyn Disk) -> io::Result<()> {
-        let (bytes, mut is_new) = (small_file::encode(&self.0.encode_to_vec()), false);
-        for name in FILES {
-            let file = disk.open(name, OpenMode::Create).await?;
-            is_new |= file.len().await? == 0;
-            file.write_at_and_sync(0, bytes.clone()).await?;
-        }
-        if is_new { disk.sync_dir("").await } else { Ok(()) }
     }
 }
 
@@ -264,5 +236,61 @@ impl fmt::Display for Record {
         }
         let (kind, IncarnationId { origin, nonces }) = (self.kind().as_str_name().to_lowercase(), self.id());
         write!(f, "{kind} {:08x}-{:08x}", origin >> 32, hash_of(nonces.iter().copied()) >> 32)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const CLUSTER: u64 = 7;
+
+    /// Adds the nonces of these founders, each with its random part.
+    fn with(mut record: Record, founders: &[(u64, u64)]) -> Record {
+        record.learn(&IncarnationId {
+            origin: 0,
+            nonces: founders.iter().map(|(id, random)| id << 32 | random).collect(),
+        });
+        record
+    }
+
+    fn bootstrapped(founders: &[(u64, u64)]) -> Record {
+        with(Record::bootstrapped(CLUSTER), founders)
+    }
+
+    #[test]
+    fn members_match_unless_the_origin_or_a_founders_directory_differs() {
+        let (unknown, restored) = (Record::unknown(CLUSTER), |hash| Record::restored(CLUSTER, Some(hash), None));
+        for (first, second, expected) in [
+            (bootstrapped(&[(1, 5)]), bootstrapped(&[(2, 6), (3, 7)]), true),
+            (bootstrapped(&[(1, 5), (3, 8)]), bootstrapped(&[(2, 6), (3, 7)]), false),
+            (with(restored(1), &[(1, 5)]), with(restored(1), &[(2, 6)]), true),
+            (with(restored(1), &[(1, 5)]), with(restored(2), &[(2, 6)]), false),
+            (unknown.clone(), bootstrapped(&[(2, 6)]), false),
+            (unknown.clone(), with(unknown.clone(), &[(2, 6)]), true),
+            (unknown.clone(), with(unknown.clone(), &[(1, 5), (2, 6)]), false),
+        ] {
+            assert_eq!(
+                [first.matches(1, (2, second.id())), second.matches(2, (1, first.id()))],
+                [expected; 2],
+                "{first:?} {second:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_recovery_supersedes_only_its_source_until_it_is_overruled() {
+        let recover = |source: &Record, hash| with(Record::restored(CLUSTER, Some(hash), Some(source)), &[(1, hash)]);
+        let source = bootstrapped(&[(1, 5), (2, 6)]);
+        let recovery = recover(&source, 1);
+        assert!(recovery.supersedes(&source) && !source.supersedes(&recovery));
+        assert!(
+            !recovery.supersedes(&bootstrapped(&[(1, 5), (2, 9)])) && !recovery.supersedes(&bootstrapped(&[(3, 7)]))
+        );
+        assert!(source.clone().resumed().is_none());
+        let resumed = source.clone().superseded_by(&recovery).resumed().unwrap();
+        assert!(!resumed.is_superseded() && !recovery.supersedes(&resumed) && recover(&source, 2).supersedes(&resumed));
+        let distant = (2..100).fold(recovery, |record, hash| recover(&record, hash));
+        assert!(distant.supersedes(&source) && distant.shared().ancestors.len() == 16);
     }
 }

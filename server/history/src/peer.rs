@@ -1,0 +1,122 @@
+//! What a peer's response means for a running member, and what the member says about a caller of another incarnation.
+//!
+//! Only a response can stop a member, because only then has it chosen the address, and verified the peer's certificate.
+//!
+//! A member whose incarnation is unknown adopts that of a peer that has seen it take part.
+
+use std::collections::BTreeSet;
+
+use evenkeel_proto::peer::QueryAnswer;
+use evenkeel_proto::store::incarnation::Kind;
+use evenkeel_raft::{Mutants, Position, Term, mutant};
+
+use crate::founders::Founder;
+use crate::responses::lists;
+use crate::table::Peer;
+use crate::{Ids, Record};
+
+/// A running member.
+pub struct Member<'a> {
+    /// Its IDs.
+    pub ids: Ids,
+    /// Its incarnation.
+    pub record: &'a Record,
+    /// The end of its log, including entries that it may have lost.
+    pub last_index: u64,
+    /// It has joined, but has received nothing yet.
+    pub is_joining: bool,
+    /// A quorum has recorded its start.
+    pub takes_part: bool,
+    /// The enabled mutants.
+    pub mutants: Mutants,
+}
+
+/// A response, and what the member knows about its source.
+pub struct Response<'a> {
+    /// The URL that was asked.
+    pub url: &'a str,
+    /// The response.
+    pub answer: &'a QueryAnswer,
+    /// The URL is that of a current member.
+    pub is_configured: bool,
+    /// The responder takes the URL for one of its own cluster. A rehearsal may merely listen on all addresses.
+    pub claims_url: bool,
+    /// The member has applied the name or the removal of the responder's ID.
+    pub is_known: bool,
+}
+
+impl Member<'_> {
+    /// The member as a founder that may have to change sides.
+    pub fn founder(&self) -> Founder<'_> {
+        Founder { id: self.ids.member, record: self.record, last_index: self.last_index }
+    }
+
+    /// What a response shows.
+    pub fn classify(&self, response: &Response) -> Peer {
+        let theirs = response.answer.incarnation.clone().map(Record::from);
+        match theirs {
+            _ if response.answer.error.is_empty() => self.classify_accepted(response, theirs),
+            Some(theirs) => self.classify_refused(response, &theirs),
+            None => Peer::Agrees,
+        }
+    }
+
+    fn classify_accepted(&self, response: &Response, theirs: Option<Record>) -> Peer {
+        // An earlier release that was forced separately has removed this member from another cluster.
+        let is_former_peer = self.record.former_peer_urls().iter().any(|url| url == response.url);
+        if response.answer.removed && (response.is_configured || !is_former_peer) {
+            return Peer::HasRemoved;
+        }
+        match theirs.filter(|theirs| !theirs.is_unknown()) {
+            Some(theirs) if response.is_configured && self.record.is_unknown() => Peer::HasIncarnation(theirs),
+            _ => Peer::Agrees,
+        }
+    }
+
+    fn classify_refused(&self, response: &Response, theirs: &Record) -> Peer {
+        let (own, answer) = (self.record, response.answer);
+        // This member has adopted the incarnation while the query was in flight.
+        if own.matches(self.ids.member, (answer.from, theirs.id())) {
+            return Peer::Agrees;
+        }
+        let is_same_cluster = response.is_configured && answer.cluster_id == self.ids.cluster;
+        let is_expected = self.is_joining && lists(answer, self.ids.member);
+        let has_taken_part = answer.may_adopt || self.founder().may_return(answer, theirs);
+        if own.is_unknown() && is_same_cluster && (has_taken_part || is_expected) {
+            return Peer::HasIncarnation(own.moved_to(theirs, answer.from));
+        }
+        if self.founder().may_join(answer) {
+            return Peer::Agrees;
+        }
+        let is_recovery = answer.is_in_use && theirs.supersedes(own);
+        mutant!(self.mutants, AnyMismatchStops, differs !is_recovery => let is_recovery = true);
+        if is_recovery && response.is_configured && response.claims_url {
+            return Peer::IsRecovery;
+        }
+        // In these cases the peer may be about to change its incarnation. If it cannot, its own query is reported.
+        let may_adopt = theirs.is_unknown() && self.takes_part;
+        let may_follow = own.is_unknown() && answer.log_is_empty && !response.is_known;
+        if is_same_cluster && (may_adopt || may_follow) { Peer::Agrees } else { Peer::IsStranger }
+    }
+}
+
+/// Whether a member whose incarnation is unknown founds one: all other members support incarnations, and none has one.
+pub fn may_found(mut others: impl Iterator<Item = u64>, answers: &[QueryAnswer]) -> bool {
+    others.all(|member| answers.iter().any(|it| it.from == member && it.error.is_empty()))
+}
+
+/// Whether a member whose log ends at `end` counts as a recovery for its source. The entries of a restore have term 1.
+pub fn is_in_use(record: &Record, end: Position) -> bool {
+    record.kind() == Kind::Forced || Term(1) < end.term
+}
+
+/// Whether a caller of this cluster has taken part while it ran an earlier release. `started` are the members that have.
+pub fn may_adopt(record: &Record, started: &BTreeSet<u64>, caller: u64) -> bool {
+    started.contains(&caller) && !record.has_founder(caller)
+}
+
+/// Whether a member reports a caller that it refuses. If not, one side may be about to change its incarnation.
+pub fn reports_caller(record: &Record, end: Position, caller: &Record, may_adopt: bool) -> bool {
+    let may_change = may_adopt || caller.agrees_with(record) || end.index.0 == 0;
+    !(record.is_unknown() || caller.is_unknown() && may_change)
+}

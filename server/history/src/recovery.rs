@@ -1,0 +1,109 @@
+//! Keeps a recovery from beginning beside a working cluster.
+
+use std::collections::BTreeSet;
+
+use evenkeel_proto::peer::QueryAnswer;
+use evenkeel_proto::store::Member;
+use evenkeel_raft::{Configuration, Mutants, NodeId, Position, mutant, quorum};
+
+use crate::refusal::ForceObjection;
+use crate::{Record, Refusal, Verdict};
+
+/// While a quorum responds without this member, it gets this many rounds to elect a leader.
+const ELECTION_ROUNDS: usize = 12;
+/// Members that are forced at the same moment do not respond to each other yet. Each therefore asks for this many more rounds
+/// than the one with the next lower ID.
+const STAGGER_ROUNDS: usize = 2;
+
+/// A response of Evenkeel, or else the member list of etcd. That list is empty if nobody has responded.
+pub type EitherProgram = Result<QueryAnswer, Vec<Member>>;
+
+/// A member that starts with `--force-new-cluster` at its own peer URLs. A copy at other URLs asks nobody.
+pub struct Force<'a> {
+    /// Its ID.
+    pub member: u64,
+    /// Its incarnation.
+    pub record: &'a Record,
+    /// The end of its log.
+    pub last: Position,
+    /// The configuration there.
+    pub configuration: &'a Configuration,
+    /// Whether its member list has other URLs than its own.
+    pub has_peers: bool,
+    /// `--force-new-cluster-unchecked`.
+    pub is_unchecked: bool,
+    /// The enabled mutants.
+    pub mutants: Mutants,
+}
+
+impl Force<'_> {
+    /// Whether the member must ask the others. Fails if the directory alone rules the recovery out.
+    pub fn must_ask(&self) -> Result<bool, Refusal> {
+        if self.is_unchecked {
+            return Ok(false);
+        }
+        // Otherwise a supervisor that restarts the member with the flag would undo the stop.
+        if self.record.is_superseded() {
+            return Err(Refusal::Superseded);
+        }
+        mutant!(self.mutants, ForceIgnoresLeader => return Ok(false));
+        if self.last.index.0 == 0 && self.has_peers { Err(Refusal::NoEntryToForce) } else { Ok(true) }
+    }
+
+    /// Judges the responses of the round with this number, each with its URL.
+    pub fn judge(&self, round: usize, responses: &[(&String, EitherProgram)]) -> Result<Verdict, Refusal> {
+        let refuse = |objection| Err(Refusal::Force(objection));
+        let (mut running, mut with_etcd, mut newer) = (BTreeSet::new(), BTreeSet::new(), None);
+        for &(url, ref response) in responses {
+            let answer = match response {
+                Ok(answer) => answer,
+                Err(listed) => {
+                    with_etcd.extend(listed.iter().filter(|it| it.peer_urls.contains(url)).map(|it| it.id));
+                    continue;
+                }
+            };
+            let theirs = crate::responses::incarnation_of(answer);
+            if answer.is_in_use && theirs.as_ref().is_some_and(|theirs| theirs.supersedes(self.record)) {
+                return refuse(ForceObjection::RecoveredAt(url.clone()));
+            }
+            let is_ours = theirs.map_or(self.has_peers, |it| it.agrees_with(self.record) || self.record.is_unknown());
+            if !answer.error.is_empty() || !is_ours {
+                continue;
+            }
+            if answer.confirmed {
+                return refuse(ForceObjection::LeaderAt(url.clone()));
+            }
+            running.insert(answer.from);
+            if (self.last.term.0, self.last.index.0) < (answer.last_term, answer.last_index) {
+                newer.get_or_insert(url);
+            }
+        }
+        if self.is_quorum(&with_etcd) {
+            return refuse(ForceObjection::QuorumRunsEtcd);
+        }
+        let lower_ids = self.configuration.members().range(..NodeId(self.member)).count();
+        if round < STAGGER_ROUNDS * lower_ids || round < ELECTION_ROUNDS && self.is_quorum(&running) {
+            return Ok(Verdict::Wait);
+        }
+        running.insert(self.member);
+        match newer.filter(|_| self.is_quorum(&running)) {
+            Some(url) => refuse(ForceObjection::NewerDataAt(url.clone())),
+            None => Ok(Verdict::Start),
+        }
+    }
+
+    fn is_quorum(&self, members: &BTreeSet<u64>) -> bool {
+        !members.is_empty() && quorum::is_quorum(self.configuration, |id| members.contains(&id.0))
+    }
+}
+
+/// The recovery for which a forced member stops before it serves: a former peer was recovered at the same time.
+pub fn rival(own: &Record, answers: impl IntoIterator<Item = QueryAnswer>) -> Option<Record> {
+    let in_use = answers.into_iter().filter(|answer| answer.is_in_use);
+    in_use.filter_map(|answer| answer.incarnation).map(Record::from).find(|theirs| theirs.is_rival_of(own))
+}
+
+/// Whether a response from the listed URL of `member` shows that a process at other URLs runs on a copy of its directory.
+pub fn is_original(member: u64, record: &Record, answer: &QueryAnswer) -> bool {
+    answer.from == member && answer.incarnation.clone().is_none_or(|theirs| record.agrees_with(&theirs.into()))
+}
