@@ -104,7 +104,10 @@ impl ReplicationStall {
         let (context, consensus, peer_rpcs) = (self.context.clone(), self.consensus.clone(), self.peer_rpcs.clone());
         let (configuration, leader_stores) = (raft.configuration().clone(), !is_awaited(raft, raft.persisted()));
         mutant!(context.config.mutants, StalledLeaderCountsItself, differs !leader_stores => let leader_stores = true);
-        let in_contact = raft.progress().filter(|(id, _)| contacts.since(*id, context.now()).is_some());
+        // A voter that another member hears can vote, even if nothing from this leader reaches it.
+        let is_relayed = |id: &NodeId| context.links().is_some_and(|links| links.routes().contains_key(id));
+        let is_running = |id| contacts.since(id, context.now()).is_some();
+        let in_contact = raft.progress().filter(|(id, _)| is_running(*id) || is_relayed(id));
         let acknowledged = Vec::from_iter(in_contact.map(|(id, progress)| (id, progress.matched)));
         tokio::spawn(async move {
             let leader = NodeId(context.ids.member);
@@ -224,7 +227,7 @@ impl Survey {
         self.logs.extend(logs.into_iter().flatten());
     }
 
-    /// Completes the logs from the last acknowledgments of the members that respond to heartbeats. The fault that drops the entries
+    /// Completes the logs from the last acknowledgments of the members that are known to run. The fault that drops the entries
     /// may drop the survey too.
     fn assume_logs(&mut self, acknowledged: Vec<(NodeId, Index)>) {
         for (id, matched) in acknowledged {
