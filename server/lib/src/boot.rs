@@ -38,8 +38,7 @@ use crate::offline::older_copy::OlderCopy;
 use crate::release::{self, Release};
 use crate::state::{Cluster, State};
 
-/// A new member whose disk is full tries so many more times to create its files, with a pause before each attempt.
-const FULL_DISK_RETRIES: u32 = 60;
+/// How often a new member whose disk is full tries to create its files.
 const FULL_DISK_PAUSE: Duration = Duration::from_secs(1);
 
 /// A member that has been recovered or initialized, and is ready to run.
@@ -425,17 +424,16 @@ async fn initialise(
     })
 }
 
-/// Repeats `attempt` for a while if it fails because the disk is full, which the second part of its error says.
+/// Repeats `attempt` while it fails because the disk is full, which the second part of its error says. Like a running member,
+/// a new one waits for the operator to free space.
 async fn while_disk_is_full<T, F>(env: &Env, attempt: impl Fn() -> F) -> Result<T, ServeError>
 where
     F: Future<Output = Result<T, (ServeError, bool)>>,
 {
-    let mut retries = 0;
     loop {
         match attempt().await {
-            Err((error, true)) if retries < FULL_DISK_RETRIES => {
+            Err((error, true)) => {
                 tracing::error!(%error, "the disk is full, so this member cannot create its files yet; free some space");
-                retries += 1;
                 env.clock.sleep(FULL_DISK_PAUSE).await;
             }
             outcome => return outcome.map_err(|(error, _)| error),
