@@ -197,7 +197,10 @@ impl Nemesis {
             return Some(Cause::MissingEntries);
         }
         let leader = self.cluster.leader().filter(|leader| others.contains(leader));
-        if leader.is_none() && others.iter().any(|number| self.has_committed_lately(*number)) {
+        // Only the first successor gets more time, so that faulty members cannot pass leadership back and forth.
+        let is_first_successor = leader.is_some_and(|leader| self.term_of(leader) == first_term + 1);
+        let has_led_lately = |number: &u64| Some(*number) != leader && self.has_committed_lately(*number);
+        if (leader.is_none() || is_first_successor) && others.iter().any(has_led_lately) {
             return Some(Cause::DegradedMember);
         }
         let is_hindered = |number: &u64| leader.is_some_and(|leader| self.has_degraded_route(leader, *number));
@@ -221,8 +224,7 @@ impl Nemesis {
         if is_slow && (failure.service == Service::Expiry || !self.commits(leader).await) {
             return Some(Cause::DegradedMember);
         }
-        // Only the first successor gets more time, so that faulty members cannot pass leadership back and forth.
-        let is_new = self.term_of(leader) == first_term + 1 && self.has_committed_lately(leader);
+        let is_new = is_first_successor && self.has_committed_lately(leader);
         if is_hindered(&member) && (is_throttled || is_new || self.commits(leader).await) {
             return Some(Cause::DegradedMember);
         }
