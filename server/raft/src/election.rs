@@ -89,7 +89,8 @@ impl Raft {
             }
         } else {
             self.ticks.leaderless = self.ticks.leaderless.saturating_add(1);
-            if self.ticks.timeout <= self.ticks.elapsed {
+            self.ticks.abstention_left = self.ticks.abstention_left.saturating_sub(1);
+            if self.ticks.timeout <= self.ticks.elapsed && self.ticks.abstention_left == 0 {
                 self.campaign();
             }
         }

@@ -17,10 +17,10 @@ impl Hash for Raft {
         let Raft { committed, delivered, applied, messages, read_states, snapshots_wanted, prev_soft_state: _, .. } =
             self;
         (committed, self.last_protected(), delivered, applied, messages, read_states, snapshots_wanted).hash(hasher);
-        let Ticks { elapsed, timeout: _, since_heartbeat, leaderless: _, fast_timeouts_left } = ticks;
+        let Ticks { elapsed, timeout: _, since_heartbeat, leaderless: _, fast_timeouts_left, abstention_left } = ticks;
         match state {
             RoleState::Leader(_) => (elapsed, since_heartbeat).hash(hasher),
-            _ => (config.election_ticks <= *elapsed, fast_timeouts_left).hash(hasher),
+            _ => (config.election_ticks <= *elapsed, fast_timeouts_left, abstention_left).hash(hasher),
         }
     }
 }

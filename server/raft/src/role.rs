@@ -59,6 +59,8 @@ pub(crate) struct Ticks {
     pub(crate) leaderless: u32,
     /// The number of shortened election timeouts that remain after a leader-down hint.
     pub(crate) fast_timeouts_left: u32,
+    /// The ticks for which a leader that has resigned still leaves elections to the others.
+    pub(crate) abstention_left: u32,
 }
 
 impl Raft {

@@ -38,6 +38,10 @@ pub(crate) struct Transfer {
     pub(crate) sent_timeout_now: bool,
 }
 
+/// A leader that has resigned has the newest log, and would win again if its successor fails. It starts no election for this many
+/// election timeouts.
+const ABSTENTION_TIMEOUTS: u32 = 6;
+
 impl Raft {
     /// Returns the target of the leadership transfer in progress, if any.
     pub fn transferring(&self) -> Option<NodeId> {
@@ -62,6 +66,7 @@ impl Raft {
         if can_lead && matches!(self.state, RoleState::Leader(_)) {
             self.send(to, Body::TimeoutNow);
             self.become_follower(self.hard_state.term);
+            self.ticks.abstention_left = ABSTENTION_TIMEOUTS.saturating_mul(self.config.election_ticks);
         }
     }
 
