@@ -197,10 +197,12 @@ impl Nemesis {
             return Some(Cause::MissingEntries);
         }
         let leader = self.cluster.leader().filter(|leader| others.contains(leader));
+        if leader.is_none() && others.iter().any(|number| self.has_committed_lately(*number)) {
+            return Some(Cause::DegradedMember);
+        }
         // Only the first successor gets more time, so that faulty members cannot pass leadership back and forth.
-        let is_first_successor = leader.is_some_and(|leader| self.term_of(leader) == first_term + 1);
-        let has_led_lately = |number: &u64| Some(*number) != leader && self.has_committed_lately(*number);
-        if (leader.is_none() || is_first_successor) && others.iter().any(has_led_lately) {
+        let is_first_successor = self.cluster.leader().is_some_and(|leader| self.term_of(leader) == first_term + 1);
+        if is_first_successor && others.iter().any(|number| self.has_led_on_slow_links(*number, quorum)) {
             return Some(Cause::DegradedMember);
         }
         let is_hindered = |number: &u64| leader.is_some_and(|leader| self.has_degraded_route(leader, *number));
@@ -277,6 +279,14 @@ impl Nemesis {
     fn has_committed_lately(&self, number: u64) -> bool {
         let last_commit = self.cluster.machine(number).observer.with(|seen| seen.committed_as_leader);
         last_commit.is_some_and(|at| self.run_log.now() < at + SERVED_WITHIN / 2)
+    }
+
+    /// Whether a member whose links to the quorum need more time has been the leader until the second half of the check.
+    fn has_led_on_slow_links(&self, number: u64, quorum: &[u64]) -> bool {
+        let is_throttled =
+            |to: &u64| self.cluster.net.is_throttled(self.cluster.station(number), self.cluster.station(*to));
+        let stepped_down = self.cluster.machine(number).observer.with(|seen| seen.stepped_down);
+        quorum.iter().any(is_throttled) && stepped_down.is_some_and(|at| self.run_log.now() < at + SERVED_WITHIN / 2)
     }
 
     /// Whether the leader still commits the entries that it has. Faulty links may keep all proposals away from it.

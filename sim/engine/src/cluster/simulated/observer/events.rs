@@ -146,6 +146,9 @@ impl MemberObserver {
         match event {
             Event::Standing(standing) => {
                 self.condition(Condition::Leaderless, standing.leader.is_none());
+                if self.standing().role == Role::Leader && standing.role != Role::Leader {
+                    self.change(|seen| seen.stepped_down = Some(self.run_log.now()));
+                }
                 self.standing_changed(standing);
             }
             Event::Appended { entries } => {
