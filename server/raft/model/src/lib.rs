@@ -43,5 +43,6 @@ pub mod network;
 pub mod recover;
 pub mod scope;
 pub mod scopes;
+pub mod search;
 pub mod show;
 pub mod world;
