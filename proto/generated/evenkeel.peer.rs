@@ -688,6 +688,12 @@ pub struct QueryAnswer {
     /// The caller has taken part in this incarnation while it ran an older build or etcd.
     #[prost(bool, tag = "19")]
     pub may_adopt: bool,
+    /// The peer URLs that the responder's flags advertise, if `error` is set. Releases before 0.5.0 do not set them.
+    #[prost(string, repeated, tag = "20")]
+    pub peer_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The field of that name in the responder's own incarnation, under the same conditions.
+    #[prost(string, repeated, tag = "21")]
+    pub taken_over_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Generated client implementations.
 pub mod peer_client {

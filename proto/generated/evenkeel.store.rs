@@ -185,6 +185,12 @@ pub struct Incarnation {
     pub left: ::core::option::Option<IncarnationId>,
     #[prost(uint64, tag = "10")]
     pub followed: u64,
+    /// Until the first start of a restored member: the peer URLs at which the members in its snapshot file have served.
+    #[prost(string, repeated, tag = "11")]
+    pub source_peer_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The peer URLs of its source at which the member was restored or forced, while that cluster did not respond.
+    #[prost(string, repeated, tag = "12")]
+    pub taken_over_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Nested message and enum types in `Incarnation`.
 pub mod incarnation {

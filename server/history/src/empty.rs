@@ -22,7 +22,8 @@
 //!
 //! - With `--initial-cluster-state new`, no member that has the record responds, and those that respond have empty
 //!   logs. This is indistinguishable from the bootstrap of a cluster whose other members start later. The
-//!   member begins another incarnation then, so those that knew its previous directory refuse it.
+//!   member begins another incarnation then, so those that knew its previous directory refuse it. The same holds with
+//!   `existing` if those that respond were restored, and have had no leader.
 //! - The voters changed before the name was committed, and the members that have the record could neither pass it on
 //!   nor respond.
 //! - The lost member, or the voters that it reported to, ran a build that does not record starts, and the name was not
@@ -30,10 +31,11 @@
 
 use evenkeel_proto::peer::QueryAnswer;
 use evenkeel_proto::store as pb;
+use evenkeel_proto::store::incarnation::Kind;
 use evenkeel_raft::{Mutants, mutant};
 
 use crate::responses::{
-    current, incarnation_of, is_majority, is_same_cluster, knows_start, lists, never_started, newest,
+    current, incarnation_of, is_majority, is_same_cluster, knows_start, lists, member_at, never_started, newest,
 };
 use crate::{Ids, Record, Refusal, Verdict, address};
 
@@ -75,14 +77,22 @@ pub fn may_bootstrap(flags: &Flags, ids: Ids, answers: &[QueryAnswer]) -> Result
     Ok(if is_new || !runs_already { Verdict::Start } else { Verdict::Wait })
 }
 
-/// Fails if the member list of any cluster, even of etcd, shows that this machine has served before.
+/// Fails if the member list of any cluster, even of etcd, shows that this machine has served before. Also fails if it has this
+/// machine in another history with entries, because a bootstrap would put an empty store beside that data.
 pub fn check_place(flags: &Flags, ids: Ids, answer: &QueryAnswer) -> Result<(), Refusal> {
     let is_own =
         |member: &&pb::Member| member.id == ids.member || address::overlap(&member.peer_urls, flags.own_urls());
     let has_started = |member: &&pb::Member| !member.client_urls.is_empty() || answer.started.contains(&member.id);
-    let Some(own) = answer.members.iter().filter(is_own).find(has_started) else { return Ok(()) };
-    mutant!(flags.mutants, BootstrapIgnoresOtherCluster => return Ok(()));
-    Err(Refusal::ServedHere(own.id))
+    if let Some(own) = answer.members.iter().filter(is_own).find(has_started) {
+        mutant!(flags.mutants, BootstrapIgnoresOtherCluster => return Ok(()));
+        return Err(Refusal::ServedHere(own.id));
+    }
+    let is_other_history = incarnation_of(answer).is_some_and(|theirs| {
+        theirs.cluster_id() != ids.cluster || matches!(theirs.kind(), Kind::Restored | Kind::Forced)
+    });
+    let expected = member_at(answer, flags.own_urls()).filter(|_| is_other_history && !answer.log_is_empty);
+    mutant!(flags.mutants, BootstrapIgnoresData, when expected.is_some() => return Ok(()));
+    expected.map_or(Ok(()), |member| Err(Refusal::Expected(member.id)))
 }
 
 /// Whether a running cluster has confirmed that `own` is new, so that a silent peer need not delay its start.
@@ -93,7 +103,7 @@ pub fn is_confirmed_as_new(answers: &[QueryAnswer], own: u64) -> bool {
 
 /// The machine may still belong to the cluster under a later ID.
 fn initial_member_removed(flags: &Flags, judge: &QueryAnswer, answers: &[QueryAnswer]) -> Refusal {
-    match current(judge).find(|member| address::overlap(&member.peer_urls, flags.own_urls())).map(|member| member.id) {
+    match member_at(judge, flags.own_urls()).map(|member| member.id) {
         None => Refusal::Removed,
         Some(id) if answers.iter().any(|answer| knows_start(answer, id)) => Refusal::AlreadyBootstrapped(id),
         Some(id) => Refusal::Expected(id),
@@ -110,7 +120,9 @@ pub struct Found {
     /// Whether a process has run under its ID.
     pub started: Started,
     /// The incarnation of the cluster.
-    pub record: Record,
+    record: Record,
+    /// The cluster was restored, and no responder has had a leader or has met this member.
+    is_founder: bool,
 }
 
 /// Whether a process has run under an ID.
@@ -150,9 +162,12 @@ pub fn identify(flags: &Flags, judge: &QueryAnswer, answers: &[QueryAnswer]) -> 
     }
     let own = matched(flags, judge)?;
     let ours = || answers.iter().filter(|answer| is_same_cluster(judge, answer));
+    let awaits_founder = |theirs: Record| theirs.kind() == Kind::Restored && !theirs.has_founder(own.id);
+    let is_founder = ours().all(|answer| !answer.is_in_use && incarnation_of(answer).is_some_and(awaits_founder));
+    mutant!(flags.mutants, RestoreNeedsWitnesses, when is_founder => let is_founder = false);
     let started = if ours().any(|answer| knows_start(answer, own.id)) {
         Started::Known
-    } else if never_started(judge, answers, own.id) {
+    } else if never_started(judge, answers, own.id) || is_founder && !flags.replace {
         Started::Never
     } else {
         Started::InDoubt
@@ -164,7 +179,13 @@ pub fn identify(flags: &Flags, judge: &QueryAnswer, answers: &[QueryAnswer]) -> 
     mutant!(flags.mutants, UnnamedVoterNotReplaced, when flags.replace && own.name.is_empty() => let started = Started::Never);
     let record = [judge].into_iter().chain(ours().filter(|answer| answer.confirmed)).find_map(incarnation_of);
     let record = record.unwrap_or_else(|| Record::unknown(judge.cluster_id));
-    Ok(Found { ids: Ids { cluster: judge.cluster_id, member: own.id }, judge: judge.clone(), started, record })
+    Ok(Found {
+        ids: Ids { cluster: judge.cluster_id, member: own.id },
+        judge: judge.clone(),
+        started,
+        record,
+        is_founder,
+    })
 }
 
 /// Matches the members with the flags by their peer URLs, as etcd does, and returns this one.
@@ -194,6 +215,11 @@ fn matched<'a>(flags: &Flags, answer: &'a QueryAnswer) -> Result<&'a pb::Member,
 }
 
 impl Found {
+    /// The record with which the member starts.
+    pub fn record(&self, random: u64) -> Record {
+        if self.is_founder { self.record.clone().with_founder(self.ids.member, random) } else { self.record.clone() }
+    }
+
     /// The next step. `wants_replacement` holds with `--replace`, until the cluster has added a successor.
     pub fn step(&self, flags: &Flags, wants_replacement: bool, has_leader: bool) -> Step {
         let (id, started) = (self.ids.member, self.started);

@@ -8,11 +8,12 @@ use std::collections::BTreeSet;
 
 use evenkeel_proto::peer::QueryAnswer;
 use evenkeel_proto::store::incarnation::Kind;
+use evenkeel_proto::store::{self as pb, IncarnationId};
 use evenkeel_raft::{Mutants, Position, Term, mutant};
 
 use crate::founders::Founder;
-use crate::responses::lists;
-use crate::table::Peer;
+use crate::responses::{lists, member_at};
+use crate::table::{Peer, State};
 use crate::{Ids, Record};
 
 /// A running member.
@@ -21,8 +22,10 @@ pub struct Member<'a> {
     pub ids: Ids,
     /// Its incarnation.
     pub record: &'a Record,
+    /// Its peer URLs.
+    pub urls: &'a [String],
     /// The end of its log, including entries that it may have lost.
-    pub last_index: u64,
+    pub end: Position,
     /// It has joined, but has received nothing yet.
     pub is_joining: bool,
     /// A quorum has recorded its start.
@@ -39,8 +42,10 @@ pub struct Response<'a> {
     pub answer: &'a QueryAnswer,
     /// The URL is that of a current member.
     pub is_configured: bool,
-    /// The responder takes the URL for one of its own cluster. A rehearsal may merely listen on all addresses.
+    /// The URL is among those that the responder [`claims`].
     pub claims_url: bool,
+    /// The members according to this member's whole log.
+    pub members: &'a [pb::Member],
     /// The member has applied the name or the removal of the responder's ID.
     pub is_known: bool,
 }
@@ -48,7 +53,12 @@ pub struct Response<'a> {
 impl Member<'_> {
     /// The member as a founder that may have to change sides.
     pub fn founder(&self) -> Founder<'_> {
-        Founder { id: self.ids.member, record: self.record, last_index: self.last_index }
+        Founder { id: self.ids.member, record: self.record, last_index: self.end.index.0 }
+    }
+
+    /// The state of its directory.
+    pub fn state(&self) -> State {
+        State::of(self.record, self.end.index.0 == 0 && !self.is_joining)
     }
 
     /// What a response shows.
@@ -68,7 +78,7 @@ impl Member<'_> {
             return Peer::HasRemoved;
         }
         match theirs.filter(|theirs| !theirs.is_unknown()) {
-            Some(theirs) if response.is_configured && self.record.is_unknown() => Peer::HasIncarnation(theirs),
+            Some(theirs) if response.is_configured && self.record.is_unknown() => Peer::HasIncarnation(theirs.into()),
             _ => Peer::Agrees,
         }
     }
@@ -83,20 +93,69 @@ impl Member<'_> {
         let is_expected = self.is_joining && lists(answer, self.ids.member);
         let has_taken_part = answer.may_adopt || self.founder().may_return(answer, theirs);
         if own.is_unknown() && is_same_cluster && (has_taken_part || is_expected) {
-            return Peer::HasIncarnation(own.moved_to(theirs, answer.from));
+            return Peer::HasIncarnation(own.moved_to(theirs, answer.from).into());
         }
         if self.founder().may_join(answer) {
             return Peer::Agrees;
         }
         let is_recovery = answer.is_in_use && theirs.supersedes(own);
         mutant!(self.mutants, AnyMismatchStops, differs !is_recovery => let is_recovery = true);
-        if is_recovery && response.is_configured && response.claims_url {
+        if is_recovery && response.is_configured && response.claims_url && self.has_served_at(response) {
             return Peer::IsRecovery;
+        }
+        // A member that is restored again has another nonce, but nothing that its cluster lacks.
+        let is_restored_again =
+            own.kind() == Kind::Restored && !is_in_use(own, self.end) && own.id().origin == theirs.id().origin;
+        mutant!(self.mutants, RemovedRestoreStays, when answer.removed => let is_restored_again = false);
+        if is_restored_again && is_same_cluster && answer.removed {
+            return Peer::HasRemoved;
         }
         // In these cases the peer may be about to change its incarnation. If it cannot, its own query is reported.
         let may_adopt = theirs.is_unknown() && self.takes_part;
         let may_follow = own.is_unknown() && answer.log_is_empty && !response.is_known;
-        if is_same_cluster && (may_adopt || may_follow) { Peer::Agrees } else { Peer::IsStranger }
+        if is_same_cluster && (may_adopt || may_follow) {
+            return Peer::Agrees;
+        }
+        mutant!(self.mutants, BlankFounderStays, when self.state() == State::Blank => return Peer::IsStranger);
+        let is_listed = response.is_configured && member_at(answer, self.urls).is_some();
+        if is_listed && !answer.log_is_empty { Peer::ListsThisPlace } else { Peer::IsStranger }
+    }
+
+    /// Whether a member of this cluster has served at the URL, as far as either side knows. Anything else there is a separate cluster.
+    fn has_served_at(&self, response: &Response) -> bool {
+        mutant!(self.mutants, RecoveryObeyedAnywhere => return true);
+        let mut there = response.members.iter().filter(|it| it.peer_urls.iter().any(|url| url == response.url));
+        let is_taken_over = response.answer.taken_over_urls.iter().any(|url| url == response.url);
+        is_taken_over || there.any(|member| !member.name.is_empty() || self.record.has_founder(member.id))
+    }
+}
+
+/// Whether the member `own` works with a peer that has this ID and incarnation.
+pub fn admits(record: &Record, own: u64, peer: (u64, &IncarnationId), mutants: Mutants) -> bool {
+    if record.matches(own, peer) {
+        return true;
+    }
+    mutant!(mutants, IncarnationIgnored => return true);
+    mutant!(mutants, OnlyOriginCompared, differs peer.1.origin == record.id().origin => return true);
+    false
+}
+
+/// The URLs that a responder takes for those of its own cluster. A rehearsal may merely listen on others too.
+pub fn claims(answer: &QueryAnswer) -> Vec<String> {
+    answer.members.iter().flat_map(|member| &member.peer_urls).chain(&answer.peer_urls).cloned().collect()
+}
+
+/// The URLs that a member claims besides those in its member list, which a restore without flags gets wrong.
+pub fn claimed_urls(advertised: &[String], mutants: Mutants) -> Vec<String> {
+    mutant!(mutants, RecoveryHidesUrls => return Vec::new());
+    advertised.to_vec()
+}
+
+/// Removes a name that etcdutl has set from a response, because the caller takes a name for the proof of a start.
+pub fn hide_given_name(record: &Record, member: &mut pb::Member, mutants: Mutants) {
+    if record.kind() == Kind::Restored && member.client_urls.is_empty() && !record.has_founder(member.id) {
+        mutant!(mutants, GivenNameCountsAsStart => return);
+        member.name.clear();
     }
 }
 

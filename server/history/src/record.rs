@@ -40,10 +40,11 @@ fn agree(one: &IncarnationId, other: &IncarnationId) -> bool {
     one.origin == other.origin && !one.nonces.iter().take(LIST_MAX).any(conflicts)
 }
 
-/// Unlike [`agree`], this does not hold for founders that have never met.
+/// Whether both IDs name one history. Unlike [`agree`], this does not hold for founders that have never met. It does hold if they
+/// know different directories of a founder that has lost its first one before it had an entry.
 fn is_same(one: &IncarnationId, other: &IncarnationId) -> bool {
     let have_met = one.nonces.iter().take(LIST_MAX).any(|nonce| other.nonces.contains(nonce));
-    agree(one, other) && (have_met || one.nonces.is_empty() || other.nonces.is_empty())
+    one.origin == other.origin && (have_met || one.nonces.is_empty() || other.nonces.is_empty())
 }
 
 impl From<Incarnation> for Record {
@@ -57,7 +58,10 @@ impl From<Incarnation> for Record {
 
 impl Record {
     fn new(cluster_id: u64, kind: Kind, origin: u64, parent: Option<&Record>) -> Record {
-        let mut ancestors = Vec::from_iter(parent.iter().flat_map(|it| it.0.id.iter().chain(&it.0.ancestors)).cloned());
+        // Without a nonce, a restored ID would stand for every cluster that was restored from the same file.
+        let started = parent.filter(|it| !it.is_unstarted()).map(Record::id);
+        let mut ancestors =
+            Vec::from_iter(started.into_iter().chain(parent.iter().flat_map(|it| &it.0.ancestors)).cloned());
         // A --force-new-cluster that is left on adds one at each start, which must not push out the original cluster.
         if LIST_MAX < ancestors.len() {
             ancestors.remove(LIST_MAX / 2);
@@ -86,16 +90,43 @@ impl Record {
         )
     }
 
+    /// Notes the peer URLs at which the members of a restored member's source have served.
+    pub fn with_source(self, mut source_peer_urls: Vec<String>) -> Record {
+        source_peer_urls.truncate(if self.0.ancestors.is_empty() { 0 } else { LIST_MAX });
+        Record(Incarnation { source_peer_urls, ..self.0 })
+    }
+
+    /// Those URLs, until the member has started or the operator has told it to.
+    pub fn source_peer_urls(&self) -> &[String] {
+        &self.0.source_peer_urls
+    }
+
+    /// Notes that the member starts at URLs where a member of its source has served, while that cluster does not respond.
+    pub fn taking_over(mut self, urls: &[String]) -> Record {
+        let known = &mut self.0.taken_over_urls;
+        known.retain(|url| !urls.contains(url));
+        known.splice(..0, urls.iter().cloned());
+        known.truncate(LIST_MAX);
+        self
+    }
+
+    /// All URLs at which this directory has started like that.
+    pub fn taken_over_urls(&self) -> &[String] {
+        &self.0.taken_over_urls
+    }
+
     /// Begins the incarnation that a member forces in `term`. If it has no data, that is no recovery.
     pub fn forced(&self, random: u64, term: u64, has_data: bool, left: Vec<String>) -> Record {
         let record = Record::new(self.0.cluster_id, Kind::Forced, random, has_data.then_some(self));
+        let taken_over_urls = self.0.taken_over_urls.clone();
         let mut former_peer_urls = left;
         former_peer_urls.truncate(LIST_MAX);
-        Record(Incarnation { forced_term: term, former_peer_urls, ..record.0 })
+        Record(Incarnation { forced_term: term, former_peer_urls, taken_over_urls, ..record.0 })
     }
 
     /// Makes `member` a founder. The record must be durable before the member sends it.
     pub fn with_founder(mut self, member: u64, random: u64) -> Record {
+        self.0.source_peer_urls.clear();
         if !has_nonce(self.id(), member) {
             self.learn(&IncarnationId { origin: 0, nonces: vec![member << 32 | random >> 32] });
         }
@@ -139,6 +170,11 @@ impl Record {
     /// Whether the data is from etcd or an earlier release, and has not adopted an incarnation yet.
     pub fn is_unknown(&self) -> bool {
         self.kind() == Kind::Inherited && self.id().nonces.is_empty()
+    }
+
+    /// Whether the data was restored, and no member has started on it.
+    pub fn is_unstarted(&self) -> bool {
+        self.kind() != Kind::Inherited && self.id().nonces.is_empty()
     }
 
     /// Whether every founder with this cluster ID has begun with the same data, whichever release it ran.
@@ -199,8 +235,12 @@ impl Record {
         Record(Incarnation { superseded_by: recovery.0.id.clone(), ..self.0 })
     }
 
-    /// Lets the member start again and disregard that recovery. Returns `None` if it has not stopped for one.
+    /// Lets the member start again and disregard that recovery, or lets a restored one start beside its source. Returns `None`
+    /// if neither keeps it from starting.
     pub fn resumed(mut self) -> Option<Record> {
+        if !self.source_peer_urls().is_empty() {
+            return Some(self.with_source(Vec::new()));
+        }
         self.0.overruled.insert(0, self.0.superseded_by.take()?);
         self.0.overruled.truncate(LIST_MAX);
         Some(self)
@@ -284,8 +324,9 @@ mod tests {
         let source = bootstrapped(&[(1, 5), (2, 6)]);
         let recovery = recover(&source, 1);
         assert!(recovery.supersedes(&source) && !source.supersedes(&recovery));
+        assert!(recovery.supersedes(&bootstrapped(&[(1, 5), (2, 9)])), "one directory has taken part in both");
         assert!(
-            !recovery.supersedes(&bootstrapped(&[(1, 5), (2, 9)])) && !recovery.supersedes(&bootstrapped(&[(3, 7)]))
+            !recovery.supersedes(&bootstrapped(&[(1, 4), (2, 9)])) && !recovery.supersedes(&bootstrapped(&[(3, 7)]))
         );
         assert!(source.clone().resumed().is_none());
         let resumed = source.clone().superseded_by(&recovery).resumed().unwrap();

@@ -7,6 +7,7 @@ use evenkeel_proto::store::Member;
 use evenkeel_raft::{Configuration, Mutants, NodeId, Position, mutant, quorum};
 
 use crate::refusal::ForceObjection;
+use crate::responses::{incarnation_of, is_majority, member_at};
 use crate::{Record, Refusal, Verdict};
 
 /// While a quorum responds without this member, it gets this many rounds to elect a leader.
@@ -62,7 +63,7 @@ impl Force<'_> {
                     continue;
                 }
             };
-            let theirs = crate::responses::incarnation_of(answer);
+            let theirs = incarnation_of(answer);
             if answer.is_in_use && theirs.as_ref().is_some_and(|theirs| theirs.supersedes(self.record)) {
                 return refuse(ForceObjection::RecoveredAt(url.clone()));
             }
@@ -94,6 +95,34 @@ impl Force<'_> {
 
     fn is_quorum(&self, members: &BTreeSet<u64>) -> bool {
         !members.is_empty() && quorum::is_quorum(self.configuration, |id| members.contains(&id.0))
+    }
+}
+
+/// The responses of the cluster that `own` was recovered from.
+pub fn old_members<'a>(own: &Record, answers: &'a [QueryAnswer]) -> impl Iterator<Item = &'a QueryAnswer> {
+    answers.iter().filter(|answer| incarnation_of(answer).is_some_and(|theirs| own.supersedes(&theirs)))
+}
+
+/// What a restored member finds of the cluster that its snapshot file comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Source {
+    /// A quorum responds, and has a member at this one's URL. This one waits, even if they have no leader at the moment.
+    Works,
+    /// A quorum responds, and has no member there. This one starts as a separate cluster.
+    HasMovedOn,
+    /// No quorum responds. This one starts, and takes over.
+    IsLost,
+}
+
+/// Judges the responses to a restored member that runs at `place`, where a member of its source has served.
+pub fn source(own: &Record, place: &[String], answers: &[QueryAnswer], mutants: Mutants) -> Source {
+    let old = || old_members(own, answers);
+    let quorums = Vec::from_iter(old().filter(|judge| is_majority(judge, old())));
+    mutant!(mutants, RestoreIgnoresQuorum, when !quorums.is_empty() => return Source::IsLost);
+    match quorums.iter().any(|judge| member_at(judge, place).is_some()) {
+        true => Source::Works,
+        false if quorums.is_empty() => Source::IsLost,
+        false => Source::HasMovedOn,
     }
 }
 

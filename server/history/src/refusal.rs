@@ -23,6 +23,17 @@ pub const LEADER_LACKS_ENTRIES: &str = "the leader lacks entries that this membe
     so keep it. To go on without them, move it aside and start this member with --initial-cluster-state existing --replace. \
     To keep them instead of the cluster's newer writes, stop all members and start this one with --force-new-cluster";
 
+/// The error with which a member stops if it has no entries, and a cluster with data has a member at its URLs.
+pub const ABANDONED: &str = "a cluster with a member at these peer URLs has already been bootstrapped, according to a running \
+    peer. This member has no entries, so it has stopped, and its data directory counts as empty. Check --data-dir and its mount. \
+    To join that cluster, set --initial-cluster-state existing, and add --replace if this member has lost its data";
+
+/// What a restored member logs while it does not start.
+pub const AWAITS_OLD_MEMBERS: &str = "this restored member waits, because a quorum of the cluster that its snapshot file comes \
+    from still responds. Stop or restore the other members. To keep that cluster instead, move this data directory aside and \
+    start this member with --initial-cluster-state existing --replace. To start regardless, which stops the other members, stop \
+    this one and run `evenkeel util resume DATA_DIR`";
+
 /// Why a member does not start, or stops. The numbers are member IDs unless stated otherwise.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
@@ -52,6 +63,8 @@ pub enum Refusal {
     Force(ForceObjection),
     /// The directory is a copy of this member, which runs at this URL.
     Copy(u64, String),
+    /// See [`ABANDONED`].
+    Abandoned,
     /// See [`REMOVED`].
     Removed,
     /// See [`SUPERSEDED`].
@@ -114,7 +127,8 @@ impl Refusal {
                  them logs that it may have lost acknowledged entries, follow the advice in that message first"
             ),
             Refusal::Expected(id) => format!(
-                "the cluster is running already and expects member {id:x} at this member's peer URLs; start it with \
+                "the cluster has already been bootstrapped and expects member {id:x} at this member's peer URLs, but the data \
+                 directory {data_dir} is empty. Check --data-dir and its mount. To join that cluster, start this member with \
                  --initial-cluster-state existing"
             ),
             Refusal::OtherMembers(flag, reason) => format!(
@@ -140,6 +154,7 @@ impl Refusal {
                 "data directory {data_dir} is a copy of member {id:x}, which is running at {url}; two processes must not run \
                  as one member. To look at the copy's data, start it with --force-new-cluster on these other URLs"
             ),
+            Refusal::Abandoned => ABANDONED.into(),
             Refusal::Removed => REMOVED.into(),
             Refusal::Superseded => SUPERSEDED.into(),
             Refusal::LeaderLacksEntries => LEADER_LACKS_ENTRIES.into(),

@@ -67,6 +67,11 @@ pub fn lists(answer: &QueryAnswer, id: u64) -> bool {
     answer.members.iter().any(|member| member.id == id)
 }
 
+/// The member that the responder has at one of these URLs.
+pub fn member_at<'a>(answer: &'a QueryAnswer, urls: &[String]) -> Option<&'a pb::Member> {
+    current(answer).find(|member| address::overlap(&member.peer_urls, urls))
+}
+
 /// The responder's incarnation, unless it is unknown.
 pub fn incarnation_of(answer: &QueryAnswer) -> Option<Record> {
     answer.incarnation.clone().map(Record::from).filter(|record| !record.is_unknown())

@@ -8,6 +8,8 @@
 //! comes from its data, so the bootstrap flags are ignored. The commit index is not stored: the member starts at the
 //! checkpoint's index, and applies the later entries again once a leader reports them as committed.
 
+mod blank;
+
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -146,11 +148,16 @@ async fn rejoin(config: &Config, env: &Env, plan: Plan, has_its_files: bool) -> 
 /// Determines this member's IDs, its incarnation and, if it has no data yet, the initial cluster. Also returns whether a
 /// copy of the incarnation needs a repair.
 async fn identify(config: &Config, env: &Env) -> Result<((Ids, Cluster, Record), bool), ServeError> {
-    // As in etcd, a member that has data ignores the `--initial-*` flags.
     if let Some(stored) = stored_identity(&*env.disk).await.map_err(|e| bad_data(config, e))? {
         let ids = Ids { cluster: stored.cluster_id, member: stored.member_id };
         let (incarnation, is_intact) = stored_incarnation(config, env, ids).await?;
-        return Ok(((ids, Cluster::default(), incarnation), !is_intact));
+        // Reading the WAL takes time, and otherwise makes no difference here.
+        let log_is_empty = incarnation.is_superseded() && blank::is_blank(config, env, ids).await;
+        match startup(config, table::State::of(&incarnation, log_is_empty)) {
+            Startup::Discard => blank::discard(&*env.disk).await.map_err(|e| bad_data(config, e))?,
+            Startup::Refuse(refusal) => return Err(refused(config, refusal)),
+            _ => return Ok(((ids, Cluster::default(), incarnation), !is_intact)),
+        }
     }
     let identified = identify_new(config, env).await;
     // The advice for an empty directory would destroy the WAL of a member that has lost only its checkpoint.
@@ -192,8 +199,7 @@ async fn found_cluster(config: &Config, env: &Env) -> Result<(Ids, Cluster, Reco
     Ok((ids, cluster, Record::bootstrapped(ids.cluster).with_founder(ids.member, random(env))))
 }
 
-/// Reads the incarnation of a member that has data, and whether both copies were intact. A restored member becomes a founder at
-/// its first start.
+/// Reads the incarnation of a member that has data, and whether both copies were intact.
 async fn stored_incarnation(config: &Config, env: &Env, ids: Ids) -> Result<(Record, bool), ServeError> {
     let unreadable = |error| {
         bad_data(
@@ -203,15 +209,7 @@ async fn stored_incarnation(config: &Config, env: &Env, ids: Ids) -> Result<(Rec
             ),
         )
     };
-    let (mut record, is_intact) = files::read(&*env.disk, ids.cluster).await.map_err(unreadable)?;
-    if let Startup::Refuse(refusal) = startup(config, table::State::of(&record)) {
-        return Err(refused(config, refusal));
-    }
-    if record.id().nonces.is_empty() && !record.is_unknown() {
-        record = record.with_founder(ids.member, random(env));
-        store_incarnation(config, env, &record).await?;
-    }
-    Ok((record, is_intact))
+    files::read(&*env.disk, ids.cluster).await.map_err(unreadable)
 }
 
 async fn store_incarnation(config: &Config, env: &Env, record: &Record) -> Result<(), ServeError> {
@@ -230,6 +228,12 @@ async fn recover(
     found: checkpoint::Loaded,
 ) -> Result<Booted, ServeError> {
     let disk = &env.disk;
+    if startup(config, table::State::of(&incarnation, false)) == Startup::AwaitOldMembers {
+        let listed = found.state.cluster().members.get(&ids.member).map_or(&[][..], |info| &info.peer_urls);
+        let record = force_check::await_old_members(config, env, &incarnation, listed).await;
+        incarnation = record.with_founder(ids.member, random(env));
+        store_incarnation(config, env, &incarnation).await?;
+    }
     // The checkpoint is visible, but the directory sync that should have made it durable may have failed and ended the
     // previous process. Sync it now, because WAL segments will be deleted in reliance on it.
     let directory = CHECKPOINT_DIR;
@@ -260,7 +264,7 @@ async fn recover(
                 .map_err(|it| refused(config, it))?,
             Index(0) < survey.last().index,
         ),
-        false => (Vec::new(), Index(1) < survey.last().index),
+        false => (force_check::Left::default(), Index(1) < survey.last().index),
     };
     let has_peers = !config.force_new_cluster && wal::has_other_voters(&before.configuration, ids.member);
     let (mut wal, mut recovered, missing) = open_wal(config, env, survey, &found, has_peers).await?;
@@ -289,9 +293,8 @@ async fn recover(
     if config.force_new_cluster
         || force_new::just_forced(ids.member, &recovered).is_some_and(|it| incarnation.forced_term() < it)
     {
-        incarnation = incarnation
-            .forced(random(env), recovered.hard_state.term.0, has_data, left)
-            .with_founder(ids.member, random(env));
+        let forced = incarnation.forced(random(env), recovered.hard_state.term.0, has_data, left.peer_urls);
+        incarnation = forced.taking_over(&left.taken_over).with_founder(ids.member, random(env));
         store_incarnation(config, env, &incarnation).await?;
         contradiction::resolve(&*env.disk).await.map_err(|e| bad_data(config, e))?;
     }

@@ -145,7 +145,7 @@ pub async fn restore(
     let ids = Ids { cluster: cluster_id([founder.cluster, backup, revision.unsigned_abs()]), ..founder };
     wal.relabel(boot::options(config, ids).identity).await.map_err(unwritten)?;
     let record = Record::restored(ids.cluster, None, contents.incarnation().as_ref());
-    files::write(&**disk, &record).await.map_err(unwritten)?;
+    files::write(&**disk, &record.with_source(contents.served_peer_urls())).await.map_err(unwritten)?;
 
     let left_out = contents.alarms.iter().map(|alarm| alarm.alarm().as_str_name());
     let alarm_warnings = Vec::from_iter(

@@ -36,6 +36,8 @@ pub struct MutantInfo {
     pub origin: Origin,
     /// The first seed to try and the check that must fail, if `sim mutants --gate` must detect it.
     pub gate: Option<(u64, &'static str)>,
+    /// The scope of `evenkeel-history-model` that must detect it, and the property that fails there.
+    pub model: Option<(&'static str, &'static str)>,
     /// The scenarios that must detect it.
     pub scenarios: &'static [ScenarioTest],
 }
@@ -87,7 +89,7 @@ impl ScenarioTest {
 macro_rules! mutant_table {
     ($(
         $variant:ident = $number:literal, $name:literal, $origin:expr, $description:literal
-        $(, gate $gate:tt)? $(, scenario $scenario:tt $(.$option:ident $value:tt)*)*;
+        $(, gate $gate:tt)? $(, model $model:tt)? $(, scenario $scenario:tt $(.$option:ident $value:tt)*)*;
     )+) => {
         /// A deliberate bug for mutation testing.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -107,6 +109,7 @@ macro_rules! mutant_table {
                 about: $description,
                 origin: $origin,
                 gate: [$($gate)?].first().copied(),
+                model: [$($model)?].first().copied(),
                 scenarios: &[$(scenario $scenario $(.$option $value)*),*],
             },
         )+];

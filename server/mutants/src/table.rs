@@ -458,10 +458,10 @@ after_known_bugs! {
         gate(4, "recovery");
     IncarnationIgnored = 167, "incarnation-ignored", Own,
         "a member accepts a peer of another cluster incarnation",
-        gate(44, "recovery");
+        gate(44, "recovery"), model("two-actions", "mixing");
     OnlyOriginCompared = 168, "only-origin-compared", Own,
         "two bootstraps, or two restores of one file, count as the same incarnation",
-        gate(224, "recovery");
+        gate(224, "recovery"), model("two-actions", "mixing");
     NoncesNotStored = 169, "nonces-not-stored", Own,
         "a member forgets the nonces of the other founders when it restarts",
         gate(644, "recovery");
@@ -473,10 +473,10 @@ after_known_bugs! {
         gate(134, "recovery");
     AnyMismatchStops = 172, "any-mismatch-stops", Own,
         "a peer of another incarnation stops a member even if it is no recovery",
-        gate(14, "recovery");
+        gate(14, "recovery"), model("two-actions", "false stop");
     ForceIgnoresLeader = 173, "force-ignores-leader", Own,
         "--force-new-cluster is accepted while the other members have a leader",
-        gate(704, "recovery");
+        gate(704, "recovery"), model("two-actions", "false stop");
     BootstrapIgnoresOtherCluster = 174, "bootstrap-ignores-other-cluster", Own,
         "an empty member bootstraps although a peer with other IDs has seen it serve",
         gate(2534, "recovery");
@@ -491,6 +491,30 @@ after_known_bugs! {
         gate(674, "recovery");
     RestartForgetsCommits = 238, "restart-forgets-commits", Own,
         "a restarted member truncates committed entries for a rolled-back leader that was idle when they met";
+    RecoveryObeyedAnywhere = 239, "recovery-obeyed-anywhere", Own,
+        "members stop for a rehearsal on a machine that was added to their cluster but has never served in it",
+        model("two-actions", "false stop");
+    RecoveryHidesUrls = 240, "recovery-hides-urls", Own,
+        "the old members do not stop for a restored member whose member list has other URLs than its flags",
+        model("two-actions", "lasting split");
+    RestoreIgnoresQuorum = 241, "restore-ignores-quorum", Own,
+        "a restored member starts at its old URL while a quorum of the old cluster responds",
+        model("two-actions", "false stop");
+    BootstrapIgnoresData = 242, "bootstrap-ignores-data", Own,
+        "an empty member bootstraps although a peer with the data of another history lists its URL",
+        model("two-actions", "false start");
+    BlankFounderStays = 243, "blank-founder-stays", Own,
+        "a member without entries keeps the cluster that it has bootstrapped while its peers were down",
+        model("two-actions", "false refusal");
+    RestoreNeedsWitnesses = 244, "restore-needs-witnesses", Own,
+        "an empty member cannot join a restored cluster that needs it for a quorum",
+        model("restores", "false refusal");
+    GivenNameCountsAsStart = 245, "given-name-counts-as-start", Own,
+        "a name that etcdutl has given a member counts as a start of that member",
+        model("restores", "false refusal");
+    RemovedRestoreStays = 246, "removed-restore-stays", Own,
+        "a removed member that is restored again keeps running",
+        model("after-a-restore", "no advice");
     CheckpointNameNotSynced = 185, "checkpoint-name-not-synced", Own,
         "a restart relies on a checkpoint whose directory entry may not be durable";
     RejoinExitsWhenFull = 186, "rejoin-exits-when-full", Own,

@@ -1,5 +1,7 @@
 //! Operators' mistakes around bootstraps, restores and forced recoveries, with real etcd tools and the last release.
 
+mod restores;
+
 use std::path::Path;
 use std::process::Command;
 
@@ -82,7 +84,7 @@ async fn a_forced_recovery_needs_an_override_beside_a_leader_and_can_be_reversed
     forced.kill();
     forced.add("--force-new-cluster");
     forced.start();
-    fails_with(forced, "the cluster has a leader");
+    assert!(!fails_with(forced, "the cluster has a leader").contains(r#""fatal""#), "its directory has data");
     put(&old[0], "b").await;
 
     forced.add("--force-new-cluster-unchecked");

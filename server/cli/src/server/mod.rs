@@ -23,11 +23,14 @@ use evenkeel_server::env::real::emfile_retry_disk::EmfileRetryDisk;
 use evenkeel_server::env::real::files;
 use evenkeel_server::env::real::secrets::RealSecrets;
 use evenkeel_server::env::task_probe::TaskProbe;
+use evenkeel_server::error::ServeError;
 use evenkeel_server::etcd_data::export;
+use evenkeel_server::integrity::contradiction::LEADER_LACKS_ENTRIES;
 use evenkeel_server::member::incarnation::SUPERSEDED;
 use evenkeel_server::ports::peers::RealNetwork;
 use evenkeel_server::release::EVENKEEL;
 use evenkeel_server::{Server, cluster};
+use evenkeel_storage::checkpoint::stored_identity;
 use evenkeel_storage::real::{LogDirError, RealDisk};
 use tokio::signal::unix::SignalKind;
 
@@ -74,7 +77,7 @@ pub fn main(build: Build) -> ExitCode {
             match &end {
                 // Bitnami's scripts delete the data directory when they see a line of the level `fatal`.
                 Ok(End::DirectoryRejected(reason)) => logging::last(&settings.log, "error", reason),
-                Err(reason) if reason == SUPERSEDED => logging::last(&settings.log, "error", reason),
+                Err(reason) if may_hold_only_copy(reason) => logging::last(&settings.log, "error", reason),
                 Err(reason) => logging::fatal(&settings.log, reason),
                 Ok(_) => {}
             }
@@ -94,6 +97,11 @@ pub fn main(build: Build) -> ExitCode {
             ExitCode::from(refusal.exit)
         }
     }
+}
+
+/// Whether a member has stopped, now or in an earlier process, to keep writes that its cluster lacks.
+fn may_hold_only_copy(reason: &str) -> bool {
+    [SUPERSEDED, LEADER_LACKS_ENTRIES].into_iter().any(|stop| reason.ends_with(stop))
 }
 
 fn print(text: &str) -> ExitCode {
@@ -198,11 +206,10 @@ async fn serve(settings: &Settings) -> Result<End, String> {
     let starting = async {
         discovery::complete(&mut config, &settings.initial_members, &env).await?;
         announce(&config, settings);
-        let server = match listeners {
+        Ok::<_, String>(match listeners {
             Some(listeners) => evenkeel_server::serve_on(listeners, config, env).await,
             None => evenkeel_server::serve(config, env).await,
-        };
-        server.map_err(|error| error.to_string())
+        })
     };
     let start = TaskProbe::steady("start");
     let watchdog = Watchdog::watch(start.clone(), disk.clone(), timeouts());
@@ -215,6 +222,14 @@ async fn serve(settings: &Settings) -> Result<End, String> {
             return Ok(End::Signaled(signal));
         }
         server = start.follow(starting) => server?,
+    };
+    let server = match server {
+        Err(ServeError::Refused(reason))
+            if reason != cluster::REMOVED && stored_identity(&*disk).await.is_ok_and(|stored| stored.is_some()) =>
+        {
+            return Ok(End::DirectoryRejected(reason));
+        }
+        server => server.map_err(|error| error.to_string())?,
     };
     watchdog.runs(&server);
     network.show(server.inspector().clone());

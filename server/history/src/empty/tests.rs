@@ -203,7 +203,8 @@ fn a_machine_that_is_a_member_under_a_later_id_is_not_told_that_it_was_removed()
 fn a_learner_is_replaced_only_when_it_is_known_to_have_started() {
     let is_replaced = |is_learner, started| {
         let judge = says(101, (2, 9), &[pb::Member { is_learner, ..listed(103, "") }]);
-        let found = Found { ids: Ids { cluster: 7, member: 103 }, judge, started, record: Record::unknown(7) };
+        let ids = Ids { cluster: 7, member: 103 };
+        let found = Found { ids, judge, started, record: Record::unknown(7), is_founder: false };
         found.step(&flags("n3", &[]), true, true) == Step::Replace
     };
     let starts = [Started::Never, Started::InDoubt, Started::Known];

@@ -3,14 +3,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use evenkeel_history::recovery::{self, Force};
+use evenkeel_history::recovery::{self, Force, Source};
+use evenkeel_history::refusal::AWAITS_OLD_MEMBERS;
 use evenkeel_history::{Refusal, Verdict};
 use evenkeel_proto::peer::query::Question;
 use evenkeel_proto::peer::{Query, WhoIsThere};
 use evenkeel_raft::Position;
 use futures_util::future::join_all;
 
-use super::{bootstrap, query};
+use super::{bootstrap, join, query};
 use crate::config::Config;
 use crate::env::Env;
 use crate::member::incarnation::{self, Record};
@@ -19,9 +20,60 @@ use crate::state::Cluster;
 
 /// How long a round waits for each peer.
 const TIMEOUT: Duration = Duration::from_secs(3);
+/// Once a quorum of the old members has responded, a restored member waits for so many rounds without one, because an old member
+/// may only be restarting.
+const QUIET_ROUNDS: u32 = 10;
+/// A restored member logs why it waits in one of so many rounds.
+const ROUNDS_PER_LOG: u32 = 10;
+/// The most peer URLs that a restored member asks.
+const URLS_MAX: usize = 64;
 
-/// Asks the members of `known` and of `--initial-cluster`. Returns the peer URLs of the members that this one leaves. A copy
-/// that runs at other URLs leaves nobody, and asks nobody.
+/// Lets a restored member wait while a quorum of its old cluster responds. `listed` are its URLs in its member list. A
+/// rehearsal, which runs where no old member has served, asks nobody. Returns the record with which the member starts.
+pub async fn await_old_members(config: &Config, env: &Env, own: &Record, listed: &[String]) -> Record {
+    let own_urls = [listed, address::advertised_peer_urls(config)].concat();
+    let is_own = async |url: &String| address::resolve_to_overlap(env, &own_urls, std::slice::from_ref(url)).await;
+    let sources = own.source_peer_urls().iter().cloned().zip(join_all(own.source_peer_urls().iter().map(is_own)).await);
+    let place = Vec::from_iter(sources.filter_map(|(url, is_own)| is_own.then_some(url)));
+    if place.is_empty() {
+        return own.clone();
+    }
+    let mut urls = BTreeSet::from_iter(own.source_peer_urls().iter().chain(join::others(config)).cloned());
+    let (question, mut rounds_left, mut next_log) = (Query::default(), 0, 0);
+    for round in (0_u32..).take_while(|_| !config.force_new_cluster_unchecked) {
+        let others = urls.iter().filter(|url| !place.contains(url) && !own_urls.contains(url)).take(URLS_MAX);
+        let responses = join_all(others.map(|url| join::ask_repeatedly(env, url, &question, TIMEOUT))).await;
+        let answers = Vec::from_iter(responses.into_iter().flatten());
+        // The members may have changed since the snapshot file was saved.
+        let known = urls.len();
+        let listed = recovery::old_members(own, &answers).flat_map(|it| &it.members).flat_map(|it| &it.peer_urls);
+        urls.extend(listed.take(URLS_MAX.saturating_sub(known)).cloned());
+        match recovery::source(own, &place, &answers, config.mutants) {
+            Source::HasMovedOn => return own.clone(),
+            Source::Works => rounds_left = QUIET_ROUNDS,
+            Source::IsLost if known < urls.len() => {}
+            Source::IsLost if rounds_left == 0 => break,
+            Source::IsLost => rounds_left -= 1,
+        }
+        if rounds_left == QUIET_ROUNDS && next_log <= round {
+            next_log = round + ROUNDS_PER_LOG;
+            tracing::warn!(peer_urls = ?urls, "{AWAITS_OLD_MEMBERS}");
+        }
+        env.clock.sleep(config.election_timeout / 2).await;
+    }
+    own.clone().taking_over(&place)
+}
+
+/// What a forced member leaves behind.
+#[derive(Default)]
+pub struct Left {
+    /// The URLs of the other members.
+    pub peer_urls: Vec<String>,
+    /// Its own URLs in the old cluster, if it runs there.
+    pub taken_over: Vec<String>,
+}
+
+/// Asks the members of `known` and of `--initial-cluster`. A copy that runs at no member's URLs leaves nobody, and asks nobody.
 pub async fn check(
     config: &Config,
     env: &Env,
@@ -29,14 +81,12 @@ pub async fn check(
     own: &Record,
     known: &Cluster,
     last: Position,
-) -> Result<Vec<String>, Refusal> {
-    let own_urls = known.members.get(&ids.member).map_or(&config.initial_advertise_peer_urls, |info| &info.peer_urls);
-    if !bootstrap::runs_at(config, env, own_urls).await {
-        return Ok(Vec::new());
-    }
+) -> Result<Left, Refusal> {
+    let Some(own_urls) = place(config, env, ids, known).await else { return Ok(Left::default()) };
+    let is_listed = |url: &String| known.members.get(&ids.member).is_some_and(|info| info.peer_urls.contains(url));
     let is_other = |url: &&String| !address::overlap(own_urls, std::slice::from_ref(url));
     let left = Vec::from_iter(known.members.values().flat_map(|info| &info.peer_urls).filter(is_other).cloned());
-    let urls = BTreeSet::from_iter(super::join::others(config).filter(is_other).chain(&left));
+    let urls = BTreeSet::from_iter(join::others(config).filter(is_other).chain(&left));
     let force = Force {
         member: ids.member,
         record: own,
@@ -58,7 +108,26 @@ pub async fn check(
         tracing::info!(round, "checking that the other members have no leader");
         env.clock.sleep(config.election_timeout / 2).await;
     }
-    Ok(if left.is_empty() { own.former_peer_urls().to_vec() } else { left })
+    Ok(match left.is_empty() {
+        true => Left { peer_urls: own.former_peer_urls().to_vec(), taken_over: Vec::new() },
+        false => {
+            Left { peer_urls: left, taken_over: Vec::from_iter(own_urls.iter().filter(|url| is_listed(url)).cloned()) }
+        }
+    })
+}
+
+/// The URLs of the member in whose place this process runs, which is usually its own.
+async fn place<'a>(config: &'a Config, env: &Env, ids: Ids, known: &'a Cluster) -> Option<&'a [String]> {
+    let own = known.members.get(&ids.member).map_or(&config.initial_advertise_peer_urls, |info| &info.peer_urls);
+    if bootstrap::runs_at(config, env, own).await {
+        return Some(own);
+    }
+    for urls in known.members.values().map(|info| &info.peer_urls) {
+        if address::resolve_to_overlap(env, address::advertised_peer_urls(config), urls).await {
+            return Some(urls);
+        }
+    }
+    None
 }
 
 /// Asks once more before the forced member serves, and stops it if a former peer was recovered meanwhile. The member responds

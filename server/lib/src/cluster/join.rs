@@ -19,7 +19,7 @@ use super::{bootstrap, forward, query, refused};
 use crate::config::Config;
 use crate::env::Env;
 use crate::error::ServeError;
-use crate::member::incarnation::Record;
+use crate::member::incarnation::{Record, random};
 use crate::member::{Ids, address, failpoint};
 use crate::release::Version;
 use crate::state::{Cluster, MemberInfo, format};
@@ -127,8 +127,9 @@ pub async fn existing(config: &Config, env: &Env, cluster_id: u64) -> Result<(Id
         let stepped = survey.found.map(|found| (found.step(&flags(config), wants_replacement, has_leader), found));
         let error = match stepped {
             Err(error) => error,
-            Ok((Step::Start, Found { ids, judge, record, .. })) => {
-                let members = judge.members.into_iter().map(MemberInfo::from_proto).collect();
+            Ok((Step::Start, found)) => {
+                let (ids, record) = (found.ids, found.record(random(env)));
+                let members = found.judge.members.into_iter().map(MemberInfo::from_proto).collect();
                 return Ok((ids, Cluster { members, ..Cluster::default() }, record));
             }
             Ok((Step::Replace, Found { ids, .. })) => {

@@ -10,7 +10,8 @@ use std::time::Duration;
 use evenkeel_history::peer::{self, Member, Response};
 use evenkeel_history::table::{self, Reaction};
 use evenkeel_proto::peer::QueryAnswer;
-use evenkeel_raft::{NodeId, Raft, mutant};
+use evenkeel_proto::store as pb;
+use evenkeel_raft::{NodeId, Position, Raft, mutant};
 use futures_util::future::join_all;
 
 use super::first_start::FirstStart;
@@ -47,7 +48,9 @@ struct Round {
     first_start: FirstStart,
     /// This member has joined, but has received nothing yet.
     is_joining: bool,
-    last_index: u64,
+    end: Position,
+    urls: Arc<[String]>,
+    members: Vec<pb::Member>,
 }
 
 impl PeerCheck {
@@ -112,7 +115,9 @@ impl PeerCheck {
             shared: shared.clone(),
             first_start: first_start.clone(),
             is_joining,
-            last_index: last_index(raft),
+            end: end(raft),
+            urls: shared.published().peer_urls(),
+            members: query::logged_members(raft, shared),
         };
         let chosen = self.chosen.clone();
         tokio::spawn(async move {
@@ -137,7 +142,7 @@ impl PeerCheck {
     fn move_if_still_blank(&self, context: &Arc<Context>, raft: &Raft) {
         let Some((index, record)) = self.chosen.lock().expect("not poisoned").take() else { return };
         // A leader may have sent a snapshot that is not installed yet.
-        if index != last_index(raft)
+        if index != end(raft).index.0
             || raft.soft_state().leader.is_some()
             || self.is_moving.swap(true, Ordering::Relaxed)
         {
@@ -169,16 +174,18 @@ fn with_founder(context: &Context, record: Record) -> Record {
 }
 
 /// This includes entries that the member may have lost.
-fn last_index(raft: &Raft) -> u64 {
-    raft.last_index().max(raft.reported_position().index).0
+fn end(raft: &Raft) -> Position {
+    let reported = raft.reported_position();
+    Position { index: raft.last_index().max(reported.index), ..reported }
 }
 
 impl Round {
-    fn member<'a>(&self, record: &'a Record) -> Member<'a> {
+    fn member<'a>(&'a self, record: &'a Record) -> Member<'a> {
         Member {
             ids: self.context.ids,
             record,
-            last_index: self.last_index,
+            urls: &self.urls,
+            end: self.end,
             is_joining: self.is_joining,
             takes_part: self.first_start.is_done(),
             mutants: self.context.config.mutants,
@@ -198,29 +205,26 @@ impl Round {
             () = context.lifecycle.stopped() => return None,
             answer = query::exchange(&context.env, url, &question, QUERY_TIMEOUT) => answer.ok()?,
         };
-        let claims_url = is_configured && !answer.error.is_empty() && self.claims(&answer, url).await;
+        let claims_url = is_configured
+            && !answer.error.is_empty()
+            && address::resolve_to_overlap(&context.env, &peer::claims(&answer), &[url.to_owned()]).await;
         let is_known = started::is_applied(self.shared.state().cluster(), answer.from);
-        let response = Response { url, answer: &answer, is_configured, claims_url, is_known };
-        let peer = self.member(&context.incarnation.record()).classify(&response);
+        let response = Response { url, answer: &answer, is_configured, claims_url, members: &self.members, is_known };
+        let record = context.incarnation.record();
+        let member = self.member(&record);
         let theirs = answer.incarnation.clone().map(Record::from);
-        match (table::on_response(peer), &theirs) {
+        match (table::on_response(member.state(), member.classify(&response)), &theirs) {
             (Reaction::Leave, _) => removal::removed(context),
-            (Reaction::Adopt(record), _) => self.adopt(|_| record).await,
+            (Reaction::Adopt(record), _) => self.adopt(|_| *record).await,
             (Reaction::Report, Some(theirs)) => incarnation::report_mismatch(context, answer.from, theirs),
             (Reaction::Yield(reason), Some(theirs)) => {
                 incarnation::report_mismatch(context, answer.from, theirs);
-                tracing::error!(url, remote_incarnation = %theirs, "a peer reports a recovery from this cluster");
+                tracing::error!(url, remote_incarnation = %theirs, "a peer has taken the place of this member's cluster");
                 incarnation::stop_for(context, theirs, &reason).await;
             }
             (Reaction::Continue, _) | (_, None) => {}
         }
         theirs.and(Some(answer))
-    }
-
-    /// Whether the responder's own cluster has a member at `url`.
-    async fn claims(&self, answer: &QueryAnswer, url: &str) -> bool {
-        let urls = Vec::from_iter(answer.members.iter().flat_map(|member| member.peer_urls.clone()));
-        address::resolve_to_overlap(&self.context.env, &urls, &[url.to_owned()]).await
     }
 
     /// Replaces an unknown incarnation.

@@ -140,6 +140,12 @@ fn names<'a>(payloads: impl Iterator<Item = &'a Payload>) -> BTreeMap<u64, Strin
     published.collect()
 }
 
+/// The members according to the whole Raft log, with the names that it publishes.
+pub(super) fn logged_members(raft: &Raft, shared: &Shared) -> Vec<pb::Member> {
+    let log = Log::of(raft, shared);
+    listed(&log.cluster, &log.names)
+}
+
 /// Responds to a query in a background task.
 pub fn answer(membership: &Arc<Membership>, raft: &Raft, bytes: Bytes, reply: oneshot::Sender<Bytes>) {
     let membership = membership.clone();
@@ -215,9 +221,14 @@ async fn respond(membership: &Arc<Membership>, mut query: Query, log: Log) -> Re
     {
         incarnation::report_mismatch(context, query.from, &theirs);
     }
-    let mut names = log.names;
+    let mut names = log.names.clone();
     names
         .extend(known.members.iter().filter(|(_, info)| info.has_started()).map(|(id, info)| (*id, info.name.clone())));
+    let (mut members, mutants) = (listed(if confirmed { known } else { &log.cluster }, &names), context.config.mutants);
+    for member in members.iter_mut().filter(|member| !log.names.contains_key(&member.id)) {
+        peer::hide_given_name(&record, member, mutants);
+    }
+    let advertised = if mismatch.is_some() { address::advertised_peer_urls(&context.config) } else { &[] };
     let knows_nothing = log.has_gap || known.configuration.members().is_empty();
     let (end, counted) = if log.has_gap { Default::default() } else { (log.end, log.counted) };
     mutant!(membership.context.config.mutants, LossAwaitsUnsynced => let counted = end);
@@ -230,6 +241,7 @@ async fn respond(membership: &Arc<Membership>, mut query: Query, log: Log) -> Re
         newer => (newer, format::fence(newer), version),
     };
     Ok(QueryAnswer {
+        taken_over_urls: if mismatch.is_some() { record.taken_over_urls().to_vec() } else { Vec::new() },
         error: mismatch.unwrap_or_default(),
         incarnation: Some(record.shared()),
         is_in_use: peer::is_in_use(&record, log.end),
@@ -238,7 +250,8 @@ async fn respond(membership: &Arc<Membership>, mut query: Query, log: Log) -> Re
         cluster_version,
         data_format,
         true_cluster_version,
-        members: listed(if confirmed { known } else { &log.cluster }, &names),
+        members,
+        peer_urls: peer::claimed_urls(advertised, mutants),
         removed: known.removed.contains(&query.from),
         unknown: is_running && still_leads && !was_added,
         started: started.into_iter().collect(),

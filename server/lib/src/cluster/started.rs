@@ -51,10 +51,19 @@ pub(crate) async fn restore(disk: &dyn Disk, cluster: &Cluster, ids: &[u64]) -> 
     Ok(())
 }
 
+/// Removes all records from a directory whose member is not running.
+pub(crate) async fn forget_all(disk: &dyn Disk) -> io::Result<()> {
+    for id in recorded_on(disk).await? {
+        disk.remove(&file(id)).await?;
+    }
+    Ok(())
+}
+
 /// Whether the applied state has the member's name or its removal, so that no file is needed.
 pub fn is_applied(cluster: &Cluster, id: u64) -> bool {
     // Until its first snapshot, a joining member has no configuration and only an unconfirmed member list.
-    let is_named = cluster.members.get(&id).is_some_and(|info| info.has_started());
+    // etcdutl sets names too, but no client URLs.
+    let is_named = cluster.members.get(&id).is_some_and(|info| info.has_started() && !info.client_urls.is_empty());
     cluster.removed.contains(&id) || is_named && !cluster.configuration.voters.is_empty()
 }
 

@@ -83,7 +83,7 @@ impl Directory {
         Ok(directory)
     }
 
-    /// Lets a member start again that has stopped because of a recovery. Returns false if it has not.
+    /// See [`Record::resumed`]. Returns false if there is nothing to do.
     pub async fn resume(self) -> Result<bool, String> {
         let Some(record) = self.incarnation.resumed() else { return Ok(false) };
         files::write(&*self.disk, &record).await.map(|()| true).map_err(|error| error.to_string())

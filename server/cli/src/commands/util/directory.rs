@@ -208,12 +208,17 @@ fn side_by_side(all: &[Value]) -> String {
     lines.join("\n")
 }
 
-/// Reverses the stop of a member whose cluster was recovered elsewhere.
+/// Reverses the stop of a member whose cluster was recovered elsewhere, or lets a restored one start without waiting.
 pub async fn resume(dir: &Path) -> Result<(), String> {
     let named = |why: String| format!("{}: {}", dir.display(), without_advice(&why));
-    let is_resumed = Directory::read(open(dir, true)?).await.map_err(named)?.resume().await.map_err(named)?;
+    let directory = Directory::read(open(dir, true)?).await.map_err(named)?;
+    let was_stopped = directory.incarnation.is_superseded();
+    let is_resumed = directory.resume().await.map_err(named)?;
     give_to_owner(&dir.join("member")).map_err(|error| named(format!("cannot set the owner of new files: {error}")))?;
     print(match is_resumed {
+        true if !was_stopped => {
+            "This restored member no longer waits for its old cluster. Once it has a leader, the old members stop."
+        }
         true => {
             "The member can start again, and no longer stops for that recovery. Stop the recovered members first, or both \
              clusters serve. Then move their directories aside, and start them with --initial-cluster-state existing --replace."

@@ -86,7 +86,7 @@ enum Command {
     /// uncertain. Only reads the directory.
     Salvage(salvage::Salvage),
     /// Let a member start again that has stopped because a peer was recovered from its cluster. Stop the recovered members
-    /// first, or both clusters serve.
+    /// first, or both clusters serve. On a restored directory, let the member start although its old cluster responds.
     Resume(directory::DataDir),
     /// Check whether a running etcd cluster can move to Evenkeel, how long that takes and what would differ. Changes
     /// nothing. Exits with status 1 if the cluster cannot move.

@@ -221,6 +221,15 @@ impl Contents {
         evenkeel_proto::store::Incarnation::decode(&row[..]).ok().map(Record::from)
     }
 
+    /// The peer URLs of the members that had started when the file was written.
+    pub fn served_peer_urls(&self) -> Vec<String> {
+        let rows = self.other.get(schema::MEMBERS).into_iter().flatten();
+        let members = rows.filter_map(|(_, json)| serde_json::from_slice::<serde_json::Value>(json).ok());
+        let started = members.filter(|member| member["name"].as_str().is_some_and(|name| !name.is_empty()));
+        let urls = started.filter_map(|member| serde_json::from_value::<Vec<String>>(member["peerURLs"].clone()).ok());
+        urls.flatten().collect()
+    }
+
     /// The store's revision. A compaction may have removed the newest row.
     pub fn newest(&self) -> Revision {
         Revision(self.revision).max(self.compacted.unwrap_or(Revision(0))).max(Revision::EMPTY_STORE)

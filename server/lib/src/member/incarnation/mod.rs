@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 pub use evenkeel_history::Record;
 use evenkeel_history::Refusal;
-pub use evenkeel_history::refusal::SUPERSEDED;
+pub use evenkeel_history::refusal::{ABANDONED, SUPERSEDED};
 use evenkeel_proto::peer::Trailer;
 use evenkeel_proto::store::{IncarnationId, LogSamples};
 use evenkeel_raft::{NodeId, mutant};
@@ -142,9 +142,7 @@ impl Incarnation {
 /// Whether the member `peer` with this ID has the same history as this one. If so, its nonces are kept.
 pub fn admits(context: &Arc<Context>, peer: u64, id: &IncarnationId) -> bool {
     let mut current = context.incarnation.current();
-    if !current.record.matches(context.ids.member, (peer, id)) {
-        mutant!(context.config.mutants, IncarnationIgnored => return true);
-        mutant!(context.config.mutants, OnlyOriginCompared, differs id.origin == current.record.id().origin => return true);
+    if !evenkeel_history::peer::admits(&current.record, context.ids.member, (peer, id), context.config.mutants) {
         return false;
     }
     if !current.record.is_unknown() && current.record.learn(id) {

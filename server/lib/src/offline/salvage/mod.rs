@@ -173,7 +173,8 @@ impl Attempt {
         if state.store.version_count() < unfiltered.version_count() {
             report.history_from = Some(state.store.compacted());
         }
-        let incarnation = match wal.identity() {
+        // Data without an entry is no recovery, and must not stop the members that have some.
+        let incarnation = match wal.identity().filter(|_| 0 < state.store.applied().0) {
             Some(identity) => files::read(&**disk, identity.cluster_id).await.ok().map(|(record, _)| record),
             None => None,
         };

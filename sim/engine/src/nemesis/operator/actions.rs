@@ -12,6 +12,7 @@ use evenkeel::etcd_data::source::EtcdDirectory;
 use evenkeel::etcd_data::wal::{Encoder, FIRST_FILE};
 use evenkeel::offline::Directory as Offline;
 use evenkeel::restore::{Options, restore};
+use evenkeel_client::MemberAddOptions;
 use evenkeel_scenario::Word;
 use evenkeel_scenario::verb::{Operate, OperatorAction};
 use evenkeel_storage::wal::WAL_DIR;
@@ -185,6 +186,20 @@ impl Site<'_> {
             self.install(spare, self.copy(source), Config { force_new_cluster: true, ..self.config(spare, &[spare]) });
         }
         self.start_all(&[spare]).await;
+        if self.below("added", 3) == 0 {
+            self.add_spare(source).await;
+        }
+    }
+
+    /// Adds the spare machine as a learner while its rehearsal still runs, and removes it again.
+    async fn add_spare(&self, through: usize) -> Option<()> {
+        self.with(through, |it| it.ready_since())?;
+        self.sleep(3 * ELECTION).await;
+        let learner = Some(MemberAddOptions::new().with_is_learner());
+        let added = self.client(through).member_add([peer_url(self.spare())], learner).await.ok()?;
+        self.log("the spare machine is added as a learner");
+        self.sleep(5 * ELECTION).await;
+        self.client(through).member_remove(added.member()?.id()).await.ok().map(drop)
     }
 
     /// Starts a second process of a reachable member, which must refuse. The machine then gets its own directory back.
@@ -209,7 +224,9 @@ impl Site<'_> {
 
     async fn resume(&self, machine: usize) {
         if let Ok(directory) = Offline::read(self.disk(machine).mount()).await
+            && let was_stopped = directory.incarnation.is_superseded()
             && directory.resume().await == Ok(true)
+            && was_stopped
         {
             let histories = self.state().histories.0.len();
             self.with(machine, |it| it.directory.lineage.overrules_below = histories);

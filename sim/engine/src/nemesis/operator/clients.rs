@@ -94,11 +94,7 @@ impl Site<'_> {
             own.directory.lineage.overrules_below <= state.histories.incarnation(new)
                 && state.histories.is_recovery(new, sent.history)
         };
-        match own
-            .listed(false)
-            .into_iter()
-            .filter(is_recovery)
-            .find(|peer| is_reachable(*peer) && is_reachable(machine))
+        match own.listed(true).into_iter().filter(is_recovery).find(|peer| is_reachable(*peer) && is_reachable(machine))
         {
             Some(peer) => Err(format!(
                 "still accepts writes {SPLIT_MAX:?} after it could reach the recovered cluster of {}",

@@ -53,7 +53,8 @@ impl Site<'_> {
         let (directory, applied) = (Directory::read(self.disk(machine).mount()).await, self.lineage(machine).revision);
         let revision = match &directory {
             Ok(directory) => directory.replay().await.map_or(0, |state| state.store.revision().0),
-            Err(_) => 0,
+            // A member that has never stored an entry may have emptied its directory.
+            Err(_) => i64::from(!self.lineage(machine).has_stored),
         };
         let lost = || format!("has applied revision {applied}, but its directory ends at revision {revision}");
         self.report(machine, require(applied <= revision, lost));
@@ -65,7 +66,7 @@ impl Site<'_> {
     /// Whether the machine is a voter and has a quorum, according to every running member of its history.
     fn has_quorum(&self, machine: usize, stored: &BTreeMap<usize, Stored>) -> bool {
         let history = self.lineage(machine).history;
-        let running = self.find(|it| it.process.is_some() && it.directory.lineage.history == history);
+        let running = self.find(|it| it.inspector().is_some() && it.directory.lineage.history == history);
         let members = || running.iter().map(|machine| &stored[machine]);
         let runs = |id| members().any(|member| member.id == id);
         running.contains(&machine)

@@ -95,7 +95,12 @@ impl Histories {
 
     /// Whether `new` has taken the place of `old`.
     pub fn is_recovery(&self, new: usize, old: usize) -> bool {
-        self.is_in_use(new) && self.ancestors(new).any(|ancestor| ancestor == self.incarnation(old))
+        self.is_in_use(new) && self.is_source(new, old)
+    }
+
+    /// Whether `new` began with the data of `old`, directly or not.
+    pub fn is_source(&self, new: usize, old: usize) -> bool {
+        self.ancestors(new).any(|ancestor| ancestor == self.incarnation(old))
     }
 
     /// Whether `own` was forced beside another recovery of the same history, and has accepted no write.

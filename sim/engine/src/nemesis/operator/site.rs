@@ -9,7 +9,7 @@ use evenkeel::cluster::{NOT_A_MEMBER, REMOVED};
 use evenkeel::config::{ClusterState, Config};
 use evenkeel::env::Env;
 use evenkeel::integrity::contradiction::LEADER_LACKS_ENTRIES;
-use evenkeel::member::incarnation::SUPERSEDED;
+use evenkeel::member::incarnation::{ABANDONED, SUPERSEDED};
 use evenkeel::offline::Directory as Offline;
 use evenkeel::{Inspect, Inspector, ServeError, Server};
 use evenkeel_disk_model::{Crash, Keep};
@@ -43,6 +43,8 @@ const FIRST_ADDRESS: u8 = 211;
 /// One start in this many is interrupted by a crash, after at most this many fsyncs, and then repeated.
 const INTERRUPTED_ONE_IN: u64 = 6;
 const SYNCS_MAX: u64 = 10;
+/// A restored member may wait for its old cluster, so the operator goes on after this time.
+const RESTORED_START_MAX: Duration = Duration::from_secs(5);
 
 fn address(machine: usize) -> u8 {
     FIRST_ADDRESS + machine as u8
@@ -312,6 +314,7 @@ impl<'a> Site<'a> {
         let (histories, Machine { was_added, was_replaced, .. }) = (&state.histories, &state.machines[machine]);
         match reason {
             REMOVED => *was_replaced,
+            ABANDONED => !state.machines[machine].directory.lineage.has_stored,
             NOT_A_MEMBER => *was_added || *was_replaced,
             SUPERSEDED => histories.has_recovery(own) || histories.has_lost_race(own),
             LEADER_LACKS_ENTRIES => {
@@ -332,6 +335,7 @@ impl<'a> Site<'a> {
         }
         let objection = self.objection(machine).await;
         match self.serve(machine).await {
+            Ok(()) if !self.has_started(machine) => {}
             Ok(()) => self.report(machine, objection.map_or(Ok(()), |reason| Err(format!("starts although {reason}")))),
             Err(error) => {
                 self.kill(machine);
@@ -354,10 +358,35 @@ impl<'a> Site<'a> {
             observer: Arc::new(ProcessObserver { machine, state: self.state.clone(), run_log }),
         };
         self.with(machine, |it| it.process = Some(Process::default()));
-        let started = self.node(machine).spawn(evenkeel::serve(self.with(machine, |it| it.config.clone()), env));
-        let server = started.await.expect("the machine is not killed while it is awaited")?;
-        self.with(machine, |it| it.process.as_mut().expect("it was started").server = Some(server));
-        Ok(())
+        let (config, state) = (self.with(machine, |it| it.config.clone()), self.state.clone());
+        let started = self.node(machine).spawn(async move {
+            let server = evenkeel::serve(config, env).await?;
+            let mut state = state.lock().expect("one thread");
+            state.machines[machine].process.as_mut().expect("it was started").server = Some(server);
+            Ok(())
+        });
+        if !self.is_restored(machine) {
+            return started.await.expect("the machine is not killed while it is awaited");
+        }
+        tokio::select! {
+            biased;
+            started = started => started.expect("the machine is not killed while it is awaited"),
+            () = self.sleep(RESTORED_START_MAX) => {
+                self.log(&format!("{} is still starting", name(machine)));
+                Ok(())
+            }
+        }
+    }
+
+    /// Whether the directory was restored, and its member has not taken part in a cluster yet.
+    fn is_restored(&self, machine: usize) -> bool {
+        let lineage = self.lineage(machine);
+        !lineage.has_stored && matches!(self.state().histories.0[lineage.history].origin, Origin::Restored(_))
+    }
+
+    /// Whether the member has opened its data.
+    pub fn has_started(&self, machine: usize) -> bool {
+        self.with(machine, |it| it.inspector().is_some())
     }
 
     /// Crashes a member while it starts. If a forced recovery has taken effect by then, the operator may remove the flag.
@@ -382,6 +411,28 @@ impl<'a> Site<'a> {
         }
     }
 
+    /// The reachable members of restored clusters that list the machine.
+    fn restored_peers(&self, machine: usize) -> Vec<usize> {
+        let mut peers = self.find(|peer| peer.healthy_since.is_some() && peer.listed(false).contains(&machine));
+        peers.retain(|peer| {
+            let (history, state) = (self.lineage(*peer).history, self.state());
+            matches!(state.histories.0[history].origin, Origin::Restored(_)) && !state.histories.has_recovery(history)
+        });
+        peers
+    }
+
+    /// A member of the cluster that the machine was restored from, if the restored member has to wait for that cluster.
+    async fn working_source(&self, machine: usize, directory: &Offline, peers: &[usize]) -> Option<usize> {
+        let (own, served) = (self.lineage(machine).history, directory.incarnation.source_peer_urls());
+        let is_source = |peer: &&usize| {
+            let (theirs, state) = (self.lineage(**peer).history, self.state());
+            served.contains(&peer_url(**peer)) && state.histories.is_source(own, theirs)
+        };
+        let peer = *peers.iter().find(is_source).filter(|_| served.contains(&peer_url(machine)))?;
+        let is_checked = !self.with(machine, |it| it.config.force_new_cluster_unchecked);
+        (is_checked && self.find(|it| it.healthy_since.is_none()).is_empty() && self.write(peer).await).then_some(peer)
+    }
+
     /// Returns why a reachable member must prevent the next start of this machine, if there is a reason.
     async fn objection(&self, machine: usize) -> Option<String> {
         let config = self.with(machine, |it| it.healthy_since.map(|_| it.config.clone()))?;
@@ -396,10 +447,17 @@ impl<'a> Site<'a> {
             let is_asked = |peer: &String| {
                 config.initial_cluster.len() == 1 || config.initial_cluster.iter().any(|it| it.0 == *peer)
             };
-            let peer = peers.into_iter().map(name).find(is_asked)?;
             let bootstraps = config.initial_cluster_state == ClusterState::New;
+            let is_listed = |peer: &String| config.initial_cluster.iter().any(|it| it.0 == *peer);
+            if let Some(peer) = self.restored_peers(machine).into_iter().map(name).find(is_listed) {
+                return bootstraps.then(|| format!("its directory is empty, and {peer} has restored data for it"));
+            }
+            let peer = peers.into_iter().map(name).find(is_asked)?;
             return bootstraps.then(|| format!("its directory is empty, and {peer} knows that it has started before"));
         };
+        if let Some(peer) = self.working_source(machine, &directory, &peers).await {
+            return Some(format!("it was restored, and its old cluster still works on {}", name(peer)));
+        }
         let is_known = |peer| directory.cluster().members.values().any(|it| machine_at(&it.peer_urls) == Some(peer));
         let peer = peers.into_iter().find(|peer| is_known(*peer) && self.lineage(*peer).history == history)?;
         let is_checked = config.force_new_cluster && !config.force_new_cluster_unchecked;

@@ -1,0 +1,105 @@
+//! Raft, reduced to one step: some members elect the one with the newest log, and it commits that log on them.
+
+use crate::directory::{Entry, Listed, Name, Replica, Set};
+use crate::properties;
+use crate::world::{Checked, World};
+
+/// A change of the members.
+#[derive(Clone, Copy)]
+pub enum Change {
+    AddLearner(usize),
+    Remove(usize),
+    Replace(usize),
+}
+
+impl World {
+    /// The running members that exchange messages with the one on `machine`, including itself.
+    pub fn colleagues(&self, machine: usize) -> Set {
+        if !self.machine(machine).is_running {
+            return Set::default();
+        }
+        let own = self.directory(machine);
+        let is_listed =
+            |peer| own.replica.members.iter().any(|it| it.machine == peer && it.id == self.directory(peer).ids.member);
+        let is_peer = |peer| is_listed(peer) && self.admits(peer, own) && self.admits(machine, self.directory(peer));
+        self.running().filter(|peer| peer == machine || is_peer(peer))
+    }
+
+    /// The member that these machines elect, if they can.
+    pub fn leader(&self, machines: Set) -> Option<usize> {
+        let is_voter = |it: &&Listed| !it.is_learner;
+        let candidates = machines.iter().filter(|it| !self.directory(*it).is_joining);
+        let candidates = candidates.filter_map(|it| Some((it, self.directory(it).own().filter(is_voter)?)));
+        let (leader, own) = candidates.max_by_key(|(it, _)| self.directory(*it).replica.end())?;
+        let (directory, colleagues) = (self.directory(leader), self.colleagues(leader));
+        // A member may run at another URL than its listed one, but then the others cannot respond to it.
+        let voters = Set::of(machines.iter().map(|it| if it == leader { own.machine } else { it }));
+        let is_reached = own.machine == leader || machines == Set::of([leader]);
+        (is_reached && machines.iter().all(|it| colleagues.has(it)) && directory.replica.is_quorum(voters))
+            .then_some(leader)
+    }
+
+    /// Does nothing if the machines cannot elect a leader.
+    pub fn commit(&mut self, machines: Set, change: Option<Change>) -> Checked {
+        let Some(leader) = self.leader(machines) else { return Ok(()) };
+        machines.iter().try_for_each(|follower| properties::check_follower(self, follower, leader))?;
+        let mut replica = self.directory(leader).replica.clone();
+        if let Some(diverged) = machines.iter().find(|it| !replica.log.starts_with(&self.directory(*it).replica.log)) {
+            self.change_directory(diverged, |it| it.is_contradicted = true);
+            self.stop(diverged);
+            return Ok(());
+        }
+        self.append(&mut replica, machines, change);
+        let mut record = self.directory(leader).record.clone();
+        machines.iter().for_each(|machine| _ = record.learn(self.directory(machine).record.id()));
+        for machine in machines.iter() {
+            let own = self.directory(machine);
+            if own.replica != replica || own.record.id() != record.id() {
+                self.change_directory(machine, |it| {
+                    (it.replica, it.is_joining) = (replica.clone(), false);
+                    it.record.learn(record.id());
+                });
+            }
+            if self.directory(machine).own().is_none() {
+                self.stop(machine);
+            }
+        }
+        Ok(())
+    }
+
+    /// Appends an entry if there is news, or the operator has acted since the last one.
+    fn append(&self, replica: &mut Replica, machines: Set, change: Option<Change>) {
+        let is_new = |member: &Listed, machine| {
+            member.name != Name::Published && member.id == self.directory(machine).ids.member
+        };
+        let new = machines.filter(|machine| replica.members.iter().any(|member| is_new(member, machine)));
+        let is_current = matches!(replica.log.last(), Some(Entry::Written { epoch, .. }) if *epoch == self.epoch);
+        if is_current && new == Set::default() && change.is_none() {
+            return;
+        }
+        let removed = match change {
+            Some(Change::Remove(machine) | Change::Replace(machine)) => Set::of([machine]),
+            _ => Set::default(),
+        };
+        replica.log.push(Entry::Written { epoch: self.epoch, new, removed });
+        for member in &mut replica.members {
+            if new.iter().any(|machine| is_new(member, machine)) {
+                member.name = Name::Published;
+            }
+        }
+        let added =
+            |machine, is_learner| Listed { id: self.random(machine) >> 24, machine, is_learner, name: Name::None };
+        match change {
+            None => {}
+            Some(Change::AddLearner(machine)) => replica.members.push(added(machine, true)),
+            Some(Change::Remove(machine) | Change::Replace(machine)) => {
+                let Some(place) = replica.members.iter().position(|it| it.machine == machine) else { return };
+                let old = replica.members.remove(place);
+                replica.removed.push(old.id);
+                if let Some(Change::Replace(_)) = change {
+                    replica.members.push(added(machine, old.is_learner));
+                }
+            }
+        }
+    }
+}
