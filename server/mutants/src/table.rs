@@ -461,7 +461,7 @@ after_known_bugs! {
         gate(44, "recovery"), model("two-actions", "mixing");
     OnlyOriginCompared = 168, "only-origin-compared", Own,
         "two bootstraps, or two restores of one file, count as the same incarnation",
-        gate(224, "recovery"), model("two-actions", "mixing");
+        gate(224, "recovery"), model("two-actions", "silent loss");
     NoncesNotStored = 169, "nonces-not-stored", Own,
         "a member forgets the nonces of the other founders when it restarts",
         gate(644, "recovery");

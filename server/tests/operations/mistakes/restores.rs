@@ -77,7 +77,7 @@ async fn a_rehearsal_serves_at_once_and_stops_nobody_when_its_machine_is_added()
     let (old, [spare]) = cluster.nodes.split_at_mut(3) else { unreachable!() };
     restore(spare, &file, &alone(spare));
     start(std::slice::from_mut(spare));
-    call(&old[0], "Cluster/MemberAdd", &format!("peerURLs: '{}' isLearner: true", spare.peer)).await;
+    call(&old[0], "Cluster/MemberAdd", &format!("peer_urls: '{}' isLearner: true", spare.peer)).await;
     old.iter_mut().for_each(|node| drop(node.logged("cluster incarnation mismatch: a peer's data")));
     put(&old[0], "b").await;
     assert!(old.iter_mut().all(Node::is_running));
