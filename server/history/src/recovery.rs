@@ -108,14 +108,25 @@ pub fn old_members<'a>(own: &Record, answers: &'a [QueryAnswer]) -> impl Iterato
 pub enum Source {
     /// A quorum responds, and has a member at this one's URL. This one waits, even if they have no leader at the moment.
     Works,
+    /// No member that the file lists responds, but one that joined later calls. This one cannot ask it, and waits.
+    Calls,
     /// A quorum responds, and has no member there. This one starts as a separate cluster.
     HasMovedOn,
     /// No quorum responds. This one starts, and takes over.
     IsLost,
 }
 
-/// Judges the responses to a restored member that runs at `place`, where a member of its source has served.
-pub fn source(own: &Record, place: &[String], answers: &[QueryAnswer], mutants: Mutants) -> Source {
+/// Whether a restored member listens for callers. One that has peers of its own cannot, because those call too.
+pub fn must_listen(own: &Record, is_alone: bool, answers: &[QueryAnswer]) -> bool {
+    is_alone && old_members(own, answers).next().is_none()
+}
+
+/// Judges the responses to a restored member that runs at `place`, where a member of its source has served. `is_called` says
+/// whether it had to listen, and has heard a caller.
+pub fn source(own: &Record, place: &[String], answers: &[QueryAnswer], is_called: bool, mutants: Mutants) -> Source {
+    if is_called {
+        return Source::Calls;
+    }
     let old = || old_members(own, answers);
     let quorums = Vec::from_iter(old().filter(|judge| is_majority(judge, old())));
     mutant!(mutants, RestoreIgnoresQuorum, when !quorums.is_empty() => return Source::IsLost);

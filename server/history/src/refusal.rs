@@ -14,7 +14,8 @@ pub const NOT_A_MEMBER: &str = "this process is not a member of the cluster: the
 /// The error with which a member stops, and refuses to start, once a peer has reported a recovery from its cluster.
 pub const SUPERSEDED: &str = "a peer was recovered from this member's cluster with --force-new-cluster or a restore, so this \
     member has stopped. Keep its data directory, which may have writes that the recovered cluster lacks. To join that cluster, \
-    move the directory aside and add the member there, or restore the same file here. If the recovery was a mistake, \
+    move the directory aside and add the member there. If that cluster was restored with this member in its \
+    --initial-cluster, restore the same file with the same flags instead. If the recovery was a mistake, \
     stop the recovered members, run `evenkeel util resume DATA_DIR` here, and start this member again";
 
 /// The error with which a member stops, and refuses to start, once the leader has contradicted its committed entries.
@@ -26,13 +27,15 @@ pub const LEADER_LACKS_ENTRIES: &str = "the leader lacks entries that this membe
 /// The error with which a member stops if it has no entries, and a cluster with data has a member at its URLs.
 pub const ABANDONED: &str = "a cluster with a member at these peer URLs has already been bootstrapped, according to a running \
     peer. This member has no entries, so it has stopped, and its data directory counts as empty. Check --data-dir and its mount. \
-    To join that cluster, set --initial-cluster-state existing, and add --replace if this member has lost its data";
+    To join that cluster, set --initial-cluster-state existing. If this member has lost its data, start all other members first, \
+    and add --replace too";
 
 /// What a restored member logs while it does not start.
-pub const AWAITS_OLD_MEMBERS: &str = "this restored member waits, because a quorum of the cluster that its snapshot file comes \
-    from still responds. Stop or restore the other members. To keep that cluster instead, move this data directory aside and \
-    start this member with --initial-cluster-state existing --replace. To start regardless, which stops the other members, stop \
-    this one and run `evenkeel util resume DATA_DIR`";
+pub const AWAITS_OLD_MEMBERS: &str = "this restored member waits, because the cluster that its snapshot file comes from still \
+    runs. Stop or restore the other members. If the restore was a mistake, stop this member now, because it takes over as soon as \
+    that cluster loses its quorum for a few seconds. Then move its data directory aside, list that cluster in --initial-cluster, \
+    and set --initial-cluster-state existing --replace. To start regardless, which stops the other members once this one has a \
+    leader, stop it and run `evenkeel util resume DATA_DIR`";
 
 /// Why a member does not start, or stops. The numbers are member IDs unless stated otherwise.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -128,8 +131,9 @@ impl Refusal {
             ),
             Refusal::Expected(id) => format!(
                 "the cluster has already been bootstrapped and expects member {id:x} at this member's peer URLs, but the data \
-                 directory {data_dir} is empty. Check --data-dir and its mount. To join that cluster, start this member with \
-                 --initial-cluster-state existing"
+                 directory {data_dir} is empty. Check --data-dir and its mount. If this member has never run in that \
+                 cluster, start it with --initial-cluster-state existing. Otherwise start all other members first, and add \
+                 --replace too, or acknowledged writes may be lost"
             ),
             Refusal::OtherMembers(flag, reason) => format!(
                 "error validating peerURLs {{{flag}}}: {reason}; --initial-cluster must list the members that `etcdctl member \

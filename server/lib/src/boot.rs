@@ -229,8 +229,7 @@ async fn recover(
 ) -> Result<Booted, ServeError> {
     let disk = &env.disk;
     if startup(config, table::State::of(&incarnation, false)) == Startup::AwaitOldMembers {
-        let listed = found.state.cluster().members.get(&ids.member).map_or(&[][..], |info| &info.peer_urls);
-        let record = force_check::await_old_members(config, env, &incarnation, listed).await;
+        let record = force_check::await_old_members(config, env, &incarnation, ids.member, found.state.cluster()).await;
         incarnation = record.with_founder(ids.member, random(env));
         store_incarnation(config, env, &incarnation).await?;
     }

@@ -133,13 +133,19 @@ impl World {
     }
 
     fn await_old_members(&mut self, machine: usize, reached: Set) -> Checked {
-        let Directory { ids, record, .. } = self.directory(machine).clone();
+        let Directory { ids, record, replica, .. } = self.directory(machine).clone();
         let is_checked = self.machine(machine).mode != Mode::ForceUnchecked;
-        let answers =
-            self.ask_all(if is_checked { Set::ALL } else { Set::default() }, reached, Ids { cluster: 0, member: 0 });
-        let source = || recovery::source(&record, &urls(machine), &answers, self.mutants(machine));
+        let reached = reached.filter(|_| is_checked);
+        let (anybody, flags) = (Ids { cluster: 0, member: 0 }, self.machine(machine).initial_cluster);
+        let first = Set::ALL.filter(|it| flags.has(it) || record.source_peer_urls().contains(&name(it)));
+        let is_listed =
+            |it| first.iter().any(|peer| reached.has(peer) && self.directory(peer).replica.machines().has(it));
+        let answers = self.ask_all(Set::ALL.filter(|it| first.has(it) || is_listed(it)), reached, anybody);
+        let is_called = recovery::must_listen(&record, replica.members.len() == 1, &answers)
+            && reached.iter().any(|peer| self.directory(peer).replica.machines().has(machine));
+        let source = || recovery::source(&record, &urls(machine), &answers, is_called, self.mutants(machine));
         let record = match record.source_peer_urls().contains(&name(machine)).then(source) {
-            Some(Source::Works) => return Ok(()),
+            Some(Source::Works | Source::Calls) => return Ok(()),
             Some(Source::IsLost) => record.taking_over(&urls(machine)),
             Some(Source::HasMovedOn) | None => record,
         };

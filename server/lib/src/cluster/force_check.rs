@@ -28,9 +28,10 @@ const ROUNDS_PER_LOG: u32 = 10;
 /// The most peer URLs that a restored member asks.
 const URLS_MAX: usize = 64;
 
-/// Lets a restored member wait while a quorum of its old cluster responds. `listed` are its URLs in its member list. A
+/// Lets a restored member wait while a quorum of its old cluster responds. `known` is its new cluster. A
 /// rehearsal, which runs where no old member has served, asks nobody. Returns the record with which the member starts.
-pub async fn await_old_members(config: &Config, env: &Env, own: &Record, listed: &[String]) -> Record {
+pub async fn await_old_members(config: &Config, env: &Env, own: &Record, member: u64, known: &Cluster) -> Record {
+    let listed = known.members.get(&member).map_or(&[][..], |info| &info.peer_urls);
     let own_urls = [listed, address::advertised_peer_urls(config)].concat();
     let is_own = async |url: &String| address::resolve_to_overlap(env, &own_urls, std::slice::from_ref(url)).await;
     let sources = own.source_peer_urls().iter().cloned().zip(join_all(own.source_peer_urls().iter().map(is_own)).await);
@@ -45,13 +46,15 @@ pub async fn await_old_members(config: &Config, env: &Env, own: &Record, listed:
         let responses = join_all(others.map(|url| join::ask_repeatedly(env, url, &question, TIMEOUT))).await;
         let answers = Vec::from_iter(responses.into_iter().flatten());
         // The members may have changed since the snapshot file was saved.
-        let known = urls.len();
+        let asked = urls.len();
         let listed = recovery::old_members(own, &answers).flat_map(|it| &it.members).flat_map(|it| &it.peer_urls);
-        urls.extend(listed.take(URLS_MAX.saturating_sub(known)).cloned());
-        match recovery::source(own, &place, &answers, config.mutants) {
+        urls.extend(listed.take(URLS_MAX.saturating_sub(asked)).cloned());
+        let is_called =
+            recovery::must_listen(own, known.members.len() == 1, &answers) && env.network.is_contacted().await;
+        match recovery::source(own, &place, &answers, is_called, config.mutants) {
             Source::HasMovedOn => return own.clone(),
-            Source::Works => rounds_left = QUIET_ROUNDS,
-            Source::IsLost if known < urls.len() => {}
+            Source::Works | Source::Calls => rounds_left = QUIET_ROUNDS,
+            Source::IsLost if asked < urls.len() => {}
             Source::IsLost if rounds_left == 0 => break,
             Source::IsLost => rounds_left -= 1,
         }

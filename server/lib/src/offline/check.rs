@@ -15,7 +15,7 @@ use crate::state::values::values_of;
 pub const NAMED_MAX: usize = 100;
 /// The problem of a directory with a [contradiction](Directory::contradiction).
 pub const CONTRADICTED: &str =
-    "the member has stopped because the leader lacks entries that it has committed, or a peer was recovered without it";
+    "the member has stopped because the leader lacks entries that it has committed, or a peer has another history";
 /// A group of values that are read together ends at this size.
 const GROUP_BYTES: u64 = 8 << 20;
 

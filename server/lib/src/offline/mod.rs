@@ -23,7 +23,7 @@ use crate::disk::checkpoint::{self, Loaded};
 use crate::integrity::contradiction;
 use crate::integrity::wal::{has_other_voters, last_values, refusal};
 use crate::member::Ids;
-use crate::member::incarnation::{Record, SUPERSEDED, files};
+use crate::member::incarnation::{ABANDONED, Record, SUPERSEDED, files};
 use crate::metrics::RequestKind;
 use crate::state::hash_kv::hash_kv;
 use crate::state::lookup::NoValues;
@@ -73,7 +73,9 @@ impl Directory {
         let ids = Ids { cluster: identity.cluster_id, member: identity.member_id };
         let contradiction = is_marked.then_some(contradiction::LEADER_LACKS_ENTRIES);
         let (incarnation, _) = files::read(&*disk, ids.cluster).await.map_err(|error| error.to_string())?;
-        let contradiction = contradiction.or(incarnation.is_superseded().then_some(SUPERSEDED));
+        let is_blank = checkpoint.start.index.0 == 0 && wal.as_ref().is_ok_and(|wal| wal.last().index.0 == 0);
+        let stop = if is_blank { ABANDONED } else { SUPERSEDED };
+        let contradiction = contradiction.or(incarnation.is_superseded().then_some(stop));
         let mut directory = Directory { disk, ids, incarnation, checkpoint, wal, contradiction, refusal: None };
         let has_other_voters = directory.has_other_voters();
         directory.refusal = match &directory.wal {

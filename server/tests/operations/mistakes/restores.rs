@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::{SUPERSEDED, call, fails_with, keys, kill, output, put, start, three};
-use crate::support::{Cluster, Node, READY, evenkeel, program, reference, server};
+use crate::support::{Cluster, Node, READY, evenkeel, program, reference, run, server};
 
 const WAITS: &str = "this restored member waits";
 const EXISTING: &str = "--initial-cluster-state=existing";
@@ -53,6 +53,26 @@ async fn a_restored_member_waits_until_the_old_quorum_is_gone() {
     old[0].kill();
     fails_with(&mut old[1], SUPERSEDED);
     assert_eq!(keys(new).await, "a");
+}
+
+#[tokio::test]
+async fn a_restored_member_waits_for_members_that_joined_after_its_file_was_saved() {
+    let Some(etcdctl) = reference("etcdctl") else { return };
+    let mut cluster = Cluster::serving(1);
+    let file = cluster.directory().join("backup");
+    put(&cluster.nodes[0], "a").await;
+    output(program(&etcdctl, ["--endpoints", &cluster.nodes[0].endpoint, "snapshot", "save"]).arg(&file));
+    cluster.join();
+    let [first, second] = &mut cluster.nodes[..] else { unreachable!() };
+    call(first, "Cluster/MemberAdd", &format!("peer_urls: '{}'", second.peer)).await;
+    start(std::slice::from_mut(second));
+    first.kill();
+    restore(first, &file, &alone(first));
+    first.start();
+    first.logged(WAITS);
+    second.kill();
+    first.logged(READY);
+    assert_eq!(keys(first).await, "a");
 }
 
 #[tokio::test]
@@ -123,6 +143,8 @@ async fn a_member_that_has_lost_its_volume_and_starts_first_can_be_replaced() {
     lost.logged("waits until a quorum has recorded its start");
     start(intact);
     fails_with(lost, "its data directory counts as empty");
+    let checked = run(evenkeel(["util", "check"]).arg(lost.data()));
+    assert!(String::from_utf8_lossy(&checked.stdout).contains("counts as empty"), "{checked:?}");
     lost.start();
     fails_with(lost, "has already been bootstrapped, but its data directory is empty");
     lost.add(EXISTING);

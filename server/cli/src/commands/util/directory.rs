@@ -7,6 +7,7 @@ use std::{fs, io};
 
 use crate::cli::table::{Align, printable, table};
 use evenkeel_raft::Position;
+use evenkeel_server::member::incarnation::ABANDONED;
 use evenkeel_server::offline::check::CONTRADICTED;
 use evenkeel_server::offline::older_copy::OlderCopy;
 use evenkeel_server::offline::{Accepted, Directory, auth_warning};
@@ -212,6 +213,9 @@ fn side_by_side(all: &[Value]) -> String {
 pub async fn resume(dir: &Path) -> Result<(), String> {
     let named = |why: String| format!("{}: {}", dir.display(), without_advice(&why));
     let directory = Directory::read(open(dir, true)?).await.map_err(named)?;
+    if directory.contradiction == Some(ABANDONED) {
+        return print(&format!("Nothing was changed. The member has stopped because {ABANDONED}."));
+    }
     let was_stopped = directory.incarnation.is_superseded();
     let is_resumed = directory.resume().await.map_err(named)?;
     give_to_owner(&dir.join("member")).map_err(|error| named(format!("cannot set the owner of new files: {error}")))?;
