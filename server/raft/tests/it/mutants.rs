@@ -62,8 +62,8 @@ fn follower_stops_at_a_read_index_below_its_commit_index() {
 
 #[test]
 fn change_before_the_last_one_is_committed_is_found() {
-    let violation = first_violation(Mutant::ConfChangeUnapplied, |seed| Plan { changes: true, ..Plan::new(seed) });
-    assert!(violation.contains(" lacks "), "{violation}");
+    let plan = |seed| Plan { changes: true, ..Plan::new(seed) };
+    first_matching(Mutant::ConfChangeUnapplied, plan, |violation| violation.contains(" lacks "));
 }
 
 #[test]
