@@ -116,7 +116,7 @@ pub async fn lost_disk(side: &SideCluster<'_>) -> Result<(), String> {
     cluster.retry("`member remove`", || client.member_remove(id.0)).await?;
     cluster.require_refusal(lost, |_| {}, evenkeel::cluster::REMOVED).await?;
     cluster.retry("`member add`", || client.member_add(&urls, None)).await?;
-    cluster.require_refusal(lost, |_| {}, "the cluster is running already").await?;
+    cluster.require_refusal(lost, |_| {}, "expects member").await?;
     cluster.start(lost, joins).await?;
     cluster.require_keys(lost, keys).await
 }
