@@ -116,9 +116,9 @@ impl Member<'_> {
         if is_same_cluster && (may_adopt || may_follow) {
             return Peer::Agrees;
         }
-        mutant!(self.mutants, BlankFounderStays, when self.state() == State::Blank => return Peer::IsStranger);
+        mutant!(self.mutants, BlankFounderStays, when self.state() == State::Blank => return Peer::HasOtherHistory);
         let is_listed = response.is_configured && member_at(answer, self.urls).is_some();
-        if is_listed && !answer.log_is_empty { Peer::ListsThisPlace } else { Peer::IsStranger }
+        if is_listed && !answer.log_is_empty { Peer::ListsThisPlace } else { Peer::HasOtherHistory }
     }
 
     /// Whether a member of this cluster has served at the URL, as far as either side knows. Anything else there is a separate cluster.

@@ -61,7 +61,7 @@ pub enum Peer {
     /// The peer has entries of another history, which has a member at this one's URLs.
     ListsThisPlace,
     /// The peer has another history.
-    IsStranger,
+    HasOtherHistory,
 }
 
 /// What a process does first.
@@ -121,6 +121,6 @@ pub fn on_response(state: State, peer: Peer) -> Reaction {
         (_, Peer::HasRemoved) => Reaction::Leave,
         (State::Blank, Peer::IsRecovery | Peer::ListsThisPlace) => Reaction::Yield(Refusal::Abandoned),
         (_, Peer::IsRecovery) => Reaction::Yield(Refusal::Superseded),
-        (_, Peer::ListsThisPlace | Peer::IsStranger) => Reaction::Report,
+        (_, Peer::ListsThisPlace | Peer::HasOtherHistory) => Reaction::Report,
     }
 }

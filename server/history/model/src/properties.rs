@@ -18,7 +18,7 @@ fn replicas(world: &World) -> impl Iterator<Item = &Replica> {
     Set::ALL.iter().filter_map(|machine| Some(&world.machine(machine).directory.as_ref()?.replica))
 }
 
-/// Whether the history on `machine` is a recovery from `old`, as opposed to a rehearsal or a stranger.
+/// Whether the history on `machine` is a recovery from `old`, as opposed to a rehearsal or an unrelated cluster.
 fn is_recovery(world: &World, machine: usize, old: &Replica) -> bool {
     // If both have forgotten the member that served there, it looks like a rehearsal to both.
     let new = replica(world, machine);

@@ -138,8 +138,8 @@ fn both_halves_of_a_joint_configuration_need_witnesses() {
 #[test]
 fn members_of_another_cluster_tell_nothing() {
     let now = with(three(), listed(104, ""));
-    let stranger = QueryAnswer { cluster_id: 8, ..says(102, (1, 1), &three()) };
-    let refused = judged(&[says(101, (2, 9), &now), stranger]).expect_err("two clusters");
+    let other_cluster = QueryAnswer { cluster_id: 8, ..says(102, (1, 1), &three()) };
+    let refused = judged(&[says(101, (2, 9), &now), other_cluster]).expect_err("two clusters");
     assert!(refused.contains("belong to different clusters"), "{refused}");
 }
 
