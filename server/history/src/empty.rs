@@ -45,6 +45,8 @@ pub struct Flags<'a> {
     pub name: &'a str,
     /// `--initial-cluster`.
     pub initial_cluster: &'a [(String, Vec<String>)],
+    /// The ID that a bootstrap derives from these flags.
+    pub initial_id: u64,
     /// `--replace`.
     pub replace: bool,
     /// The enabled mutants.
@@ -215,9 +217,15 @@ fn matched<'a>(flags: &Flags, answer: &'a QueryAnswer) -> Result<&'a pb::Member,
 }
 
 impl Found {
-    /// The record with which the member starts.
-    pub fn record(&self, random: u64) -> Record {
-        if self.is_founder { self.record.clone().with_founder(self.ids.member, random) } else { self.record.clone() }
+    /// The record with which the member starts. If a bootstrap with its flags gives the same ID, it needs a nonce too. Otherwise
+    /// its peers could not refuse a later directory that bootstraps while it reaches none of them.
+    pub fn record(&self, flags: &Flags, random: u64) -> Record {
+        let is_initial = self.record.kind() == Kind::Bootstrapped && self.ids.member == flags.initial_id;
+        mutant!(flags.mutants, JoinerDrawsNoNonce, when is_initial => let is_initial = false);
+        match self.is_founder || is_initial {
+            true => self.record.clone().with_founder(self.ids.member, random),
+            false => self.record.clone(),
+        }
     }
 
     /// The next step. `wants_replacement` holds with `--replace`, until the cluster has added a successor.

@@ -44,6 +44,8 @@ pub struct Response<'a> {
     pub is_configured: bool,
     /// The URL is among those that the responder [`claims`].
     pub claims_url: bool,
+    /// `member update` has given the URL to a member, which has not responded there yet.
+    pub is_untried: bool,
     /// The members according to this member's whole log.
     pub members: &'a [pb::Member],
     /// The member has applied the name or the removal of the responder's ID.
@@ -53,7 +55,7 @@ pub struct Response<'a> {
 impl Member<'_> {
     /// The member as a founder that may have to change sides.
     pub fn founder(&self) -> Founder<'_> {
-        Founder { id: self.ids.member, record: self.record, last_index: self.end.index.0 }
+        Founder { id: self.ids.member, record: self.record, last_index: self.end.index.0, mutants: self.mutants }
     }
 
     /// The state of its directory.
@@ -100,6 +102,7 @@ impl Member<'_> {
         }
         let is_recovery = answer.is_in_use && theirs.supersedes(own);
         mutant!(self.mutants, AnyMismatchStops, differs !is_recovery => let is_recovery = true);
+        mutant!(self.mutants, RecoveryIsIgnored, when is_recovery => let is_recovery = false);
         if is_recovery && response.is_configured && response.claims_url && self.has_served_at(response) {
             return Peer::IsRecovery;
         }
@@ -126,7 +129,10 @@ impl Member<'_> {
         mutant!(self.mutants, RecoveryObeyedAnywhere => return true);
         let mut there = response.members.iter().filter(|it| it.peer_urls.iter().any(|url| url == response.url));
         let is_taken_over = response.answer.taken_over_urls.iter().any(|url| url == response.url);
-        is_taken_over || there.any(|member| !member.name.is_empty() || self.record.has_founder(member.id))
+        let is_untried = response.is_untried;
+        mutant!(self.mutants, UpdatedUrlCountsAsServed, when is_untried => let is_untried = false);
+        is_taken_over
+            || !is_untried && there.any(|member| !member.name.is_empty() || self.record.has_founder(member.id))
     }
 }
 

@@ -10,7 +10,7 @@ use crate::refusal::ForceObjection;
 use crate::responses::{incarnation_of, is_majority, member_at};
 use crate::{Record, Refusal, Verdict};
 
-/// While a quorum responds without this member, it gets this many rounds to elect a leader.
+/// While a quorum responds without this member, it gets this many rounds to report a leader or to stop.
 const ELECTION_ROUNDS: usize = 12;
 /// Members that are forced at the same moment do not respond to each other yet. Each therefore asks for this many more rounds
 /// than the one with the next lower ID.
@@ -86,6 +86,10 @@ impl Force<'_> {
         if round < STAGGER_ROUNDS * lower_ids || round < ELECTION_ROUNDS && self.is_quorum(&running) {
             return Ok(Verdict::Wait);
         }
+        if self.is_quorum(&running) {
+            mutant!(self.mutants, ForceOutlastsElection => return Ok(Verdict::Start));
+            return refuse(ForceObjection::QuorumResponds);
+        }
         running.insert(self.member);
         match newer.filter(|_| self.is_quorum(&running)) {
             Some(url) => refuse(ForceObjection::NewerDataAt(url.clone())),
@@ -124,6 +128,7 @@ pub fn must_listen(own: &Record, is_alone: bool, answers: &[QueryAnswer]) -> boo
 /// Judges the responses to a restored member that runs at `place`, where a member of its source has served. `is_called` says
 /// whether it had to listen, and has heard a caller.
 pub fn source(own: &Record, place: &[String], answers: &[QueryAnswer], is_called: bool, mutants: Mutants) -> Source {
+    mutant!(mutants, RestoreIgnoresCallers, when is_called => let is_called = false);
     if is_called {
         return Source::Calls;
     }

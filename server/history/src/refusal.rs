@@ -83,6 +83,8 @@ pub enum ForceObjection {
     RecoveredAt(String),
     /// The cluster has a leader.
     LeaderAt(String),
+    /// A quorum responds without this member, although it has no leader at the moment.
+    QuorumResponds,
     /// A quorum has not moved from etcd yet.
     QuorumRunsEtcd,
     /// The cluster has a quorum with this member, and a peer has a newer log.
@@ -171,6 +173,7 @@ impl ForceObjection {
         let cause = match self {
             ForceObjection::RecoveredAt(url) => format!("the cluster was recovered already, at {url}"),
             ForceObjection::LeaderAt(url) => format!("the cluster has a leader, according to {url}"),
+            ForceObjection::QuorumResponds => "a quorum of the other members is running".into(),
             ForceObjection::QuorumRunsEtcd => "a quorum of the members runs etcd".into(),
             ForceObjection::NewerDataAt(url) => {
                 format!("{url} has newer data, and the cluster has a quorum with this member")

@@ -93,7 +93,7 @@ macro_rules! mutant_table {
     )+) => {
         /// A deliberate bug for mutation testing.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        #[repr(u8)]
+        #[repr(u16)]
         pub enum Mutant {
             $(
                 #[doc = concat!("`", $name, "`: ", $description, ".")]

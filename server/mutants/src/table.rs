@@ -515,6 +515,31 @@ after_known_bugs! {
     RemovedRestoreStays = 246, "removed-restore-stays", Own,
         "a removed member that is restored again keeps running",
         model("after-a-restore", "no advice");
+    JoinerDrawsNoNonce = 247, "joiner-draws-no-nonce", Own,
+        "an initial member that first starts with --initial-cluster-state existing cannot be told from its next directory",
+        model("wipes", "silent loss");
+    UpdatedUrlCountsAsServed = 248, "updated-url-counts-as-served", Own,
+        "members stop for a rehearsal at a URL that `member update` has given to a member which has not moved yet",
+        model("two-actions", "false stop");
+    RestoreIgnoresCallers = 249, "restore-ignores-callers", Own,
+        "a restored member starts although members that joined after its file was saved call it",
+        model("grown", "false stop");
+    ForceOutlastsElection = 250, "force-outlasts-election", Own,
+        "--force-new-cluster is accepted while a quorum of the other members responds without a leader",
+        model("two-actions", "false stop");
+    RecoveryIsIgnored = 251, "recovery-is-ignored", Own,
+        "the old members keep serving beside a recovery from their cluster",
+        model("two-actions", "lasting split");
+    FounderWithEntriesMoves = 252, "founder-with-entries-moves", Own,
+        "a founder follows the founders of another release to their incarnation although it has entries of its own";
+    LaneTrustsPings = 253, "lane-trusts-pings", Own,
+        "a member keeps a connection on which a proxy answers pings, although the peer acknowledges nothing";
+    SlowLeaderStays = 254, "slow-leader-stays", Own,
+        "a leader with slow links or a slow disk keeps its leadership";
+    SharedSlownessMovesLeader = 255, "shared-slowness-moves-leader", Own,
+        "a slow leader hands over to a voter that is as slow";
+    PauseCountsAsStall = 256, "pause-counts-as-stall", Own,
+        "while memory is short, a stream is ended as soon as it has paused for one review";
     CheckpointNameNotSynced = 185, "checkpoint-name-not-synced", Own,
         "a restart relies on a checkpoint whose directory entry may not be durable";
     RejoinExitsWhenFull = 186, "rejoin-exits-when-full", Own,

@@ -71,7 +71,7 @@ impl Mutants {
     #[cfg(feature = "mutants")]
     #[must_use]
     pub const fn with(mut self, mutant: Mutant) -> Mutants {
-        self.set[mutant as usize / 64] |= 1 << (mutant as u8 % 64);
+        self.set[mutant as usize / 64] |= 1 << (mutant as u16 % 64);
         self
     }
 
@@ -80,7 +80,7 @@ impl Mutants {
     pub const fn has(self, mutant: Mutant) -> bool {
         #[cfg(feature = "mutants")]
         {
-            self.set[mutant as usize / 64] & (1 << (mutant as u8 % 64)) != 0
+            self.set[mutant as usize / 64] & (1 << (mutant as u16 % 64)) != 0
         }
         #[cfg(not(feature = "mutants"))]
         {

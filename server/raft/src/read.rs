@@ -55,7 +55,7 @@ impl Raft {
                 {
                     self.read_states.push(ReadState::Dropped { context });
                 }
-                forwarded.push_back((context, self.committed));
+                forwarded.push_back((context, self.committed.max(self.committed_earlier)));
                 let leader = *leader;
                 self.send(leader, Body::ReadRequest { context });
             }

@@ -124,6 +124,8 @@ pub enum Name {
     /// etcdutl has set it.
     Given,
     Published,
+    /// It was published, but the member has not served at the URL that it has now.
+    Moved,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -139,12 +141,16 @@ impl Listed {
         Listed { id: 1 + machine as u64, machine, is_learner: false, name }
     }
 
+    pub fn has_served(&self) -> bool {
+        matches!(self.name, Name::Published | Name::Moved)
+    }
+
     pub fn to_proto(self) -> Member {
         Member {
             id: self.id,
             name: if self.name == Name::None { String::new() } else { name(self.machine) },
             peer_urls: urls(self.machine),
-            client_urls: if self.name == Name::Published { urls(self.machine) } else { Vec::new() },
+            client_urls: if self.has_served() { urls(self.machine) } else { Vec::new() },
             is_learner: self.is_learner,
             ..Member::default()
         }
@@ -183,6 +189,11 @@ impl Replica {
     pub fn is_quorum(&self, machines: Set) -> bool {
         let voters = || self.members.iter().filter(|member| !member.is_learner);
         voters().count() / 2 < voters().filter(|voter| machines.has(voter.machine)).count()
+    }
+
+    /// Whether `member update` has given the machine to a member that has not served there yet.
+    pub fn awaits_move_to(&self, machine: usize) -> bool {
+        self.members.iter().any(|member| member.machine == machine && member.name == Name::Moved)
     }
 
     /// Whether any member of this history has ever served on the machine.

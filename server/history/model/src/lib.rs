@@ -31,7 +31,10 @@ use operator::Operation;
 use world::{Action, World};
 
 /// The rules that release 0.4.0 lacks.
-pub const SINCE_0_4: [Mutant; 8] = [
+pub const SINCE_0_4: [Mutant; 11] = [
+    Mutant::JoinerDrawsNoNonce,
+    Mutant::UpdatedUrlCountsAsServed,
+    Mutant::ForceOutlastsElection,
     Mutant::RecoveryObeyedAnywhere,
     Mutant::RecoveryHidesUrls,
     Mutant::RestoreIgnoresQuorum,
@@ -51,6 +54,8 @@ pub enum Beginning {
     Serving,
     /// All members were restored from that file, and serve.
     Restored,
+    /// The cluster serves, and the snapshot file is from when it had one member.
+    Grown,
 }
 
 /// The bounds of a search.
@@ -73,11 +78,13 @@ const fn scope(name: &'static str, beginning: Beginning, operations: usize) -> S
 }
 
 /// The scopes that the tests explore.
-pub const SMALL: [Scope; 4] = [
+pub const SMALL: [Scope; 6] = [
     scope("bootstrap", Beginning::Empty, 1),
     scope("two-actions", Beginning::Serving, 2),
     scope("after-a-restore", Beginning::Restored, 2),
+    scope("grown", Beginning::Grown, 1),
     Scope { only_restores: true, ..scope("restores", Beginning::Serving, 3) },
+    Scope { only_restores: true, ..scope("wipes", Beginning::Empty, 2) },
 ];
 
 /// The scopes that take minutes.

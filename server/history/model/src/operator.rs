@@ -34,6 +34,8 @@ pub enum Operation {
     Add(usize, Set),
     /// These members remove the one on the machine.
     Remove(usize, Set),
+    /// These members give the one on the machine the URL of the spare machine.
+    Update(usize, Set),
     /// The machine goes back to release 0.4.0.
     Downgrade(usize),
 }
@@ -49,6 +51,7 @@ impl Operation {
         | RollBack(machine)
         | Add(machine, _)
         | Remove(machine, _)
+        | Update(machine, _)
         | Downgrade(machine)) = *self;
         machine
     }
@@ -79,6 +82,7 @@ impl Operation {
             let is_listed = replica.machines().has(machine);
             all.extend((!is_listed).then_some(Add(machine, set)));
             all.extend((is_listed && 1 < replica.configuration().voters.len()).then_some(Remove(machine, set)));
+            all.extend((is_listed && !replica.machines().has(SPARE)).then_some(Update(machine, set)));
         }
         let layouts =
             if machine == SPARE { &[Layout::Alone][..] } else { &[Layout::Cluster, Layout::Alone, Layout::Plain] };
@@ -89,7 +93,7 @@ impl Operation {
             return all;
         }
         all.extend([Wipe(machine, Mode::New), Wipe(machine, Mode::Replace), Downgrade(machine)]);
-        all.extend(has_backup.then_some(RollBack(machine)));
+        all.extend((machine < world.saved.len()).then_some(RollBack(machine)));
         if has_data {
             all.extend([Mode::Replace, Mode::Force, Mode::ForceUnchecked].map(|mode| Restart(machine, mode)));
             all.extend([Salvage(machine), Copy(machine, Mode::New), Copy(machine, Mode::Force)]);
@@ -118,9 +122,15 @@ impl World {
             }
             Operation::Add(machine, through) => return self.commit(through, Some(Change::AddLearner(machine))),
             Operation::Remove(machine, through) => return self.commit(through, Some(Change::Remove(machine))),
+            Operation::Update(machine, through) => return self.commit(through, Some(Change::Update(machine))),
             Operation::Downgrade(machine) => self.change(machine, |it| (it.is_older, it.is_running) = (true, false)),
         }
         Ok(())
+    }
+
+    /// Whether the operator has taken two such actions in this order.
+    pub fn has_done(&self, first: fn(&Operation) -> bool, later: fn(&Operation) -> bool) -> bool {
+        self.done.iter().skip_while(|it| !first(it)).any(later)
     }
 
     fn put(&mut self, machine: usize, directory: Option<Directory>, mode: Mode, initial_cluster: Set) {
@@ -139,7 +149,7 @@ impl World {
         let mut hasher = DefaultHasher::new();
         file.replica.log.hash(&mut hasher);
         let (data, from_flags) = (hasher.finish(), members.cluster_id());
-        let served = file.replica.members.iter().filter(|it| it.name == Name::Published).map(|it| name(it.machine));
+        let served = file.replica.members.iter().filter(|it| it.has_served()).map(|it| name(it.machine));
         let source = Some(&file.record).filter(|_| !file.replica.log.is_empty());
         let (record, given) = match tool {
             Tool::Own => (Record::restored(from_flags ^ data, None, source).with_source(served.collect()), Name::None),

@@ -1,7 +1,7 @@
 //! The properties. They judge by the true histories in the logs, and never look at an incarnation.
 
 use crate::Beginning;
-use crate::directory::{Entry, MEMBERS, Name, Replica, SPARE, Set, Tool, history, is_same_history};
+use crate::directory::{Entry, MEMBERS, Replica, SPARE, Set, Tool, history, is_same_history};
 use crate::operator::{Layout, Operation};
 use crate::world::{Checked, Mode, World};
 
@@ -46,7 +46,7 @@ pub fn check_follower(world: &World, follower: usize, leader: usize) -> Checked 
 
 fn has_served(replica: &Replica, id: u64) -> bool {
     replica.log.last().is_some_and(Entry::is_written)
-        && replica.members.iter().any(|member| member.id == id && member.name == Name::Published)
+        && replica.members.iter().any(|member| member.id == id && member.has_served())
 }
 
 /// Property 2, when an empty directory has taken an ID. A member that reaches no peer with a leader's entries cannot tell that from
@@ -75,7 +75,12 @@ pub fn check_stop(world: &World, machine: usize, peer: usize) -> Checked {
     let has_nothing = !own.log.last().is_some_and(Entry::is_written);
     // A member that has joined speaks for its cluster before it has an entry.
     let is_recovered = world.directory(peer).is_joining || replica(world, peer).descends_from(own);
-    let is_recovery = is_recovered && same.any(|old| old.has_ever_served_on(peer));
+    let has_served = replica(world, peer).knowingly_replaces(own, peer) || same.any(|old| old.has_ever_served_on(peer));
+    // A directory does not show whether its member has moved since a `member update`. Only a process that has seen it knows.
+    let is_later_copy =
+        world.has_done(|it| matches!(it, Operation::Update(..)), |it| matches!(it, Operation::Copy(..)));
+    let may_have_served = own.awaits_move_to(peer) && (is_later_copy || !world.machine(machine).has_seen_update);
+    let is_recovery = is_recovered && (has_served || may_have_served);
     // A founder without entries may have met the founders of two bootstraps. They then look alike, and property 3 comes first.
     let is_second_bootstrap = own.log.iter().all(|entry| matches!(entry, Entry::Written { epoch: 1.., .. }));
     let is_right = has_nothing || is_second_bootstrap || world.machine(machine).is_older || is_recovery;
@@ -91,7 +96,8 @@ pub fn check_recovery_begins(world: &World, machine: usize, reached: Set) -> Che
         is_recovery(world, machine, old) && replica(world, machine).knowingly_replaces(old, machine)
     };
     // A rollback can bring a removed voter back, so that the members disagree about what a quorum is.
-    let has_one_quorum = !world.done.iter().any(|it| matches!(it, Operation::RollBack(_)));
+    let has_one_quorum =
+        !world.has_done(|it| matches!(it, Operation::Remove(..)), |it| matches!(it, Operation::RollBack(_)));
     match reached.iter().find(is_working).filter(|_| has_one_quorum && is_protected(world, machine)) {
         Some(peer) => Err(format!("false stop: m{machine} begins a recovery while the quorum of m{peer} responds")),
         None => Ok(()),

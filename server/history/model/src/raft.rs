@@ -1,6 +1,6 @@
 //! Raft, reduced to one step: some members elect the one with the newest log, and it commits that log on them.
 
-use crate::directory::{Entry, Listed, Name, Replica, Set};
+use crate::directory::{Entry, Listed, Name, Replica, SPARE, Set};
 use crate::properties;
 use crate::world::{Checked, World};
 
@@ -8,8 +8,11 @@ use crate::world::{Checked, World};
 #[derive(Clone, Copy)]
 pub enum Change {
     AddLearner(usize),
+    AddVoter(usize),
     Remove(usize),
     Replace(usize),
+    /// The member on this machine gets the URL of the spare one.
+    Update(usize),
 }
 
 impl World {
@@ -55,6 +58,8 @@ impl World {
         for machine in machines.iter() {
             let own = self.directory(machine);
             if own.replica != replica || own.record.id() != record.id() {
+                let has_seen_update = replica.awaits_move_to(SPARE) && !own.replica.awaits_move_to(SPARE);
+                self.change(machine, |it| it.has_seen_update |= has_seen_update);
                 self.change_directory(machine, |it| {
                     (it.replica, it.is_joining) = (replica.clone(), false);
                     it.record.learn(record.id());
@@ -78,7 +83,7 @@ impl World {
             return;
         }
         let removed = match change {
-            Some(Change::Remove(machine) | Change::Replace(machine)) => Set::of([machine]),
+            Some(Change::Remove(machine) | Change::Replace(machine) | Change::Update(machine)) => Set::of([machine]),
             _ => Set::default(),
         };
         replica.log.push(Entry::Written { epoch: self.epoch, new, removed });
@@ -92,6 +97,13 @@ impl World {
         match change {
             None => {}
             Some(Change::AddLearner(machine)) => replica.members.push(added(machine, true)),
+            Some(Change::AddVoter(machine)) => replica.members.push(added(machine, false)),
+            Some(Change::Update(machine)) => {
+                for member in replica.members.iter_mut().filter(|it| it.machine == machine) {
+                    (member.machine, member.name) =
+                        (SPARE, if member.has_served() { Name::Moved } else { member.name });
+                }
+            }
             Some(Change::Remove(machine) | Change::Replace(machine)) => {
                 let Some(place) = replica.members.iter().position(|it| it.machine == machine) else { return };
                 let old = replica.members.remove(place);

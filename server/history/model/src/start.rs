@@ -11,8 +11,8 @@ use crate::properties;
 use crate::raft::Change;
 use crate::world::{Checked, Mode, World};
 
-/// A forced start has waited for the members with lower IDs by this round, but still waits for an election.
-const FORCE_ROUND: usize = 8;
+/// A forced start has stopped waiting by this round.
+const FORCE_ROUND: usize = 100;
 
 impl World {
     /// Leaves the member stopped if it refuses to start, or has to wait.
@@ -48,6 +48,7 @@ impl World {
         decide(&Flags {
             name: &name(machine),
             initial_cluster: &initial_cluster,
+            initial_id: Listed::initial(machine, Name::None).id,
             replace: own.mode == Mode::Replace,
             mutants,
         })
@@ -59,7 +60,7 @@ impl World {
     }
 
     fn install(&mut self, machine: usize, directory: Directory) {
-        self.change(machine, |it| (it.directory, it.is_running) = (Some(directory), true));
+        self.change(machine, |it| (it.directory, it.is_running, it.has_seen_update) = (Some(directory), true, false));
     }
 
     fn bootstrap(&mut self, machine: usize, reached: Set) -> Checked {
@@ -105,7 +106,8 @@ impl World {
                 };
                 let replica =
                     Replica { members: found.judge.members.iter().map(listed).collect(), ..Replica::default() };
-                let directory = Directory::new(found.ids, found.record(self.random(machine)), replica);
+                let record = self.with_flags(machine, |flags| found.record(flags, self.random(machine)));
+                let directory = Directory::new(found.ids, record, replica);
                 self.install(machine, Directory { is_joining: true, ..directory });
                 properties::check_unused(self, machine, reached)
             }
@@ -127,7 +129,7 @@ impl World {
         let answers = self.ask_all(listed, reached, directory.ids);
         let is_original = |answer| recovery::is_original(own.id, &directory.record, answer);
         if !answers.iter().filter(|answer| answer.error.is_empty()).any(is_original) {
-            self.change(machine, |it| it.is_running = true);
+            self.change(machine, |it| (it.is_running, it.has_seen_update) = (true, false));
         }
         Ok(())
     }

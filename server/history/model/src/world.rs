@@ -10,6 +10,7 @@ use evenkeel_raft::Mutants;
 
 use crate::directory::{Directory, MEMBERS, SPARE, Set, Tool, name, urls};
 use crate::operator::{Layout, Operation};
+use crate::raft::Change;
 use crate::{Beginning, SINCE_0_4, Scope, properties};
 
 /// [`World::settle`] ends after so many rounds, because members may exit and restart for ever.
@@ -38,6 +39,8 @@ pub struct Machine {
     pub is_older: bool,
     /// Its member has discarded a directory, so its next nonce differs.
     pub has_discarded: bool,
+    /// Its process has received the entry of a `member update`.
+    pub has_seen_update: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -85,6 +88,7 @@ impl World {
             is_running: false,
             is_older: false,
             has_discarded: false,
+            has_seen_update: false,
         };
         let machines = std::array::from_fn(|number| hashed(machine(number)));
         let (beginning, mutants) = (scope.beginning, scope.mutants);
@@ -97,6 +101,9 @@ impl World {
         if self.beginning == Beginning::Empty {
             return Ok(());
         }
+        if self.beginning == Beginning::Grown {
+            return self.grow();
+        }
         self.settle()?;
         self.saved = Rc::new((0..MEMBERS).map(|machine| self.directory(machine).clone()).collect());
         self.epoch += 1;
@@ -106,6 +113,20 @@ impl World {
                 .try_for_each(|machine| self.operate(Operation::Restore(machine, Layout::Cluster, Tool::Own)))?;
         }
         self.settle()
+    }
+
+    fn grow(&mut self) -> Checked {
+        (1..MEMBERS).for_each(|machine| self.change(machine, |it| it.initial_cluster = Set::default()));
+        self.change(0, |it| it.initial_cluster = Set::of([0]));
+        self.settle()?;
+        self.saved = Rc::new(vec![self.directory(0).clone()]);
+        for machine in 1..MEMBERS {
+            self.epoch += 1;
+            self.commit(self.running(), Some(Change::AddVoter(machine)))?;
+            self.change(machine, |it| (it.mode, it.initial_cluster) = (Mode::Existing, Set::of(0..=machine)));
+            self.settle()?;
+        }
+        Ok(())
     }
 
     pub fn fingerprint(&self) -> u64 {
@@ -267,6 +288,7 @@ impl World {
             answer: &answer,
             is_configured: true,
             claims_url: peer::claims(&answer).contains(&url),
+            is_untried: self.machine(machine).has_seen_update && own.replica.awaits_move_to(peer),
             members: &members,
             is_known: false,
         };

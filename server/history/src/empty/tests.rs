@@ -14,7 +14,7 @@ fn initial_cluster(size: u64) -> Vec<(String, Vec<String>)> {
 }
 
 fn flags<'a>(name: &'a str, initial_cluster: &'a [(String, Vec<String>)]) -> Flags<'a> {
-    Flags { name, initial_cluster, replace: false, mutants: Mutants::NONE }
+    Flags { name, initial_cluster, initial_id: 0, replace: false, mutants: Mutants::NONE }
 }
 
 fn answer() -> QueryAnswer {

@@ -19,10 +19,7 @@ pub(super) async fn is_blank(config: &Config, env: &Env, ids: Ids) -> bool {
     let newest = crate::disk::checkpoint::newest(&env.disk, options.identity, config.mutants).await;
     let is_first = matches!(newest, Ok(Some(found)) if found.start.index == Index(0));
     let survey = || Wal::survey(Arc::clone(&env.disk), options, LogStart::BEGINNING);
-    is_first
-        && survey()
-            .await
-            .is_ok_and(|wal| wal.last().index == Index(0) && wal.loss().is_none() && wal.missing_entries().is_none())
+    is_first && survey().await.is_ok_and(|wal| crate::disk::log::never_had_entries(&wal))
 }
 
 /// Removes the files of a blank member. The directory counts as empty once its checkpoint is gone.

@@ -44,8 +44,10 @@ pub(super) fn others(config: &Config) -> impl Iterator<Item = &String> {
 }
 
 fn flags(config: &Config) -> Flags<'_> {
+    let own = config.initial_cluster.iter().find(|(name, _)| *name == config.name);
     Flags {
         name: &config.name,
+        initial_id: own.map_or(0, |(_, urls)| super::member_id(urls, &config.initial_cluster_token, None)),
         initial_cluster: &config.initial_cluster,
         replace: config.replace,
         mutants: config.mutants,
@@ -128,7 +130,7 @@ pub async fn existing(config: &Config, env: &Env, cluster_id: u64) -> Result<(Id
         let error = match stepped {
             Err(error) => error,
             Ok((Step::Start, found)) => {
-                let (ids, record) = (found.ids, found.record(random(env)));
+                let (ids, record) = (found.ids, found.record(&flags(config), random(env)));
                 let members = found.judge.members.into_iter().map(MemberInfo::from_proto).collect();
                 return Ok((ids, Cluster { members, ..Cluster::default() }, record));
             }

@@ -39,6 +39,33 @@ pub struct PeerCheck {
     /// The last index with which this founder has chosen the other side, and its record there.
     chosen: Arc<Mutex<Option<(u64, Record)>>>,
     is_moving: Arc<AtomicBool>,
+    updates: Arc<Mutex<Updates>>,
+}
+
+/// Follows `member update`. A member that has not responded at its new URL has not served there, whatever else runs there.
+#[derive(Default)]
+struct Updates {
+    /// Each listed URL of each peer, and whether it is still untried.
+    urls: BTreeMap<(NodeId, String), bool>,
+}
+
+impl Updates {
+    fn refresh(&mut self, roster: &Roster) {
+        let before = std::mem::take(&mut self.urls);
+        for (peer, url, _) in roster.peer_urls().filter(|(.., is_listed)| *is_listed) {
+            let (key, is_known) = ((peer, url.clone()), before.keys().any(|(known, _)| *known == peer));
+            let is_untried = before.get(&key).copied().unwrap_or(is_known);
+            self.urls.insert(key, is_untried);
+        }
+    }
+
+    fn is_untried(&self, url: &str) -> bool {
+        self.urls.iter().any(|((_, listed), is_untried)| *is_untried && listed == url)
+    }
+
+    fn responded(&mut self, peer: NodeId, url: &str) {
+        self.urls.entry((peer, url.to_owned())).and_modify(|is_untried| *is_untried = false);
+    }
 }
 
 /// The queries of one moment.
@@ -51,6 +78,7 @@ struct Round {
     end: Position,
     urls: Arc<[String]>,
     members: Vec<pb::Member>,
+    updates: Arc<Mutex<Updates>>,
 }
 
 impl PeerCheck {
@@ -86,6 +114,8 @@ impl PeerCheck {
         }
         self.next = Some(now + interval);
         self.recorded.clear();
+        let mut updates = self.updates.lock().expect("not poisoned");
+        updates.refresh(roster);
         let (mut members, record) = (raft.configuration().members(), context.incarnation.record());
         let is_joining = members.is_empty();
         let is_leaderless = SILENT_ELECTIONS * config.election_ticks() <= raft.elapsed_since_leader_ticks();
@@ -98,13 +128,15 @@ impl PeerCheck {
         } else {
             for (peer, url, is_listed) in roster.peer_urls().filter(|(peer, ..)| !roster.share_urls(own, *peer)) {
                 let is_member = is_joining || members.contains(&peer);
-                if is_leaderless || is_member && (record.is_unknown() || !self.heard.contains_key(&peer)) {
+                let is_in_doubt = record.is_unknown() || !self.heard.contains_key(&peer) || updates.is_untried(url);
+                if is_leaderless || is_member && is_in_doubt {
                     targets.push((url.clone(), is_member && is_listed));
                 } else if is_member {
                     heard.push((url.clone(), is_listed));
                 }
             }
         }
+        drop(updates);
         if targets.is_empty() && !record.is_unknown() {
             return;
         }
@@ -118,6 +150,7 @@ impl PeerCheck {
             end: end(raft),
             urls: shared.published().peer_urls(),
             members: query::logged_members(raft, shared),
+            updates: self.updates.clone(),
         };
         let chosen = self.chosen.clone();
         tokio::spawn(async move {
@@ -209,7 +242,11 @@ impl Round {
             && !answer.error.is_empty()
             && address::resolve_to_overlap(&context.env, &peer::claims(&answer), &[url.to_owned()]).await;
         let is_known = started::is_applied(self.shared.state().cluster(), answer.from);
-        let response = Response { url, answer: &answer, is_configured, claims_url, members: &self.members, is_known };
+        if answer.error.is_empty() {
+            self.updates.lock().expect("not poisoned").responded(NodeId(answer.from), url);
+        }
+        let (is_untried, members) = (self.updates.lock().expect("not poisoned").is_untried(url), &self.members);
+        let response = Response { url, answer: &answer, is_configured, claims_url, is_untried, members, is_known };
         let record = context.incarnation.record();
         let member = self.member(&record);
         let theirs = answer.incarnation.clone().map(Record::from);

@@ -78,10 +78,15 @@ impl Corruption {
         self.change(|known| known.differs = differs);
     }
 
+    /// Whether the leader lacks entries that this member has committed.
+    pub(crate) fn is_contradicted(&self) -> bool {
+        self.known.borrow().is_contradicted
+    }
+
     /// Records that the leader lacks entries that this member has committed, and returns whether that is new. The member
     /// withholds its data until it stops.
     pub(crate) fn set_contradicted(&self) -> bool {
-        let was_known = self.known.borrow().is_contradicted;
+        let was_known = self.is_contradicted();
         self.change(|known| known.is_contradicted = true);
         !was_known
     }

@@ -105,6 +105,20 @@ async fn a_rehearsal_serves_at_once_and_stops_nobody_when_its_machine_is_added()
 }
 
 #[tokio::test]
+async fn a_rehearsal_stops_nobody_when_a_member_is_given_its_url() {
+    let Some((mut cluster, file)) = backed_up().await else { return };
+    cluster.join();
+    let (old, [spare]) = cluster.nodes.split_at_mut(3) else { unreachable!() };
+    restore(spare, &file, &alone(spare));
+    start(std::slice::from_mut(spare));
+    let id = evenkeel::boot::member_id(std::slice::from_ref(&old[2].peer), "etcd-cluster");
+    call(&old[0], "Cluster/MemberUpdate", &format!("ID: {id} peer_urls: '{}'", spare.peer)).await;
+    old[..2].iter_mut().for_each(|node| drop(node.logged("cluster incarnation mismatch: a peer's data")));
+    put(&old[0], "b").await;
+    assert!(old.iter_mut().all(Node::is_running));
+}
+
+#[tokio::test]
 async fn empty_members_do_not_bootstrap_beside_a_restored_one_but_join_it() {
     let Some(etcdutl) = reference("etcdutl") else { return };
     for with_etcdutl in [false, true] {

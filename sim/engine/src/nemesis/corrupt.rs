@@ -18,7 +18,7 @@ use evenkeel_storage::checkpoint::{BlockDecoder, DELTA_SUFFIX};
 use super::steps::Nemesis;
 use crate::cluster::simulated::observer::segment_file;
 use crate::cluster::{Cluster, Host};
-use crate::env::net::{Effect, Kinds, Rule};
+use crate::env::net::{Effect, Kinds, Rule, RuleId};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long the step waits for the cluster to converge, and then for an occasion to inject the fault.
@@ -76,11 +76,15 @@ impl Nemesis {
             condition: Condition::Corrupt,
             holds: true,
         });
+        let detections = || self.cluster.machine(number).observer.with(|seen| seen.detections);
+        let detections_before = detections();
         let is_injected = match fault {
             Some(fault) => self.diverge(number, fault).await,
             None => self.corrupt_value(number, id).await,
         };
-        if is_injected && step.restart && !self.workload.has_stopped() {
+        // A compaction may remove wrong data unnoticed. A restart would bring it back from the checkpoint, after this step.
+        let is_noticed = fault.is_none() || detections_before < detections();
+        if is_injected && is_noticed && step.restart && !self.workload.has_stopped() {
             self.cluster.kill(number, Crash::Kill);
             self.cluster.start(number);
         }
@@ -150,15 +154,18 @@ impl Nemesis {
         was_fault_free
     }
 
-    async fn diverge(&self, number: u64, fault: InjectedFault) -> bool {
-        let divergence = || self.run_log.divergence();
+    fn drop_snapshots_of(&self, number: u64) -> Vec<RuleId> {
         let (from, kinds) = (
             self.cluster.station(number),
             Kinds::named([MessageKind::Snapshot.name()]).expect("it is a kind of message"),
         );
         let drop_to = |other| Rule { from, to: self.cluster.station(other), kinds, effect: Effect::Drop(1.0) };
         let others = self.cluster.numbers().filter(|other| *other != number);
-        let rules: Vec<_> = others.map(|other| self.cluster.net.add_rule(drop_to(other))).collect();
+        others.map(|other| self.cluster.net.add_rule(drop_to(other))).collect()
+    }
+
+    async fn diverge(&self, number: u64, fault: InjectedFault) -> bool {
+        let (divergence, rules) = (|| self.run_log.divergence(), self.drop_snapshots_of(number));
         let mut was_fault_free = true;
         divergence().arm(number, fault);
         let is_injected = self

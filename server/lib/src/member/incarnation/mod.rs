@@ -24,8 +24,8 @@ use crate::util::random::RandomPurpose;
 
 /// At most one mismatch is logged in this time.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
-/// The most peers of earlier releases that are remembered.
-const EARLIER_PEERS_MAX: usize = 64;
+/// The most peers of earlier releases, and of later ones, that are remembered.
+const PEERS_MAX: usize = 64;
 
 /// The incarnation of a running member.
 pub struct Incarnation {
@@ -45,6 +45,8 @@ struct Current {
     samples: (Vec<NodeId>, Vec<u8>),
     /// The peers whose latest message had no ID.
     earlier_peers: BTreeSet<NodeId>,
+    /// The peers that have sent a message with an ID.
+    recent_peers: BTreeSet<NodeId>,
 }
 
 /// The random number for a nonce or an origin. The clock is mixed in because an embedding program may give every start the same
@@ -67,6 +69,7 @@ impl Incarnation {
             next_log: Duration::ZERO,
             samples,
             earlier_peers: BTreeSet::new(),
+            recent_peers: BTreeSet::new(),
         });
         Incarnation { current, storing: Default::default(), mismatch: Notify::new() }
     }
@@ -112,7 +115,10 @@ impl Incarnation {
         let trailer = if is_usual { Trailer::default() } else { Trailer::decode(envelope)? };
         if is_usual || trailer.incarnation.is_some() {
             current.earlier_peers.remove(&from);
-        } else if current.earlier_peers.len() < EARLIER_PEERS_MAX {
+            if current.recent_peers.len() < PEERS_MAX {
+                current.recent_peers.insert(from);
+            }
+        } else if current.earlier_peers.len() < PEERS_MAX {
             current.earlier_peers.insert(from);
         }
         Ok(trailer)
@@ -120,7 +126,15 @@ impl Incarnation {
 
     /// Forgets the release of a peer that has been removed from the cluster.
     pub fn forget_peer(&self, peer: NodeId) {
-        self.current().earlier_peers.remove(&peer);
+        let mut current = self.current();
+        current.earlier_peers.remove(&peer);
+        current.recent_peers.remove(&peer);
+    }
+
+    /// Whether `peer` is known to have run 0.4.0 or a later release, and not to have been rolled back.
+    pub fn is_recent(&self, peer: NodeId) -> bool {
+        let has_sent_id = self.current().recent_peers.contains(&peer);
+        (has_sent_id || self.record().has_founder(peer.0)) && !self.is_earlier(peer)
     }
 
     /// Whether the last message of `peer` had no ID.

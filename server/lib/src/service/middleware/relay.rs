@@ -128,6 +128,10 @@ pub(in crate::service) async fn to_leader<T>(relay: &Arc<Relay>, request: &Reque
     if !is_needed(relay) || request.metadata().contains_key(FORWARDED) {
         return None;
     }
+    // That leader has another history, which this member's clients must not see.
+    if relay.context.damage.is_contradicted() {
+        return None;
+    }
     check_if_caught_up(relay);
     // This member cannot present the client's certificate to the leader.
     if request.extensions().get::<Origin>().is_some_and(|origin| origin.name.is_some()) {
