@@ -9,6 +9,7 @@ use futures_util::{SinkExt, StreamExt};
 use prost::Message;
 use serde_json::{Value, json};
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
+use tokio_tungstenite::tungstenite::protocol::CloseFrame;
 use tokio_tungstenite::tungstenite::{self, Message as Frame};
 
 use crate::support::rpc::Rpc;
@@ -241,7 +242,8 @@ async fn websockets_carry_calls_and_tokens_but_not_those_of_foreign_pages() {
         assert!(put.next().await.unwrap().unwrap().is_close());
         assert_eq!(json(watch.next().await)["result"]["events"][0]["kv"]["mod_revision"], revision);
     }
-    watch.close(None).await.unwrap();
+    watch.close(Some(CloseFrame { code: 4321.into(), reason: "done".into() })).await.unwrap();
+    assert!(matches!(watch.next().await, Some(Ok(Frame::Close(Some(frame)))) if frame.code == 4321.into()));
     until("the watcher of the closed socket is gone", async || watchers(&url) == 0.0).await;
 
     let foreign = open("kv/put", &[("cookie", &cookie), ("origin", "https://other.example")]).await;

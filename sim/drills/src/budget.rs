@@ -13,6 +13,8 @@ use super::cluster::{DrillCluster, key};
 use super::slow_client::{OPEN_WINDOW, REACTION, SlowClient, get, watch};
 use super::{MustSucceed, require_equal, require_within};
 
+const STALL_TIMEOUT: Duration = Duration::from_secs(4);
+
 /// A pool admits as many responses as it has memory for, and serves the connection that requests least first. A client that keeps
 /// the pool full loses its stalled calls, or its connection if it reads nothing at all.
 pub async fn full_pool(side: &SideCluster<'_>) -> Result<(), String> {
@@ -45,7 +47,7 @@ pub async fn full_pool(side: &SideCluster<'_>) -> Result<(), String> {
     for _ in 0..READS {
         reader.call("KV/Range", &get("large")).await?;
     }
-    cluster.sleep(Duration::from_millis(2_500)).await;
+    cluster.sleep(STALL_TIMEOUT + 10 * REACTION).await;
     let statuses = BTreeSet::from_iter(reader.read().await?.iter().map(|stream| stream.status.map(i32::from)));
     let expected = [Code::Ok, Code::Unavailable].map(|code| Some(code.into()));
     require_equal("the statuses of calls that had no window", statuses, expected.into())?;
@@ -55,18 +57,17 @@ pub async fn full_pool(side: &SideCluster<'_>) -> Result<(), String> {
     for _ in 0..READS {
         reader.call("KV/Range", &get("large")).await?;
     }
-    cluster.sleep(Duration::from_millis(900)).await;
+    cluster.sleep(STALL_TIMEOUT - REACTION).await;
     require_equal("the number of closed connections", cluster.scrape(0).sum(CLOSED_CONNECTIONS).unwrap_or(0), 0)?;
-    cluster.sleep(Duration::from_millis(2_500)).await;
+    cluster.sleep(10 * REACTION).await;
     cluster.require_metrics(0, &[(CLOSED_CONNECTIONS, 1)])?;
     require_equal("the memory that stays reserved", cluster.resource(0, "reserved_bytes"), 0)
 }
 
 /// Unread watch responses may exceed their connection's limit indefinitely. Once they keep another watch waiting, as few of their
-/// streams as necessary are ended after 30 s.
+/// streams as necessary are ended after the stall timeout.
 pub async fn clogged_watches(side: &SideCluster<'_>) -> Result<(), String> {
     const LIMIT: u64 = 32 << 10;
-    const TIMEOUT: Duration = Duration::from_secs(30);
     let cluster =
         DrillCluster::bootstrap(side, 1, |config| config.capacity.bytes_per_connection = 8 * LIMIT as usize).await?;
     let (client, mut watcher) = (cluster.client(0), SlowClient::connect(&cluster, 1_000).await?);
@@ -80,7 +81,7 @@ pub async fn clogged_watches(side: &SideCluster<'_>) -> Result<(), String> {
         let size = LIMIT * 5 / 8 + side.below("size", LIMIT / 4);
         client.put(key(number), vec![b'.'; size as usize], None).await.must_succeed("a put")?;
     }
-    cluster.sleep(TIMEOUT + 10 * REACTION).await;
+    cluster.sleep(8 * STALL_TIMEOUT).await;
     while let Some(frame) = watcher.next_frame().await? {
         require_equal("whether a stream that delays nobody is reset", frame.kind == RST_STREAM, false)?;
     }
@@ -95,9 +96,9 @@ pub async fn clogged_watches(side: &SideCluster<'_>) -> Result<(), String> {
             }
         }
     };
-    let delay = cluster.within(TIMEOUT + 10 * REACTION, delivered).await.transpose()?;
+    let delay = cluster.within(STALL_TIMEOUT + 10 * REACTION, delivered).await.transpose()?;
     let delay = delay.ok_or("an event behind unread ones does not arrive")?;
-    require_within("the delay of an event behind unread ones", delay, TIMEOUT - REACTION..)?;
+    require_within("the delay of an event behind unread ones", delay, STALL_TIMEOUT - REACTION..)?;
     require_equal("the number of streams that are reset", resets, 1)
 }
 

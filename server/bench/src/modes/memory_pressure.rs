@@ -7,7 +7,8 @@
 //! measurement fails and the member is killed, as it would be by the kernel.
 //!
 //! A second table measures the [matrix](MATRIX) of protocols and behaviors against Evenkeel's member and its proxy. These connections
-//! stay until the server closes them, and one more probe client writes large values.
+//! stay until the server closes them, and one more probe client writes large values. In a third table, the clients are
+//! [slow but healthy](slow_clients).
 
 use std::path::Path;
 use std::sync::Arc;
@@ -21,12 +22,13 @@ use tokio::io::{AsyncWriteExt, Interest};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
+use super::slow_clients;
 use crate::client::connection::PUT;
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::measure::fill;
 use crate::measure::probe::{self, format_percentiles, percentile};
-use crate::options::{Options, PressureKind, WHOLE_MATRIX, pressure_cases};
+use crate::options::{Options, PressureKind, SLOW_CLIENTS, WHOLE_MATRIX, pressure_cases};
 
 const STORE_MEGABYTES: usize = 40;
 const P99_MAX: Duration = Duration::from_millis(100);
@@ -81,6 +83,22 @@ pub async fn run(options: &Options, names: &[String]) -> Result<(), Error> {
             print_row(name, process, &cells, target, passed);
             failed.extend((!passed).then(|| format!("{name} ({process})")));
         }
+    }
+    let slow = SLOW_CLIENTS.into_iter().filter(|case| is_named(case.0) || is_named(WHOLE_MATRIX));
+    for (row, (name, kind)) in slow.enumerate() {
+        if row == 0 {
+            println!("\n| Clients at 200 kB/s | Process | Get | Put | Event | Peak memory | Result |");
+            println!("|---|---|---|---|---|--:|---|");
+        }
+        let member = filled_member(options.servers()[0].program, options).await?;
+        let clients = slow_clients::run(member.address(0), kind, *connections);
+        let all = futures_util::future::try_join(probe::measure(&member, options.duration()), clients);
+        let (cells, passed) = match within_memory(&member, options, all).await {
+            Ok((latencies, ())) => judge(latencies),
+            Err(error) => (format!("failed: {error} | |"), false),
+        };
+        print_row(name, "member", &cells, &member, passed);
+        failed.extend((!passed).then(|| name.to_owned()));
     }
     if failed.is_empty() { Ok(()) } else { Err(format!("Evenkeel failed these cases: {}", failed.join(", ")).into()) }
 }

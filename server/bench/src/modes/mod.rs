@@ -5,4 +5,5 @@ pub mod large_store;
 pub mod load;
 pub mod memory_pressure;
 pub mod scale;
+mod slow_clients;
 pub mod sustained;

@@ -67,7 +67,24 @@ pub enum PressureKind {
     Flood(Flood),
 }
 
-/// The name that selects every case of [`MATRIX`].
+/// A client that is slow, but never pauses.
+#[derive(Clone, Copy)]
+pub struct SlowClient {
+    /// It uses gRPC instead of JSON over HTTP/1.
+    pub is_grpc: bool,
+    /// It sends a large request instead of reading a large response.
+    pub uploads: bool,
+}
+
+/// The rows of the matrix in which no client misbehaves.
+pub const SLOW_CLIENTS: [(&str, SlowClient); 4] = [
+    ("grpc-slow-reader", SlowClient { is_grpc: true, uploads: false }),
+    ("grpc-slow-upload", SlowClient { is_grpc: true, uploads: true }),
+    ("http1-slow-reader", SlowClient { is_grpc: false, uploads: false }),
+    ("http1-slow-upload", SlowClient { is_grpc: false, uploads: true }),
+];
+
+/// The name that selects every case of [`MATRIX`] and [`SLOW_CLIENTS`].
 pub const WHOLE_MATRIX: &str = "matrix";
 
 const FLOODS: [(&str, Flood); 5] = [
@@ -99,6 +116,7 @@ pub fn flood_case(kind: &str) -> Result<String, &'static str> {
 }
 
 pub fn pressure_case_names() -> PossibleValuesParser {
-    let matrix = MATRIX.into_iter().map(|(name, ..)| name).chain([WHOLE_MATRIX]);
+    let matrix =
+        MATRIX.into_iter().map(|(name, ..)| name).chain(SLOW_CLIENTS.map(|(name, _)| name)).chain([WHOLE_MATRIX]);
     PossibleValuesParser::new(pressure_cases().into_iter().map(|(name, _)| name).chain(matrix))
 }

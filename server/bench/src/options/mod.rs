@@ -14,7 +14,9 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use crate::client::workload::{PAGE_KEYS, RANGE_KEYS, Workload};
 use numbers::{gibibytes, positive, seconds};
 
-pub use choices::{Part, Phase, PressureKind, WHOLE_MATRIX, has_default_parts, pressure_cases};
+pub use choices::{
+    Part, Phase, PressureKind, SLOW_CLIENTS, SlowClient, WHOLE_MATRIX, has_default_parts, pressure_cases,
+};
 
 /// Compares Evenkeel with etcd on this machine. Without a mode such as --table, it measures the chosen --operations.
 #[derive(Parser)]

@@ -55,7 +55,7 @@ pub enum Piece {
     /// The call ends with an error.
     Failed(Status),
     /// The complete response to an HTTP request that is not a gRPC call.
-    Page(Box<Response<String>>),
+    Page(Box<Response<Bytes>>),
     /// The head of the response to such a request. Its body follows in [parts](Piece::Part).
     Head(Box<Response<()>>),
 }

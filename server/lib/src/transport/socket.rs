@@ -21,6 +21,11 @@ const BACKLOG: u32 = 4096;
 /// connections.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
 
+/// The most unsent bytes in a socket's buffer. Linux otherwise wakes a writer only when a third of up to 4 MiB is free, which makes a
+/// slow reader look stalled.
+#[cfg(target_os = "linux")]
+const UNSENT_BYTES_MAX: u32 = 128 << 10;
+
 /// A connection of any kind.
 pub type Stream = Box<dyn Duplex>;
 
@@ -107,9 +112,12 @@ fn bind_tcp(place: &str, reuse_port: bool) -> io::Result<TcpListener> {
         if address.ip().is_unspecified() && address.is_ipv6() {
             socket2::SockRef::from(&socket).set_only_v6(false)?;
         }
-        // Accepted connections inherit this setting.
+        // Accepted connections inherit these settings.
         let alive = TcpKeepalive::new().with_time(KEEP_ALIVE).with_interval(KEEP_ALIVE);
         socket2::SockRef::from(&socket).set_tcp_keepalive(&alive)?;
+        // Some sandboxes lack this option.
+        #[cfg(target_os = "linux")]
+        let _ = socket2::SockRef::from(&socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
         socket.set_reuseaddr(true)?;
         if reuse_port {
             socket.set_reuseport(true)?;

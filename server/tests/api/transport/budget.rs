@@ -1,6 +1,6 @@
 //! The memory budget: what clients can make a member hold, who is served meanwhile, and what they are told.
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -231,7 +231,7 @@ fn four_unread_backups_hold_memory_and_yield_it_to_a_backup_that_waits() {
     assert!(metric(&cluster, "evenkeel_limit_used") < 20 << 20);
     let began = Instant::now();
     let response = Client::to(&cluster).call("Maintenance/Snapshot", &[], &message(&pb::SnapshotRequest {}));
-    assert!(Duration::from_secs(10) < began.elapsed(), "a backup may pause for a while");
+    assert!(Duration::from_secs(3) < began.elapsed(), "a backup may pause for a while");
     assert_eq!(response.status(), "200 0");
     assert!(10_000_000 < response.body.len());
 }
@@ -261,11 +261,39 @@ fn a_connection_whose_only_call_stalls_inside_a_message_is_closed_without_traile
 }
 
 #[test]
+fn a_read_that_stalls_beside_another_call_is_reset_with_the_code_that_clients_retry() {
+    const REFUSED_STREAM: [u8; 4] = [0, 0, 0, 7];
+    let cluster = filled(10);
+    let range = message(&pb::RangeRequest { limit: 30, ..all() });
+    let mut stalled = unread(&cluster, 1, &misbehavior::calls("KV/Range", None, 2, &range, END_STREAM, 0)).remove(0);
+    assert_eq!(stalled.find(|frame| frame.kind == frames::RESET).unwrap().payload[..], REFUSED_STREAM);
+}
+
+#[test]
+fn steady_readers_keep_their_responses_while_others_wait_for_the_memory() {
+    let cluster = filled(10);
+    let range = r#"{"key":"YmlnLw==","range_end":"YmlnMA==","limit":30}"#;
+    let request = format!("POST /v3/kv/range HTTP/1.0\r\nContent-Length: {}\r\n\r\n{range}", range.len());
+    let url = &cluster.nodes[0].endpoint;
+    let read_slowly = || {
+        let (mut socket, mut response) = (tcp(url), Vec::new());
+        socket.write_all(request.as_bytes()).unwrap();
+        while 0 < (&socket).take(50_000).read_to_end(&mut response).unwrap() {
+            std::thread::sleep(Duration::from_millis(60));
+        }
+        response
+    };
+    let responses = std::thread::scope(|scope| [(); 3].map(|()| scope.spawn(read_slowly)).map(|it| it.join().unwrap()));
+    assert!(responses.iter().all(|it| 4_000_000 < it.len() && it.ends_with(b"}")));
+    assert!(0 < metric(&cluster, "evenkeel_limit_reached_total"), "no call had to wait");
+}
+
+#[test]
 fn a_smaller_call_does_not_wait_for_large_ones_that_fill_its_pool() {
     let cluster = filled(10);
     let _misbehaving = [Misbehavior::Pages, Misbehavior::Uploads].map(|kind| connections(&cluster, kind, 40));
     until("calls wait for both pools", || 80 <= metric(&cluster, "evenkeel_limit_reached_total"));
-    // Each stalled call is ended after a second or more, so waiting behind all of them would take minutes.
+    // Each stalled call is ended after several seconds, so waiting behind all of them would take minutes.
     let mut client = Client::to(&cluster);
     for _ in 0..100 {
         assert_eq!(client.call("KV/Put", &[("grpc-timeout", "10S")], &put(100_000)).status(), "200 0");

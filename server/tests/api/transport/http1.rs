@@ -70,3 +70,32 @@ fn a_connection_survives_a_late_last_chunk_and_a_half_close() {
     first.body.read_to_string(&mut rest).unwrap();
     assert_eq!(statuses(&rest), "200 400");
 }
+
+#[test]
+fn a_client_that_waits_is_asked_for_an_oversized_body_before_it_is_rejected() {
+    let cluster = ours("--max-request-bytes=1000");
+    let (mut socket, mut responses, body) = (tcp(&cluster.nodes[0].endpoint), String::new(), " ".repeat(20 << 20));
+    write!(socket, "{RANGE}Expect: 100-continue\r\nContent-Length: {}\r\n\r\n{body}{LAST}\r\n\r\n", body.len())
+        .unwrap();
+    socket.read_to_string(&mut responses).unwrap();
+    assert_eq!(statuses(&responses), "100 429 200");
+}
+
+#[test]
+fn metrics_are_compressed_on_request() {
+    for cluster in ours_and_etcd("") {
+        for (accepted, is_compressed) in
+            [("gzip", true), ("deflate, gzip;q=0.5", true), ("gzip;q=0", false), ("br", false)]
+        {
+            let (mut socket, mut text) = (tcp(&cluster.nodes[0].endpoint), String::new());
+            write!(socket, "GET /metrics HTTP/1.0\r\nAccept-Encoding: {accepted}\r\n\r\n").unwrap();
+            let mut response = Response::read(socket);
+            assert_eq!(response.head.contains("content-encoding: gzip"), is_compressed, "{accepted}");
+            match is_compressed {
+                true => flate2::read::GzDecoder::new(response.body).read_to_string(&mut text).unwrap(),
+                false => response.body.read_to_string(&mut text).unwrap(),
+            };
+            assert!(text.contains("etcd_server_has_leader 1"));
+        }
+    }
+}

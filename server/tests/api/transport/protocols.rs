@@ -33,11 +33,10 @@ fn a_long_queue_of_stalled_uploads_does_not_block_a_large_put() {
         for (script, socket) in scripts.iter().cycle().zip(&sockets) {
             scope.spawn(move || script.send(socket));
         }
-        // The put must not overtake the queue, which it could before any waiting upload has been admitted.
-        until("waiting uploads are admitted", || 32 * MIB < used(&cluster));
+        until("the uploads wait", || 60 <= metric(&cluster, "evenkeel_limit_reached_total"));
         let began = Instant::now();
-        assert_eq!(Client::to(&cluster).call("KV/Put", &[], &put(MIB + MIB / 3)).status(), "200 0");
-        // Ending only the admitted uploads, one review after another, would take longer.
+        // It is larger than they are, so fair queuing alone would serve it last, after a minute.
+        assert_eq!(Client::to(&cluster).call("KV/Put", &[], &put(MIB + MIB * 2 / 5)).status(), "200 0");
         assert!(began.elapsed() < Duration::from_secs(25), "{:?}", began.elapsed());
         sockets.iter().for_each(|socket| _ = socket.shutdown(Shutdown::Both));
     });
@@ -56,7 +55,7 @@ fn incomplete_messages_of_streams_lose_their_memory_when_it_is_short() {
     });
     let has_reason = |socket: &TcpStream| {
         let mut text = [0; 1_000];
-        socket.peek(&mut text).is_ok() && String::from_utf8_lossy(&text).contains("too many bytes in flight")
+        socket.peek(&mut text).is_ok() && String::from_utf8_lossy(&text).contains("the request has stalled")
     };
     until("a stalled stream is ended", || sockets.iter().any(has_reason) && used(&cluster) < 17 * MIB);
 }

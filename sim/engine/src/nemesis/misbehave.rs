@@ -12,6 +12,7 @@ mod valid;
 
 use std::time::Duration;
 
+use evenkeel::env::Clock;
 use evenkeel_check::rejections::Condition;
 use evenkeel_check::suite::PROTOCOL;
 use evenkeel_check::{MemberId, Observation};
@@ -49,7 +50,11 @@ const REQUEST_BYTES: (u32, usize) = (1_400_000, 1_100_000);
 /// A JSON request is admitted as a large one only after this much of it has arrived.
 const UNFINISHED_JSON_BYTES: usize = 32 << 10;
 /// The connections stall for at least this long, in which the member reviews them several times.
-const STALL_MIN: Duration = Duration::from_secs(3);
+const STALL_MIN: Duration = Duration::from_secs(5);
+/// A member ends no call that has paused for less than this.
+const STALL_TIMEOUT: Duration = Duration::from_secs(4);
+/// Half of the clients that do not read resume after this much longer, while another client waits for their memory.
+const PAUSE: Duration = Duration::from_millis(1_500);
 /// A member must serve that request within this time, not counting the time during which other faults are active.
 const SERVED_WITHIN: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -143,7 +148,8 @@ impl Nemesis {
     /// Leaves large responses unread until another client has read all keys, and then reads them.
     async fn read_late(&self, number: u64, below: Below<'_>) -> Option<String> {
         self.fault_started();
-        let mut readers = Vec::new();
+        let (mut readers, clock) = (Vec::new(), &self.cluster.machine(number).clock);
+        let began = clock.monotonic();
         for _ in 0..SLOW_READERS {
             readers.extend(
                 self.within_timeout(async { SlowReader::start(self.connect(number).await?, below).await }).await,
@@ -156,17 +162,20 @@ impl Nemesis {
             || budget < AMPLE_BYTES.max(AMPLE_FACTOR * machine.disk_bytes()) || self.has_other_faults();
         let lacked_memory = may_lack_memory();
         self.run_log.time().sleep(if lacked_memory { POLL_INTERVAL * (1 + below(10) as u32) } else { STALL_MIN }).await;
+        let only_pauses = below(2) == 0;
         let starved = tokio::select! {
             biased;
+            () = self.run_log.time().sleep(PAUSE), if only_pauses => false,
             read = self.connections[number as usize - 1].range(all_keys()) => {
                 read.is_err_and(|status| status.message() == RequestError::NoMemoryForResponse.text())
             }
             is_overdue = self.request_is_overdue() => is_overdue,
         };
         let lacks_memory = lacked_memory || may_lack_memory();
+        let may_have_stalled = || began + STALL_TIMEOUT <= clock.monotonic();
         let wrong = tokio::select! {
             biased;
-            endings = join_all(readers.into_iter().map(|reader| reader.resume(lacks_memory))) => endings.into_iter().flatten().next(),
+            endings = join_all(readers.into_iter().map(|reader| reader.resume(lacks_memory, may_have_stalled))) => endings.into_iter().flatten().next(),
             is_overdue = self.request_is_overdue() => is_overdue.then(|| "does not complete a call that is read again".into()),
         };
         if !self.is_quiesced() {

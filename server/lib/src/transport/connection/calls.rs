@@ -33,8 +33,6 @@ const TURN: Duration = Duration::from_millis(1);
 const CALLS_PER_SHORT_TURN: usize = 16;
 /// A connection is busy if it has worked for longer without a pause.
 const BUSY_STREAK: Duration = Duration::from_micros(500);
-/// If unread streams occupy all response capacity for this long, they are ended so that other streams can proceed.
-pub(super) const CLOGGED_MAX: Duration = Duration::from_secs(30);
 
 pub(super) struct Call {
     pub(super) asking: RequestState,
@@ -48,6 +46,8 @@ pub(super) struct Call {
     pub(super) is_pulled: bool,
     /// Whether the call is queued in `woken` or `pulled`.
     pub(super) is_listed: bool,
+    /// Whether the call changes nothing.
+    pub(super) is_read: bool,
 }
 
 pub(super) struct Calls {
@@ -61,15 +61,11 @@ pub(super) struct Calls {
     pub(super) large: BTreeSet<StreamId>,
     /// The oldest of them, once it waits for the member's budget.
     pub(super) reserving: Option<(StreamId, BoxFuture<'static, Reservation>)>,
-    /// Requests that have been granted a flow-control window and are still incomplete.
-    pub(super) uploads: BTreeMap<StreamId, Progress>,
-    /// Incomplete requests that hold memory without a reservation.
-    pub(super) partial: BTreeMap<StreamId, Progress>,
+    /// Incomplete requests that hold memory, with or without a reservation.
+    pub(super) incomplete: BTreeMap<StreamId, Progress>,
     /// Complete requests whose handlers have not started.
     pub(super) waiting: BTreeSet<StreamId>,
     pub(super) deadlines: BTreeSet<(Duration, StreamId)>,
-    /// Set while streams wait for others to be read.
-    unclog_at: Option<Duration>,
     woken: VecDeque<StreamId>,
     /// Open streams that may have responses to send.
     pulled: VecDeque<StreamId>,
@@ -102,11 +98,9 @@ impl Calls {
             open: BTreeMap::new(),
             large: BTreeSet::new(),
             reserving: None,
-            uploads: BTreeMap::new(),
-            partial: BTreeMap::new(),
+            incomplete: BTreeMap::new(),
             waiting: BTreeSet::new(),
             deadlines: BTreeSet::new(),
-            unclog_at: None,
             woken: VecDeque::new(),
             pulled: VecDeque::new(),
             pulled_bytes: 0,
@@ -151,7 +145,7 @@ impl Calls {
     }
 
     pub(super) fn next_tick(&self) -> Option<Duration> {
-        [self.deadlines.first().map(|(at, _)| *at), self.unclog_at, self.review.next_tick(), self.wire.next_tick()]
+        [self.deadlines.first().map(|(at, _)| *at), self.review.next_tick(), self.wire.next_tick()]
             .into_iter()
             .flatten()
             .min()
@@ -163,11 +157,6 @@ impl Calls {
                 // Its work completes the message first, or Go clients would report `unexpected EOF`.
                 true => _ = self.deadlines.pop_first(),
                 false => self.refuse(stream, &Status::deadline_exceeded("context deadline exceeded")),
-            }
-        }
-        if self.unclog_at.take_if(|at| *at <= now).is_some() {
-            while let Some(stream) = self.in_flight.responses.largest().filter(|_| !self.in_flight.takes_responses()) {
-                self.end_unread_stream(stream);
             }
         }
         if !self.in_flight.takes_one(self.wire.unfinished_header_bytes()) {
@@ -235,11 +224,11 @@ impl Calls {
     /// Returns whether any call can make progress. If not, `task` is woken when one can.
     pub(super) fn can_advance(&self, task: &Waker) -> bool {
         let has_work = !self.woken.is_empty() || self.may_begin() || self.may_pull() || self.may_feed(task);
-        // The fast path may have received events since the timer was last set.
-        has_work || self.unclog_at.is_none() && self.is_clogged() || self.ready.any(task)
+        has_work || self.ready.any(task)
     }
 
-    fn is_clogged(&self) -> bool {
+    /// Whether streams wait for others to be read.
+    pub(super) fn is_clogged(&self) -> bool {
         !self.in_flight.takes_responses() && (!self.pulled.is_empty() || self.is_fed())
     }
 
@@ -277,8 +266,6 @@ impl Calls {
         self.in_flight.settle();
         self.review.wrote(bytes, is_all);
         self.plan_review();
-        self.unclog_at =
-            self.is_clogged().then(|| self.unclog_at.unwrap_or(self.listener.clock.monotonic() + CLOGGED_MAX));
         is_all
     }
 
@@ -301,7 +288,8 @@ impl Calls {
 
     fn poll(&mut self, stream: StreamId) {
         let Some(call) = self.open.get_mut(&stream) else { return };
-        let Call { work, waker, answering, asking, is_listed, running_bytes, is_pulled, .. } = &mut **call;
+        let Call { work, waker, answering, asking, is_listed, running_bytes, is_pulled, is_read, .. } = &mut **call;
+        let is_read = *is_read;
         let (wire, gathered, clock) = (&mut self.wire, &mut self.gathered, &*self.listener.clock);
         *is_listed = false;
         let Some(work) = work.as_mut().filter(|_| wire.total_queued() == 0 || wire.queued(stream) == 0) else {
@@ -365,23 +353,23 @@ impl Calls {
         self.pulled_bytes += if *is_pulled { given } else { 0 };
         if is_over {
             self.close(stream);
-            return self.note_unsent(stream, is_stream);
+            return self.note_unsent(stream, is_stream, is_read);
         }
         answering.flush(wire, gathered);
         asking.renew_window(wire, stream, &mut self.in_flight, &self.listener);
         if asking.is_inside_message() {
-            self.partial.entry(stream).or_default();
+            self.incomplete.entry(stream).or_default();
         } else {
-            self.partial.remove(&stream);
+            self.incomplete.remove(&stream);
         }
-        self.note_unsent(stream, is_stream);
+        self.note_unsent(stream, is_stream, is_read);
     }
 
     /// Ends a call that its handler has not ended.
     pub(super) fn refuse(&mut self, stream: StreamId, status: &Status) {
         let mut call = self.close(stream).expect("only an open call is refused");
         call.answering.end(&mut self.wire, &mut self.gathered, Some(status));
-        self.note_unsent(stream, call.asking.is_stream() || call.answering.is_plain());
+        self.note_unsent(stream, call.asking.is_stream() || call.answering.is_plain(), call.is_read);
     }
 
     /// Ends the plain HTTP calls whose client has not begun to send its request, so that they do not delay a shutdown.
@@ -394,13 +382,16 @@ impl Calls {
 
     /// Counts what is queued for a call, and keeps its reservations until that is sent. What a stream leaves unsent is counted
     /// apart, so that watches and other calls do not wait for each other.
-    fn note_unsent(&mut self, stream: StreamId, is_stream: bool) {
+    fn note_unsent(&mut self, stream: StreamId, is_stream: bool, is_read: bool) {
         let reservations = self.given.drain(..);
         mutant!(self.listener.mutants(), UnsentResponseUncounted, when 0 < self.wire.total_queued() =>
             return self.lengths.clear());
         if 0 < self.wire.total_queued() {
             let unsent = if is_stream { &mut self.in_flight.responses } else { &mut self.in_flight.answers };
             unsent.set(stream, self.wire.queued(stream), &self.lengths, reservations);
+            if is_read {
+                unsent.mark_as_read(stream);
+            }
         }
         self.lengths.clear();
     }
@@ -421,7 +412,7 @@ impl Calls {
             "requests are counted without an open call"
         );
         call.deadline.into_iter().for_each(|at| _ = self.deadlines.remove(&(at, stream)));
-        self.partial.remove(&stream);
+        self.incomplete.remove(&stream);
         if call.work.is_none() {
             self.waiting.remove(&stream);
             self.forget_upload(stream);
@@ -436,8 +427,6 @@ impl Calls {
 
     fn forget_unsent(&mut self, stream: StreamId) {
         self.in_flight.answers.remove(stream);
-        if self.in_flight.responses.remove(stream) {
-            self.unclog_at = None;
-        }
+        self.in_flight.responses.remove(stream);
     }
 }

@@ -61,10 +61,6 @@ pub struct ListenerConfig {
     pub(super) full_turns: Arc<Semaphore>,
     /// The number of connections that wait for a permit from `full_turns`.
     pub(super) queued: AtomicUsize,
-    /// The second until which uploads are suspected of stalling, because one has.
-    pub(super) suspects_uploads_until: AtomicU64,
-    /// The same for responses.
-    pub(super) suspects_responses_until: AtomicU64,
     /// The second in which the end of a connection was last logged.
     logged_at: AtomicU64,
 }
@@ -89,8 +85,6 @@ impl ListenerConfig {
             context: None,
             full_turns: Arc::new(Semaphore::new(thresholds::BUSY_CONNECTIONS.get())),
             queued: AtomicUsize::new(0),
-            suspects_uploads_until: AtomicU64::new(0),
-            suspects_responses_until: AtomicU64::new(0),
             logged_at: AtomicU64::new(u64::MAX),
         }
     }

@@ -4,9 +4,10 @@
 //! requests exactly like gRPC messages.
 
 use bytes::Bytes;
+use evenkeel_http2::{Headers, grpc};
 use futures_core::future::BoxFuture;
 use tonic::Status;
-use tonic::codegen::http::header::LOCATION;
+use tonic::codegen::http::header::{CONTENT_ENCODING, HeaderValue, LOCATION};
 use tonic::codegen::http::{Request, Response, StatusCode};
 
 use crate::transport::call::{Route, Weigh};
@@ -82,6 +83,28 @@ pub trait Decoder: Send {
 
     /// Reports that memory for a request of this size has been reserved.
     fn admitted(&mut self, bytes: usize);
+}
+
+/// Returns the function that prepares a page for the request with these headers. As in etcd, only metrics are compressed.
+pub(super) fn page_encoder(request: &Headers) -> impl Fn(Response<String>) -> Response<Bytes> + use<> {
+    let text = |name| std::str::from_utf8(request.get(name).unwrap_or_default()).unwrap_or_default();
+    let is_metrics = text(":path").split('?').next().is_some_and(|path| path.ends_with("/metrics"));
+    let compresses = is_metrics && accepts_gzip(text("accept-encoding"));
+    move |mut page| {
+        if !compresses || !page.status().is_success() || page.body().is_empty() {
+            return page.map(Bytes::from);
+        }
+        page.headers_mut().insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+        page.map(|body| grpc::gzip(body.as_bytes()).into())
+    }
+}
+
+fn accepts_gzip(accept_encoding: &str) -> bool {
+    accept_encoding.split(',').any(|coding| {
+        let (name, weight) = coding.split_once(';').unwrap_or((coding, ""));
+        let is_refused = weight.trim().strip_prefix("q=").is_some_and(|weight| weight.parse() == Ok(0.0));
+        name.trim().eq_ignore_ascii_case("gzip") && !is_refused
+    })
 }
 
 /// Returns a redirect if the path has empty, `.` or `..` segments, as Go's HTTP server does. Clients keep the method and the body.

@@ -16,6 +16,7 @@ use tonic::Status;
 
 use super::calls::{Call, Calls};
 use super::in_flight::{InFlight, too_many_bytes};
+use super::plain::page_encoder;
 use super::responses::ResponseState;
 use super::wire::Wire;
 use super::{Decoder, ErrorPage, HttpCall, HttpReply, ListenerConfig, request_of};
@@ -41,6 +42,14 @@ const AHEAD_BYTES: usize = 2 << 20;
 const TURN_BYTES: usize = 512 << 10;
 /// The maximum length of a client's header value that is quoted in an error.
 const QUOTED_BYTES_MAX: usize = 256;
+
+/// The unary methods that change nothing and can have large responses.
+const READS: [&str; 4] = [
+    "/etcdserverpb.KV/Range",
+    "/etcdserverpb.Lease/LeaseLeases",
+    "/etcdserverpb.Lease/LeaseTimeToLive",
+    "/etcdserverpb.Auth/RoleGet",
+];
 
 /// The client's half of a call.
 pub(super) struct RequestState {
@@ -135,9 +144,13 @@ fn body_of(route: Route, frames: Frames, weigh: Weigh) -> Result<(Body, Option<W
 
 /// Like [`body_of`], for a plain HTTP request.
 fn plain_body(reply: HttpReply, wire: &mut Wire) -> (Body, Option<Work>, Option<ErrorPage>) {
+    let encode = page_encoder(wire.headers());
     let HttpCall { route, decoder, weigh, error_page, may_wait, is_websocket, subprotocol } = match reply {
         HttpReply::Page(page) => {
-            return (Body::Ignored(Box::pin(page.map(|page| Piece::Page(Box::new(page))).into_stream())), None, None);
+            // Java's client ignores a response that comes before it was asked for the body.
+            wire.http1().into_iter().for_each(|wire| wire.invite_body());
+            let page = page.map(move |page| Piece::Page(Box::new(encode(page))));
+            return (Body::Ignored(Box::pin(page.into_stream())), None, None);
         }
         HttpReply::Call(call) => call,
     };
@@ -179,12 +192,6 @@ impl RequestState {
             && matches!(&self.body, Body::Stream(inbox) if inbox.lock().expect("not poisoned").is_starved)
     }
 
-    /// Gives up the reservation of a large request. What it holds is then limited by the connection's share.
-    pub(super) fn unreserve(&mut self, in_flight: &mut InFlight) {
-        in_flight.large_bytes -= std::mem::take(&mut self.large_bytes);
-        self.memory = Reservation::default();
-    }
-
     /// How much more memory a whole request takes once it is decoded.
     pub(super) fn weight(&self) -> usize {
         let Body::Unary { message: Some(message), weigh, .. } = &self.body else { return 0 };
@@ -205,7 +212,8 @@ impl RequestState {
         let head_bytes =
             if is_watch { self.head_bytes.saturating_sub(OPEN_STREAM_BYTES) } else { self.head_bytes + STREAM_BYTES };
         in_flight.held_bytes = in_flight.held_bytes - std::mem::replace(&mut self.head_bytes, head_bytes) + head_bytes;
-        self.unreserve(in_flight);
+        in_flight.large_bytes -= std::mem::take(&mut self.large_bytes);
+        self.memory = Reservation::default();
     }
 
     pub(super) fn release(&mut self, in_flight: &mut InFlight) {
@@ -289,6 +297,7 @@ impl Calls {
         let is_grpc = matches!(subtype, Some([] | [b'+' | b';', ..]));
         let router = listener.router.as_ref().filter(|_| is_grpc && matches!(self.wire, Wire::Http2(_)));
         let head_bytes = CALL_BYTES + headers.size() + if router.is_none() { PLAIN_CALL_BYTES } else { 0 };
+        let is_read = READS.iter().any(|path| headers.get(":path") == Some(path.as_bytes()));
         let (deadline, body, work, answering) = match router {
             None => {
                 let reply = listener.reply(request_of(headers, &self.client_info));
@@ -338,6 +347,7 @@ impl Calls {
             running_bytes: None,
             is_pulled: false,
             is_listed: false,
+            is_read,
         };
         self.open.insert(stream, Box::new(call));
     }
@@ -401,7 +411,7 @@ impl Calls {
                     asking.memory.resize(REQUEST_COPIES * held);
                     self.wire.http1().into_iter().for_each(|wire| wire.discard_body());
                 } else if is_plain && OPEN_STREAM_BYTES < held {
-                    self.partial.entry(stream).or_default();
+                    self.incomplete.entry(stream).or_default();
                 }
                 // Only a compressed message is this much larger than its window.
                 let inflated = held.saturating_sub(asking.large_bytes);
@@ -426,8 +436,7 @@ impl Calls {
     /// Removes the upload state once the request is complete or its call has ended.
     pub(super) fn forget_upload(&mut self, stream: StreamId) {
         self.large.remove(&stream);
-        self.uploads.remove(&stream);
-        self.partial.remove(&stream);
+        self.incomplete.remove(&stream);
         self.reserving.take_if(|(reserving, _)| *reserving == stream);
     }
 
@@ -451,7 +460,7 @@ impl Calls {
             }
             self.reserving = None;
             self.large.remove(&stream);
-            self.uploads.insert(stream, Default::default());
+            self.incomplete.insert(stream, Default::default());
             self.in_flight.large_bytes += bytes;
             (asking.large_bytes, asking.window, asking.memory) =
                 (asking.large_bytes + bytes, asking.window + bytes as isize, memory);

@@ -188,14 +188,15 @@ impl ResponseState {
         wire.send_headers(self.stream, &fields, is_end);
     }
 
-    pub(super) fn page(&mut self, wire: &mut Wire, mut page: Response<String>) {
+    pub(super) fn page(&mut self, wire: &mut Wire, page: Response<impl Into<Bytes>>) {
+        let mut page: Response<Bytes> = page.map(Into::into);
         if let len @ 1.. = page.body().len() {
             page.headers_mut().insert(CONTENT_LENGTH, len.into());
         }
         self.head(wire, &page, page.body().is_empty());
         let body = page.into_body();
         if !body.is_empty() {
-            wire.send_data(self.stream, body.into(), true);
+            wire.send_data(self.stream, body, true);
         }
     }
 }

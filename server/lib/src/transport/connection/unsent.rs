@@ -25,6 +25,8 @@ struct Entry {
     /// The queue lengths at which the client has received only complete messages, in ascending order.
     boundaries: Vec<usize>,
     progress: Progress,
+    /// The call has changed nothing, so it can be repeated.
+    is_read: bool,
 }
 
 impl Entry {
@@ -79,6 +81,14 @@ impl Unsent {
         Some(entry)
     }
 
+    pub(super) fn mark_as_read(&mut self, stream: StreamId) {
+        self.entries.entry(stream).and_modify(|entry| entry.is_read = true);
+    }
+
+    pub(super) fn is_read(&self, stream: StreamId) -> bool {
+        self.entries.get(&stream).is_some_and(|entry| entry.is_read)
+    }
+
     pub(super) fn contains(&self, stream: StreamId) -> bool {
         self.entries.contains_key(&stream)
     }
@@ -102,11 +112,6 @@ impl Unsent {
         self.unreserved_bytes
     }
 
-    /// Returns the stream with the second-largest entry, which is the largest that `bytes` counts.
-    pub(super) fn largest(&self) -> Option<StreamId> {
-        self.by_size.iter().nth_back(1).map(|(_, stream)| *stream)
-    }
-
     pub(super) fn progress(&mut self) -> impl Iterator<Item = (StreamId, &mut Progress)> {
         self.entries.iter_mut().map(|(stream, entry)| (*stream, &mut entry.progress))
     }
@@ -121,9 +126,9 @@ mod tests {
         let mut unsent = Unsent::default();
         let steps = [(1, 900), (3, 20), (5, 30), (1, 0), (5, 10)].map(|(stream, bytes)| {
             unsent.set(StreamId(stream), bytes, &[], std::iter::empty());
-            (unsent.bytes(), unsent.largest().map(|stream| stream.0))
+            unsent.bytes()
         });
-        assert_eq!(steps, [(0, None), (20, Some(3)), (50, Some(5)), (20, Some(3)), (10, Some(5))]);
+        assert_eq!(steps, [0, 20, 50, 20, 10]);
         assert_eq!(unsent.unreserved_bytes(), 30 + 2 * ENTRY_BYTES);
     }
 

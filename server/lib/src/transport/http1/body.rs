@@ -28,7 +28,8 @@ pub(super) enum Item {
     /// The decoder has advanced without finding data.
     Framing,
     Ping(Bytes),
-    Close,
+    /// The client closes a WebSocket with this code.
+    Close(u16),
     /// More input is needed.
     Incomplete,
     /// The input cannot be used yet.

@@ -147,7 +147,7 @@ impl Connection {
                 }
                 Item::Framing => self.finish_exchange(),
                 Item::Ping(payload) => self.output.set_pong(websocket::pong(&payload)),
-                Item::Close => self.break_off(websocket::NORMAL_CLOSURE),
+                Item::Close(code) => self.break_off(code),
                 Item::Blocked => {
                     self.ahead_bytes = input.len();
                     break;
@@ -208,7 +208,12 @@ impl Connection {
     pub fn accept(&mut self, may_wait: bool) {
         let Some(exchange) = &mut self.exchange else { return };
         (exchange.is_accepted, exchange.may_wait) = (true, may_wait);
-        if std::mem::take(&mut exchange.head.expects_continue) {
+        self.invite_body();
+    }
+
+    /// Sends `100 Continue` if the client waits for it.
+    pub fn invite_body(&mut self) {
+        if self.exchange.as_mut().is_some_and(|exchange| std::mem::take(&mut exchange.head.expects_continue)) {
             self.output.push("HTTP/1.1 100 Continue\r\n\r\n".into());
         }
     }

@@ -119,7 +119,7 @@ impl Frames {
         let mut payload = input.split_to(control_bytes);
         unmask(&mut payload, &mut self.mask);
         Ok(match opcode {
-            CLOSE => Item::Close,
+            CLOSE => Item::Close(close_code(&payload)?),
             PING => Item::Ping(payload.freeze()),
             PONG => Item::Framing,
             _ => {
@@ -128,6 +128,17 @@ impl Frames {
             }
         })
     }
+}
+
+/// The code of a close frame, which the response repeats.
+fn close_code(payload: &[u8]) -> Result<u16, StatusCode> {
+    let code = match *payload {
+        [] => NORMAL_CLOSURE,
+        [high, low, ..] => u16::from_be_bytes([high, low]),
+        [_] => return Err(StatusCode::BAD_REQUEST),
+    };
+    // The other codes are reserved (RFC 6455, 7.4).
+    matches!(code, 1000..=1003 | 1007..=1014 | 3000..=4999).then_some(code).ok_or(StatusCode::BAD_REQUEST)
 }
 
 /// Unmasks the next bytes of a payload, and aligns the mask with the bytes that follow.

@@ -140,9 +140,11 @@ impl SlowReader {
     }
 
     /// Reads until the connection has ended, or all calls except for watches have. Returns a description of a wrong ending.
-    pub async fn resume(mut self, lacks_memory: bool) -> Option<String> {
+    /// `may_have_stalled` tells whether the calls are old enough to count as stalled.
+    pub async fn resume(mut self, lacks_memory: bool, may_have_stalled: impl Fn() -> bool) -> Option<String> {
         // A deadline that expires in the middle of a message ends the call in the same ways.
-        let may_abort = lacks_memory || self.calls.values().any(|(kind, _)| *kind == Kind::RangeWithDeadline);
+        let has_deadline = self.calls.values().any(|(kind, _)| *kind == Kind::RangeWithDeadline);
+        let may_abort = lacks_memory || has_deadline;
         // The frames that the member sent before it closed the connection are checked too.
         _ = self.peer.send([settings(&[(INITIAL_WINDOW_SIZE, OPEN_WINDOW)])]).await;
         let mut aborted = Vec::new();
@@ -150,6 +152,11 @@ impl SlowReader {
             let frame = self.peer.read().await?;
             if frame.kind == GOAWAY && number(&frame.payload[4..8]) == ENHANCE_YOUR_CALM && !may_abort {
                 return Some("closes a connection with unread calls, although it has enough memory".into());
+            }
+            let is_calmed = frame.kind == GOAWAY && number(&frame.payload[4..8]) == ENHANCE_YOUR_CALM;
+            let is_refused = frame.kind == RST_STREAM && number(&frame.payload) == REFUSED_STREAM;
+            if (is_calmed || is_refused) && !has_deadline && !may_have_stalled() {
+                return Some("ends a call whose client has only paused".into());
             }
             if aborted.contains(&frame.stream) {
                 return Some(format!("sends a frame of type {} on a stream that both sides have ended", frame.kind));
@@ -165,10 +172,11 @@ impl SlowReader {
                     let may_abort = may_abort || !is_aborted;
                     kind.check(status, body, may_abort).err().map(|why| format!("the status {status}, {why}"))
                 }
-                // A client resumes a watch only after the first code, and repeats a request after REFUSED_STREAM.
+                // A client resumes a watch only after the first code, and repeats a request after the second.
                 RST_STREAM => match (number(&frame.payload), *kind) {
                     (INTERNAL_ERROR, Kind::Watch | Kind::RangeStream | Kind::Backup) if may_abort => None,
-                    (ENHANCE_YOUR_CALM, kind) if kind != Kind::Watch && may_abort => None,
+                    (REFUSED_STREAM, Kind::Range | Kind::RangeWithDeadline | Kind::SortedRange) if may_abort => None,
+                    (ENHANCE_YOUR_CALM, Kind::Txn | Kind::RangeStream | Kind::Backup) if may_abort => None,
                     (code, _) => Some(format!("the HTTP/2 error code {code}")),
                 },
                 DATA => {

@@ -68,7 +68,8 @@ async fn streams_that_take_all_the_room_and_are_not_read_are_reset_for_the_sake_
     writer.call::<()>("KV/Put", put(1, 5_000)).await;
     client.until(|answers| unread.iter().all(|stream| !answers[stream].body.is_empty())).await;
     writer.call::<()>("KV/Put", put(2, 10)).await;
-    for seconds in [0, 29] {
+    // The first review begins the measurement.
+    for seconds in [0, 1, 3] {
         bench.pass(seconds);
         client.call::<()>("KV/Range", super::bench::list(0)).await;
         assert!(client.answers.values().all(|answer| answer.end.is_none() && !answer.has_message()));

@@ -6,7 +6,6 @@ use evenkeel_http2::ErrorCode;
 use evenkeel_proto::etcdserverpb as pb;
 
 use super::bench::{Answer, Bench, Client, WIDE, create, key, list, put};
-use crate::member::budget::Pool;
 
 const UNAVAILABLE: &str = "14";
 const BUDGET: usize = 1 << 20;
@@ -45,10 +44,10 @@ fn from_the_start() -> pb::WatchRequest {
 }
 
 #[tokio::test]
-async fn a_call_that_stalls_inside_a_message_is_reset_with_the_code_for_resource_exhausted() {
-    for name in ["KV/Range", "KV/RangeStream"] {
+async fn a_call_that_stalls_inside_a_message_is_reset_and_can_be_retried_if_it_is_a_unary_read() {
+    for (name, code) in [("KV/Range", ErrorCode::RefusedStream), ("KV/RangeStream", ErrorCode::EnhanceYourCalm)] {
         for window in [3, 1_000] {
-            assert_eq!(stall(name, list(2), window).await.end, Some(Err(ErrorCode::EnhanceYourCalm)), "{name}");
+            assert_eq!(stall(name, list(2), window).await.end, Some(Err(code)), "{name}");
         }
     }
 }
@@ -70,7 +69,7 @@ async fn a_stalled_watch_ends_with_a_status_after_which_clients_resume_it() {
 }
 
 #[tokio::test]
-async fn a_long_queue_of_unread_responses_is_ended_at_short_intervals() {
+async fn a_new_call_overtakes_a_long_queue_of_unread_responses() {
     let bench = Bench::start(|config| config.capacity.bytes_in_flight = 32 * BUDGET).await;
     bench.connect(WIDE).call::<()>("KV/Put", put(1, 1_000_000)).await;
     let mut clients = Vec::from_iter([0; 70].into_iter().chain([WIDE]).map(|window| bench.connect(window)));
@@ -78,9 +77,8 @@ async fn a_long_queue_of_unread_responses_is_ended_at_short_intervals() {
         client.ask("KV/Range", || list(2));
         round_trip(client).await;
     }
-    assert!(bench.rig.context.budget.has_long_queue(Pool::Large));
-    // The pool holds seven responses. With two full reviews for each, the last client would wait for 20 s.
-    for _ in 0..7 * 4 {
+    // The pool holds seven responses, so in the order of arrival the last client would wait for 40 s.
+    for _ in 0..5 * 4 {
         bench.clock.pass(Duration::from_millis(250));
         for _ in 0..100 {
             tokio::task::yield_now().await;
