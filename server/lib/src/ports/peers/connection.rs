@@ -22,6 +22,7 @@ use prost::encoding::{WireType, encode_key, encode_varint};
 use tokio::io::{AsyncReadExt, AsyncWrite};
 use tonic::{Code, Status};
 
+use super::inbound::{ACKS_HEADER, NEEDS_HTTP2};
 use super::lane::Drain;
 use crate::env::Clock;
 
@@ -35,6 +36,8 @@ pub(super) enum Response {
     Headers,
     Message(Bytes),
     End(Status),
+    /// The other end is draining the connection. This concerns no call in particular.
+    GoAway,
 }
 
 pub(super) struct Connection {
@@ -48,6 +51,9 @@ pub(super) struct Connection {
     input: BytesMut,
     scratch: Vec<u8>,
     owes_flush: bool,
+    /// When the last bytes of a response body arrived.
+    pub(super) last_data: Option<Duration>,
+    has_settings: bool,
     /// It is reported after the remaining input, which may have the peer's reason for closing.
     write_error: Option<io::Error>,
     clock: Arc<dyn Clock>,
@@ -68,6 +74,8 @@ impl Connection {
             input: BytesMut::new(),
             scratch: Vec::new(),
             owes_flush: false,
+            last_data: None,
+            has_settings: false,
             write_error: None,
             clock,
             timer: None,
@@ -76,20 +84,27 @@ impl Connection {
 
     /// Begins a call with one request. Returns `None` if the peer accepts no further call.
     pub(super) fn call(&mut self, path: &str, request: &impl Message, response_bytes_max: usize) -> Option<StreamId> {
-        let (stream, request) = (self.open(path, response_bytes_max)?, request.encode_to_vec());
+        let (stream, request) = (self.open(path, None, response_bytes_max)?, request.encode_to_vec());
         self.http2.send_slice(stream, &grpc::prefix(request.len(), false));
         self.http2.send_data(stream, request.into(), true);
         Some(stream)
     }
 
-    /// Begins the first call of the connection, which sends `frames` as fast as flow control allows.
+    /// Begins the first call of the connection, which sends `frames` as fast as flow control allows. It asks for acknowledgments.
     pub(super) fn stream(&mut self, path: &str, frames: Drain) -> StreamId {
-        let stream = self.open(path, READ_BYTES.0).expect("a new connection accepts a call");
+        let stream = self.open(path, Some((ACKS_HEADER, "1")), READ_BYTES.0).expect("a new connection accepts a call");
         self.outgoing = Some((stream, frames));
         stream
     }
 
-    fn open(&mut self, path: &str, response_bytes_max: usize) -> Option<StreamId> {
+    /// Ends that call after the messages that it has taken.
+    pub(super) fn finish_stream(&mut self) {
+        if let Some((stream, _)) = self.outgoing.take() {
+            self.http2.send_data(stream, Bytes::new(), true);
+        }
+    }
+
+    fn open(&mut self, path: &str, extra: Option<(&str, &str)>, response_bytes_max: usize) -> Option<StreamId> {
         let fields = [
             (":method", "POST"),
             (":scheme", self.scheme),
@@ -98,7 +113,8 @@ impl Connection {
             ("content-type", "application/grpc"),
             ("te", "trailers"),
         ];
-        let stream = self.http2.open(&fields.map(|(name, value)| (name.as_bytes(), value.as_bytes())), false).ok()?;
+        let fields = fields.into_iter().chain(extra).map(|(name, value)| (name.as_bytes(), value.as_bytes()));
+        let stream = self.http2.open(&Vec::from_iter(fields), false).ok()?;
         self.calls.insert(stream, Deframer::new(response_bytes_max, false));
         Some(stream)
     }
@@ -143,10 +159,19 @@ impl Connection {
                     return Ok(Some((*stream, Response::Message(message))));
                 }
             }
-            let (stream, status) = match self.http2.receive(&mut self.input, self.clock.monotonic()).map_err(broken)? {
+            if !self.has_settings && self.input.starts_with(b"HTTP/1.") {
+                return Err(io::Error::other(NEEDS_HTTP2));
+            }
+            let now = self.clock.monotonic();
+            let (stream, status) = match self.http2.receive(&mut self.input, now).map_err(broken)? {
                 None => return Ok(None),
-                Some(Event::Settings | Event::GoAway { .. }) => continue,
+                Some(Event::Settings) => {
+                    self.has_settings = true;
+                    continue;
+                }
+                Some(Event::GoAway { .. }) => return Ok(Some((StreamId(0), Response::GoAway))),
                 Some(Event::Data { stream, data, end: false }) => {
+                    self.last_data = Some(now);
                     self.http2.grant(stream, data.len());
                     self.calls.entry(stream).and_modify(|deframer| deframer.push(data));
                     continue;
@@ -241,6 +266,7 @@ fn status_of(headers: &Headers, is_last: bool) -> Option<Status> {
             grpc::decode_text(headers.get("grpc-message").unwrap_or_default()),
         )),
         (None, Some(b"200") | None) => is_last.then(|| Status::internal(NO_STATUS)),
+        (None, Some(b"505")) => Some(Status::unavailable(NEEDS_HTTP2)),
         (None, Some(status)) => Some(Status::unavailable(format!("HTTP status {}", status.escape_ascii()))),
     }
 }

@@ -13,10 +13,11 @@ use evenkeel_types::thresholds;
 use futures_core::Stream;
 use futures_core::future::BoxFuture;
 use futures_core::stream::BoxStream;
+use futures_util::stream::PollNext;
 use futures_util::{StreamExt, stream};
 use prost::Message as _;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
-use tonic::codegen::http::{Request, Response};
+use tonic::codegen::http::{Request, Response, StatusCode};
 use tonic::{Status, Streaming};
 
 use crate::env::queue::Sender;
@@ -33,11 +34,17 @@ use crate::util::poll_on_wake::PollOnWake;
 pub(super) const FRAME_BYTES_MAX: usize = 512 << 20;
 /// The maximum number of concurrent streams on a peer connection. A member needs only two long-lived streams.
 const STREAMS_MAX: u32 = 64;
-/// Both ends ping an idle connection, and close it if the ping times out.
-pub(super) const PING_INTERVAL: Duration = Duration::from_secs(2);
-pub(super) const PING_TIMEOUT: Duration = Duration::from_secs(3);
+/// The peer port pings an idle connection, and closes it if the ping times out.
+const PING_INTERVAL: Duration = Duration::from_secs(2);
+const PING_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) const RECEIVE_PATH: &str = "/evenkeel.peer.Reverse/Receive";
-/// At most one rejected stream is logged per interval.
+/// With this header, a member asks for acknowledgments of its stream. Earlier releases would take one for the stream's end.
+pub(super) const ACKS_HEADER: &str = "evenkeel-acks";
+pub(super) const ACK_INTERVAL: Duration = Duration::from_secs(1);
+/// A peer port that sends acknowledgments responds to this path with `Ok`. Earlier releases respond with `Unimplemented`.
+pub(super) const PROBE_PATH: &str = "/evenkeel.peer.Link/Probe";
+pub(super) const NEEDS_HTTP2: &str = "members need HTTP/2 between their peer URLs, but a proxy speaks HTTP/1; let it pass TCP or \
+    gRPC through";
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The first fields of an envelope. Decoding them skips the rest.
@@ -51,6 +58,26 @@ struct Address {
     to: u64,
 }
 
+/// Logs at most one rejected stream per interval.
+pub(super) struct RefusalLog {
+    clock: Arc<dyn Clock>,
+    logged: Mutex<Option<Duration>>,
+}
+
+impl RefusalLog {
+    pub(super) fn new(clock: Arc<dyn Clock>) -> RefusalLog {
+        RefusalLog { clock, logged: Mutex::default() }
+    }
+
+    fn log(&self, reason: &str) {
+        let (mut logged, now) = (self.logged.lock().expect("not poisoned"), self.clock.monotonic());
+        if logged.is_none_or(|at| at + REFUSAL_LOG_INTERVAL <= now) {
+            *logged = Some(now);
+            tracing::warn!(reason, "rejected connection on peer endpoint");
+        }
+    }
+}
+
 /// The identity and inbox of the local member, which are available once it has started.
 #[derive(Clone)]
 pub(super) struct Own {
@@ -62,7 +89,7 @@ pub(super) struct Own {
     /// Whether a connection may carry messages in both directions.
     pub(super) is_two_way: bool,
     pub(super) metrics: PeerMetrics,
-    pub(super) refusal_logged: Arc<Mutex<Option<Duration>>>,
+    pub(super) refusals: Arc<RefusalLog>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) mutants: Mutants,
 }
@@ -88,12 +115,14 @@ impl Own {
         Ok(NodeId(address.from))
     }
 
-    fn log_refusal(&self, status: &Status) {
-        let (mut logged, now) = (self.refusal_logged.lock().expect("not poisoned"), self.clock.monotonic());
-        if logged.is_none_or(|at| at + REFUSAL_LOG_INTERVAL <= now) {
-            *logged = Some(now);
-            tracing::warn!(reason = status.message(), "rejected connection on peer endpoint");
-        }
+    /// Never ends.
+    fn acknowledgments(&self) -> impl Stream<Item = Piece> + use<> {
+        let ticks = stream::unfold(self.clock.clone(), async |clock| {
+            clock.sleep(ACK_INTERVAL).await;
+            Some(((), clock))
+        });
+        let acks = stream::iter([()]).chain(ticks).map(|()| Piece::Message(Encoded::of(&StreamEnd {})));
+        stream::iter([Piece::Opened { is_bulk: false }]).chain(acks)
     }
 
     /// Passes the messages of a stream to the member.
@@ -111,7 +140,7 @@ impl Own {
         Frame { envelope }: Frame,
         sender: &mut Option<(NodeId, PeerIn)>,
     ) -> Result<(), Status> {
-        let from = self.check(&envelope).inspect_err(|status| self.log_refusal(status))?;
+        let from = self.check(&envelope).inspect_err(|status| self.refusals.log(status.message()))?;
         let (_, counters) = match sender {
             Some(counters) if counters.0 == from => counters,
             other => {
@@ -171,14 +200,17 @@ impl Receiver {
     }
 
     /// Handles a stream without the generated service, which would make two more copies of every message.
-    fn stream_route(self: Arc<Self>) -> Route {
-        Route::Stream(Box::new(|requests| {
+    fn stream_route(self: Arc<Self>, wants_acks: bool) -> Route {
+        Route::Stream(Box::new(move |requests| {
             let decoded = |bytes| Frame::decode(bytes).map_err(|error| Status::internal(error.to_string()));
             let frames = requests.map(move |bytes| bytes.and_then(decoded));
-            Box::pin(stream::once(async move {
+            let acks = stream::iter(self.own.get().filter(|_| wants_acks).map(Own::acknowledgments)).flatten();
+            let end = stream::once(async move {
                 let received = self.receive_until_stop(frames).await;
                 received.map_or_else(Piece::Failed, |()| Piece::Last(Encoded::of(&StreamEnd {})))
-            }))
+            });
+            // A stream that is rejected for its first message gets no acknowledgment.
+            Box::pin(stream::select_with_strategy(end, acks, |()| PollNext::Left))
         }))
     }
 
@@ -229,7 +261,8 @@ pub(super) fn listener_config(
     inspect: Arc<OnceLock<Arc<dyn Inspect>>>,
     clock: Arc<dyn Clock>,
 ) -> ListenerConfig {
-    let handler = PeerHttpHandler(inspect, receiver.contacted.clone());
+    let (contacted, refusals) = (receiver.contacted.clone(), RefusalLog::new(clock.clone()));
+    let handler = PeerHttpHandler { inspect, contacted, refusals };
     let mut listener_config = ListenerConfig::new(clock, Some(Arc::new(handler)));
     listener_config.router = Some(Box::new(Arc::new(receiver)));
     listener_config.message_bytes_max = FRAME_BYTES_MAX;
@@ -240,15 +273,26 @@ pub(super) fn listener_config(
     listener_config
 }
 
-struct PeerHttpHandler(Arc<OnceLock<Arc<dyn Inspect>>>, Arc<Notify>);
+struct PeerHttpHandler {
+    inspect: Arc<OnceLock<Arc<dyn Inspect>>>,
+    contacted: Arc<Notify>,
+    refusals: RefusalLog,
+}
 
 impl HttpHandler for PeerHttpHandler {
     fn page(&self, request: Request<()>) -> BoxFuture<'static, Response<String>> {
-        let inspect = Arc::clone(&self.0);
+        if request.uri().path().starts_with("/evenkeel.peer.") {
+            self.contacted.notify_one();
+            self.refusals.log(NEEDS_HTTP2);
+            let response =
+                Response::builder().status(StatusCode::HTTP_VERSION_NOT_SUPPORTED).body(format!("{NEEDS_HTTP2}\n"));
+            return Box::pin(std::future::ready(response.expect("a valid status")));
+        }
+        let inspect = Arc::clone(&self.inspect);
         // etcd keeps trying to open its streams, and names itself in each attempt.
         let id = |name| u64::from_str_radix(request.headers().get(name)?.to_str().ok()?, 16).ok();
         if let Some((cluster, member)) = id("x-etcd-cluster-id").zip(id("x-server-from")) {
-            self.1.notify_one();
+            self.contacted.notify_one();
             if let Some(peers) = inspect.get().and_then(|inspect| inspect.etcd_peers()) {
                 peers.note(cluster, member);
             }
@@ -269,10 +313,13 @@ impl Router for Arc<Receiver> {
                 }))
             }));
         }
+        if path == PROBE_PATH.as_bytes() {
+            return Route::Refused(Status::ok(""));
+        }
         match path.strip_prefix(b"/evenkeel.peer.Peer/") {
             Some(b"Stream") => {
                 client_info.known.get().into_iter().for_each(UnidentifiedPeer::mark_as_member);
-                self.clone().stream_route()
+                self.clone().stream_route(headers.get(ACKS_HEADER).is_some())
             }
             Some(_) => generated::unary(
                 PeerServer::from_arc(self.clone()).max_decoding_message_size(FRAME_BYTES_MAX),

@@ -7,7 +7,7 @@
 //! If that first attempt is *refused*, nothing is listening at the address, so the peer's process has exited. The lane
 //! reports this as [`Inbound::Reset`]. An attempt that succeeds or times out allows no such conclusion.
 //!
-//! Each connection also carries the peer's messages while the peer's own connection does not work, so one member of
+//! [`Exchange`] decides whether a connection works. Each connection also carries the peer's messages while the peer's own connection does not work, so one member of
 //! each pair needs to be able to connect. The lane subscribes to them with `Reverse.Receive`. The response to that call
 //! also confirms that the connection reaches the right member. Until then, the lane prefers the stream that the peer has
 //! offered, because an address may accept connections and then drop their data.
@@ -19,30 +19,29 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use evenkeel_client::Connector;
-use evenkeel_proto::health::HealthCheckRequest;
-use evenkeel_proto::peer::{Frame, Subscription};
+use evenkeel_proto::peer::Frame;
 use evenkeel_raft::{Mutants, mutant};
 use evenkeel_types::thresholds;
 use futures_core::Stream;
 use futures_util::StreamExt;
 use prost::Message;
 use tokio::task::JoinHandle;
-use tonic::{Code, Status};
+use tonic::Code;
 
 use super::connection::{Connection, Response};
-use super::inbound::{FRAME_BYTES_MAX, Own, PING_INTERVAL, PING_TIMEOUT, RECEIVE_PATH};
+use super::exchange::{Exchange, FIRST_ACK_TIMEOUT};
+use super::inbound::Own;
 use super::lane::{Push, Queue};
 use crate::env::queue::{Limits, Sender};
 use crate::env::{Clock, Inbound, MessageKind, Peer};
 use crate::metrics::PeerOut;
 
-const PAUSE_MIN: Duration = Duration::from_millis(50);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+pub(super) const PAUSE_MIN: Duration = Duration::from_millis(50);
+pub(super) const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// A refused attempt costs little, and a process that starts at the address must soon hear of this cluster.
 const REFUSED_PAUSE_MAX: Duration = Duration::from_millis(100);
-const ROUND_TRIP_INTERVAL: Duration = Duration::from_secs(2);
 /// The maximum size of the response to a unary call.
-const RESPONSE_BYTES_MAX: usize = 4 << 20;
+pub(super) const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
 const URGENT: Limits = Limits { items: 4_096, bytes: 4 << 20 };
 
@@ -57,9 +56,9 @@ pub(super) struct Link {
     mutants: Mutants,
 }
 
-struct Activity {
-    counters: PeerOut,
-    /// The number of open streams to the peer, including reverse ones.
+pub(super) struct Activity {
+    pub(super) counters: PeerOut,
+    /// The number of streams that the peer has responded to or has opened.
     open: AtomicUsize,
 }
 
@@ -139,12 +138,14 @@ struct Lane {
 
 /// How an attempt to stream ended.
 struct Broken {
-    /// How long the connection was up, if it ever was.
+    /// How long the connection was up after the peer's first response, if there was one.
     lived: Option<Duration>,
     /// The connection was refused.
     refused: bool,
     /// The address belongs to a different member or cluster.
     mistaken: bool,
+    /// The stream has ended after a GOAWAY, and no message was lost.
+    drained: bool,
     reason: String,
 }
 
@@ -159,8 +160,9 @@ impl Lane {
         let mut reported_reverse = false;
         // Whether the connection was up before this attempt.
         let mut was_up = false;
+        let mut heard = (None, Duration::ZERO);
         loop {
-            let Broken { lived, refused, mistaken, reason } = self.stream(url).await;
+            let Broken { lived, refused, mistaken, drained, reason } = self.stream(url).await;
             let peer = self.peer.id;
             // A connection that fails immediately does not count as established, because a starting process accepts
             // connections but ends their streams.
@@ -169,6 +171,11 @@ impl Lane {
                 pause = PAUSE_MIN;
                 (reported, reported_reverse) = ([false; 2], false);
             }
+            if held && drained {
+                was_up = true;
+                continue;
+            }
+            self.end_silent_reverse(&mut heard);
             if !std::mem::replace(&mut reported[usize::from(refused)], true) {
                 tracing::warn!(%peer, url, lane = self.name, %reason, "lost the connection to a peer");
             }
@@ -202,25 +209,38 @@ impl Lane {
         }
     }
 
+    /// A proxy may keep a reverse stream open after the peer is gone. A peer that offers one also sends probes, so its silence
+    /// shows that. `heard` has the bytes that it had sent, and when that number was first seen.
+    fn end_silent_reverse(&self, heard: &mut (Option<u64>, Duration)) {
+        let received = || self.own.metrics.inbound(self.peer.id.0).received_bytes.get();
+        let (bytes, now) = (self.queue.has_reverse().then(received), self.own.clock.monotonic());
+        if bytes != heard.0 || bytes.is_none() {
+            *heard = (bytes, now);
+        } else if heard.1 + FIRST_ACK_TIMEOUT <= now {
+            self.queue.end_reverse();
+        }
+    }
+
     /// Connects and sends queued messages until the stream fails.
     async fn stream(&self, url: &str) -> Broken {
         let io = match self.connector.connect(url).await {
             Ok(io) => io,
             Err(error) => {
                 let refused = error.kind() == io::ErrorKind::ConnectionRefused;
-                return Broken { lived: None, refused, mistaken: false, reason: error.to_string() };
+                return Broken { lived: None, refused, mistaken: false, drained: false, reason: error.to_string() };
             }
         };
-        let (clock, _open) = (&self.own.clock, Open::new(&self.activity));
+        let clock = &self.own.clock;
         let limits = evenkeel_http2::Limits {
             stream_window: thresholds::PEER_WINDOW_BYTES.get() as u32,
-            ping_interval: Some(PING_INTERVAL),
-            ping_timeout: PING_TIMEOUT,
-            preface_timeout: PING_INTERVAL + PING_TIMEOUT,
+            ping_interval: None,
+            preface_timeout: FIRST_ACK_TIMEOUT,
             ..Default::default()
         };
-        let connected = clock.monotonic();
-        let (mistaken, reason) = match self.exchange(Connection::new(io, url, limits, clock.clone())).await {
+        let connection = Connection::new(io, url, limits, clock.clone());
+        let mut exchange =
+            Exchange::new(connection, &self.own, self.peer.id, self.name == "bulk", &self.queue, &self.activity);
+        let (mistaken, reason) = match exchange.run().await {
             Ok(status) if status.code() == Code::Ok => (false, "the peer ended the stream".to_owned()),
             // The receiver detects a cluster or member ID mismatch on the first message.
             Ok(status) => {
@@ -228,60 +248,8 @@ impl Lane {
             }
             Err(error) => (false, error.to_string()),
         };
-        Broken { lived: Some(clock.monotonic() - connected), refused: false, mistaken, reason }
-    }
-
-    /// Sends the lane's messages, receives those that the peer cannot send on its own connection, and measures round-trip
-    /// times. Returns the status with which the peer has ended the stream.
-    async fn exchange(&self, mut connection: Connection) -> io::Result<Status> {
-        let Own { me, cluster, clock, is_two_way, .. } = &self.own;
-        let subscription =
-            Subscription { cluster_id: *cluster, from: me.0, to: self.peer.id.0, is_bulk: self.name == "bulk" };
-        let outgoing = connection.stream("/evenkeel.peer.Peer/Stream", self.queue.drain());
-        let after = |pause| Some(clock.monotonic() + pause);
-        let (mut reverse, mut subscribe_at) = (None, is_two_way.then_some(Duration::ZERO));
-        let (mut probe, mut probe_at) = (None, after(ROUND_TRIP_INTERVAL).filter(|_| !subscription.is_bulk));
-        let (mut pause, mut sender) = (PAUSE_MIN, None);
-        loop {
-            let now = clock.monotonic();
-            if subscribe_at.take_if(|at| *at <= now).is_some() {
-                reverse = connection.call(RECEIVE_PATH, &subscription, FRAME_BYTES_MAX);
-            }
-            // The peer port of every release rejects a client RPC immediately, without involving its member.
-            if probe_at.take_if(|at| *at <= now).is_some() {
-                let request = HealthCheckRequest::default();
-                probe = connection.call("/grpc.health.v1.Health/Check", &request, RESPONSE_BYTES_MAX).zip(Some(now));
-            }
-            match connection.next(subscribe_at.into_iter().chain(probe_at).min()).await? {
-                Some((stream, Response::End(status))) if stream == outgoing => return Ok(status),
-                Some((stream, Response::Headers)) if Some(stream) == reverse => {
-                    self.queue.set_direct(true);
-                    pause = PAUSE_MIN;
-                }
-                Some((stream, Response::Message(frame))) if Some(stream) == reverse => {
-                    if self.own.deliver(Frame::decode(frame)?, &mut sender).is_err() {
-                        connection.cancel(stream);
-                        subscribe_at = after(pause);
-                    }
-                }
-                Some((stream, Response::End(status))) if Some(stream) == reverse => {
-                    // The peer has not learned of this member yet, or it offers no reverse stream.
-                    if matches!(status.code(), Code::NotFound | Code::Unimplemented) {
-                        self.queue.set_direct(true);
-                    }
-                    subscribe_at = after(pause).filter(|_| status.code() != Code::Unimplemented);
-                    pause = (pause * 2).min(PAUSE_MAX);
-                }
-                Some((stream, Response::End(status))) => {
-                    let Some((_, began)) = probe.take_if(|(probe, _)| *probe == stream) else { continue };
-                    if status.code() == Code::Unimplemented {
-                        self.activity.counters.round_trip.observe((clock.monotonic() - began).as_secs_f64());
-                    }
-                    probe_at = after(ROUND_TRIP_INTERVAL);
-                }
-                Some(_) | None => {}
-            }
-        }
+        let lived = exchange.responded_at().map(|at| clock.monotonic() - at);
+        Broken { lived, refused: false, mistaken, drained: exchange.is_drained(), reason }
     }
 }
 
@@ -298,16 +266,16 @@ pub(super) async fn ask(
         match connection.next(None).await? {
             Some((_, Response::Message(frame))) => return Ok(Frame::decode(frame)?.envelope),
             Some((_, Response::End(status))) => return Err(io::Error::other(status.message())),
-            Some((_, Response::Headers)) | None => {}
+            Some((_, Response::Headers | Response::GoAway)) | None => {}
         }
     }
 }
 
 /// A guard that marks the peer as active while any stream to it is open, regardless of how the stream ends.
-struct Open(Arc<Activity>);
+pub(super) struct Open(Arc<Activity>);
 
 impl Open {
-    fn new(activity: &Arc<Activity>) -> Open {
+    pub(super) fn new(activity: &Arc<Activity>) -> Open {
         if activity.open.fetch_add(1, Ordering::AcqRel) == 0 {
             activity.counters.active.set(1);
         }

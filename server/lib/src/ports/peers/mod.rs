@@ -2,6 +2,7 @@
 //! peer port for incoming streams. It runs on any byte streams and any clock, and `RealNetwork` gives it real ones.
 
 mod connection;
+mod exchange;
 mod inbound;
 mod lane;
 mod link;
@@ -25,7 +26,7 @@ use crate::metrics::PeerMetrics;
 use crate::service::inspect::Inspect;
 use crate::transport::connection::ListenerConfig;
 
-use inbound::{Own, Receiver};
+use inbound::{Own, Receiver, RefusalLog};
 use link::Link;
 #[cfg(not(madsim))]
 pub use real::RealNetwork;
@@ -109,10 +110,10 @@ impl PeerTransport {
 
 impl Network for PeerTransport {
     fn start(&self, me: NodeId, cluster: u64, inbox: Sender<Inbound>) {
-        let (is_two_way, metrics, (arrivals, refusal_logged)) =
-            (self.is_two_way, self.metrics.clone(), Default::default());
+        let (is_two_way, metrics, arrivals) = (self.is_two_way, self.metrics.clone(), Arc::default());
+        let refusals = Arc::new(RefusalLog::new(self.clock.clone()));
         let (clock, mutants) = (self.clock.clone(), self.mutants);
-        let own = Own { me, cluster, inbox, arrivals, is_two_way, metrics, refusal_logged, clock, mutants };
+        let own = Own { me, cluster, inbox, arrivals, is_two_way, metrics, refusals, clock, mutants };
         assert!(self.own.set(own).is_ok(), "one network serves one member");
         self.state().own = Some(me);
     }

@@ -15,6 +15,7 @@ use crate::env::queue::Sender;
 use crate::env::real::clock::RealClock;
 use crate::env::real::files::{self, ConnectionClass};
 use crate::env::{Inbound, MessageKind, Network, Peer};
+use crate::member::address;
 use crate::service::inspect::Inspect;
 use crate::transport::dial::PeerConnector;
 use crate::transport::socket::{BindError, Port};
@@ -23,7 +24,7 @@ use crate::transport::{http_client, listen};
 
 /// How long [`Network::is_contacted`] listens. Members retry at least once a second, and may need a TLS handshake.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
-/// On a loopback address without TLS, they retry three times within this time.
+/// If they connect directly to a loopback address without TLS, they are refused, and retry three times within this time.
 const LOCAL_CONTACT_TIMEOUT: Duration = Duration::from_millis(350);
 
 /// The real peer network of a process that runs one member. Its ports are bound on creation, and served from the first
@@ -32,6 +33,8 @@ pub struct RealNetwork {
     transport: PeerTransport,
     listeners: Mutex<Vec<Port>>,
     tls: Option<Tls>,
+    /// Whether the advertised URLs are the default one or those that it listens on, so that no proxy is in between.
+    is_direct: bool,
 }
 
 impl RealNetwork {
@@ -41,7 +44,9 @@ impl RealNetwork {
         let tls = config.peer_tls.as_ref().map(|tls| Tls::open(tls, urls)).transpose().map_err(BindError::Tls)?;
         let listeners = Port::bind_all(urls, "listen-peer-urls", tls.as_ref(), config.socket_reuse_port)?;
         let transport = PeerTransport::new(config, Arc::new(PeerConnector(tls.clone())), Arc::new(RealClock::new()));
-        Ok(RealNetwork { transport, listeners: Mutex::new(listeners), tls })
+        let advertised = &config.initial_advertise_peer_urls;
+        let is_direct = address::same(advertised, urls) || *advertised == Config::default().initial_advertise_peer_urls;
+        Ok(RealNetwork { transport, listeners: Mutex::new(listeners), tls, is_direct })
     }
 
     /// Returns the listening addresses. The list is empty once the ports are being served.
@@ -108,7 +113,8 @@ impl Network for RealNetwork {
     }
 
     fn is_contacted(&self) -> Pin<Box<dyn Future<Output = bool> + Send>> {
-        let is_local = self.tls.is_none() && self.addresses().iter().all(|address| address.ip().is_loopback());
+        let is_local =
+            self.is_direct && self.tls.is_none() && self.addresses().iter().all(|address| address.ip().is_loopback());
         let (timeout, contacted) =
             (if is_local { LOCAL_CONTACT_TIMEOUT } else { CONTACT_TIMEOUT }, self.transport.contacted.clone());
         self.open();

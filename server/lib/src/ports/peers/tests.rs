@@ -249,3 +249,36 @@ fn a_frame_is_an_envelope_with_a_length() {
     let frame = Frame { envelope: envelope(1, 2, 3) };
     assert_eq!(frame.encode_to_vec(), [0x0a, 6, 8, 1, 16, 2, 24, 3]);
 }
+
+#[tokio::test]
+async fn a_peer_is_connected_only_while_it_acknowledges() {
+    let (one, two) = (end(1, CLUSTER), end(2, CLUSTER));
+    let proxy = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    one.network.set_peers(vec![Peer { id: two.id, urls: vec![format!("http://{}", proxy.local_addr().unwrap())] }]);
+    let becomes = async |is_connected| {
+        while one.network.is_connected(two.id) != is_connected {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    let ((mut near, _), _other_lane) = (proxy.accept().await.unwrap(), proxy.accept().await.unwrap());
+    near.readable().await.unwrap();
+    assert!(!one.network.is_connected(two.id));
+    let mut far = TcpStream::connect(&two.url["http://".len()..]).await.unwrap();
+    tokio::select! {
+        biased;
+        copied = tokio::io::copy_bidirectional(&mut near, &mut far) => panic!("{copied:?}"),
+        () = becomes(true) => {}
+    }
+    // The proxy keeps both connections open, but passes nothing on.
+    tokio::time::timeout(TIMEOUT, becomes(false)).await.unwrap();
+    tokio::time::timeout(TIMEOUT, proxy.accept()).await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn the_peer_port_names_the_cause_if_a_proxy_has_turned_a_stream_into_http1() {
+    let (one, mut response) = (end(1, CLUSTER), String::new());
+    let mut socket = TcpStream::connect(&one.url["http://".len()..]).await.unwrap();
+    socket.write_all(b"POST /evenkeel.peer.Peer/Stream HTTP/1.0\r\n\r\n").await.unwrap();
+    socket.read_to_string(&mut response).await.unwrap();
+    assert!(response.starts_with("HTTP/1.0 505") && response.contains("members need HTTP/2"), "{response}");
+}

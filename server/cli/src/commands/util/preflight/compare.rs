@@ -13,7 +13,7 @@ use evenkeel_server::state::State;
 use evenkeel_server::state::auth::stored;
 use prost::Message;
 
-use super::Report;
+use super::{Report, proxies};
 
 /// The oldest etcd whose data directory can be imported.
 const OLDEST: Version = Version { major: 3, minor: 4 };
@@ -35,6 +35,11 @@ async fn call<A: Message + Default>(client: &Client, method: &str, request: impl
 /// Checks the status of each member, and the alarms. Returns the voters that can be compared.
 pub async fn members(client: &Client, report: &mut Report) -> Result<Vec<Member>, String> {
     let list: pb::MemberListResponse = call(client, "Cluster/MemberList", ()).await?;
+    let peer_urls = Vec::from_iter(list.members.iter().flat_map(|member| &member.peer_urls).cloned());
+    if 1 < list.members.len() {
+        report.warnings = proxies::warnings(&peer_urls).await;
+        report.differences.push(proxies::REQUIREMENT.into());
+    }
     let mut voters = Vec::new();
     for member in list.members {
         let (name, mut outcome) =

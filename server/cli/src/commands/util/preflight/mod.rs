@@ -4,6 +4,7 @@
 
 mod compare;
 mod older;
+mod proxies;
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -64,6 +65,8 @@ struct Report {
     /// Each check's name, whether it has passed, and the details.
     checks: Vec<(String, bool, String)>,
     differences: Vec<String>,
+    /// Problems that depend on settings which no check can see.
+    warnings: Vec<String>,
     /// The seconds for which a member is down in an import without and with preparation.
     seconds: Option<(f64, f64)>,
 }
@@ -86,6 +89,7 @@ impl Report {
             "canMove": self.can_move(),
             "checks": Vec::from_iter(checks),
             "differences": self.differences,
+            "warnings": self.warnings,
             "importSeconds": self.seconds.map(|seconds| seconds.0),
             "preparedImportSeconds": self.seconds.map(|seconds| seconds.1),
         });
@@ -106,7 +110,8 @@ impl Report {
         lines.extend(self.differences.iter().map(|difference| format!("  - {}", line(difference))));
         let failed = self.checks.iter().filter(|(_, has_passed, _)| !has_passed);
         lines.extend(failed.map(|(name, _, problem)| format!("FAILED {}: {}", line(name), line(problem))));
-        lines.extend(self.can_move().then(|| "This cluster can move to Evenkeel.".into()));
+        let condition = if self.warnings.is_empty() { "" } else { ", once you have checked the warnings" };
+        lines.extend(self.can_move().then(|| format!("This cluster can move to Evenkeel{condition}.")));
         match format {
             Format::Json => object.to_string(),
             Format::Fields => super::directory::fields(&object),
@@ -147,6 +152,7 @@ impl Preflight {
             (Err(problem), _) => report.check("rehearsal", Err(problem)),
         }
         super::print(&report.render(format))?;
+        report.warnings.iter().for_each(|warning| eprintln!("Warning: {}", printable(warning.as_bytes())));
         if report.can_move() { Ok(()) } else { Err("this cluster cannot move to Evenkeel as it is".into()) }
     }
 }
