@@ -232,6 +232,8 @@ async fn serve_clients(
         context.observe(Event::Ready);
         context.lifecycle.became_ready();
         tracing::info!("ready to serve client requests");
+        // Testcontainers waits for this line.
+        tracing::info!(service = "", status = "SERVING", "grpc service status changed");
         true
     };
     let serve = async {

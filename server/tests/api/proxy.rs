@@ -248,7 +248,8 @@ async fn a_namespace_contains_keys_watches_locks_and_the_registration() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_tcp_gateway_uses_a_member_again_as_soon_as_it_is_back() {
     let mut cluster = Cluster::serving(1);
-    let gateway = Proxy::start("gateway", &cluster, &["--retry-delay=1h"]).await;
+    let gateway =
+        Proxy::start("gateway", &cluster, &["--retry-delay=1h", "--trusted-ca-file=only-discovery-reads-it"]).await;
     gateway.rpc.ok("KV/Put", "key: 'a'").await;
     cluster.nodes[0].kill();
     Rpc::to(&gateway.url).call("KV/Range", "key: 'a'").await.unwrap_err();

@@ -82,7 +82,9 @@ impl Balancer {
 }
 
 pub(super) async fn serve(flags: Flags, signals: Signals) -> Result<(), String> {
-    let tls = Tls::client_only(None, given(&flags.trusted_ca_file), false)?;
+    // Only discovery uses the file.
+    let ca_file = given(&flags.trusted_ca_file).filter(|_| !flags.members.discovery_srv.is_empty());
+    let tls = Tls::client_only(None, ca_file, false)?;
     let mut endpoints = flags.members.endpoints("http", &tls).await?;
     let url = listen_url("http", &flags.listen_addr).await?;
     let port = Port::bind_all(&[url], "listen-addr", None, false).map_err(|error| error.to_string())?.remove(0);
