@@ -349,7 +349,7 @@ pub struct Ask {
     /// The request ID, which the response repeats.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    #[prost(oneof = "ask::Question", tags = "2, 3, 10, 12, 13, 14, 15")]
+    #[prost(oneof = "ask::Question", tags = "2, 3, 10, 12, 13, 14, 15, 16, 17")]
     pub question: ::core::option::Option<ask::Question>,
 }
 /// Nested message and enum types in `Ask`.
@@ -373,7 +373,32 @@ pub mod ask {
         /// This has no response. It is a request because older releases silently ignore unknown ones.
         #[prost(message, tag = "15")]
         LinkProbe(super::LinkProbe),
+        /// The next two have no response either.
+        #[prost(message, tag = "16")]
+        Appointment(super::Appointment),
+        #[prost(message, tag = "17")]
+        PendingProposal(super::PendingProposal),
     }
+}
+/// The sender, which leads in this term, is about to make the receiver its successor.
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Appointment {
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+    /// An operator has chosen the receiver, which therefore stays although it may be slow.
+    #[prost(bool, tag = "2")]
+    pub is_requested: bool,
+    /// The sender could not serve these followers. If the receiver cannot either, the fault is theirs, and it stays.
+    #[prost(uint64, repeated, tag = "3")]
+    pub unserved: ::prost::alloc::vec::Vec<u64>,
+}
+/// The oldest proposal that the sender has forwarded to the leader has had no result for an election timeout.
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PendingProposal {
+    #[prost(uint64, tag = "1")]
+    pub request_id: u64,
 }
 /// Only the leader of this term may handle the request. A later leader, even if it is the same member, cannot know
 /// whether the change has already been made.
@@ -401,6 +426,40 @@ pub struct Versions {
     /// Respond with UsersVersion instead. Older builds ignore this and respond with VersionsTold.
     #[prost(bool, tag = "3")]
     pub users: bool,
+    /// Also requests the member's Fitness. Releases before 0.5.0 ignore this.
+    #[prost(bool, tag = "4")]
+    pub fitness: bool,
+    /// The Fitness must have the member's mean round-trip times to the voters other than the sender.
+    #[prost(bool, tag = "5")]
+    pub round_trips: bool,
+}
+/// How well a member would serve as the leader.
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Fitness {
+    /// How long its WAL writes take.
+    #[prost(uint64, tag = "1")]
+    pub disk_delay_us: u64,
+    /// It withholds its data from clients.
+    #[prost(bool, tag = "2")]
+    pub is_corrupt: bool,
+    /// The voters that have responded.
+    #[prost(message, repeated, tag = "3")]
+    pub round_trips: ::prost::alloc::vec::Vec<fitness::RoundTrip>,
+    /// Its WAL has no space for another entry.
+    #[prost(bool, tag = "4")]
+    pub is_full: bool,
+}
+/// Nested message and enum types in `Fitness`.
+pub mod fitness {
+    #[allow(clippy::all)]
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct RoundTrip {
+        #[prost(uint64, tag = "1")]
+        pub peer: u64,
+        #[prost(uint64, tag = "2")]
+        pub duration_us: u64,
+    }
 }
 /// The version of the users and roles as of a log entry.
 #[allow(clippy::all)]
@@ -521,7 +580,7 @@ pub mod answer {
     }
 }
 #[allow(clippy::all)]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct VersionsTold {
     /// The server version, such as 3.7.3.
     #[prost(string, tag = "1")]
@@ -550,6 +609,9 @@ pub struct VersionsTold {
     /// Whether the member has synced its whole log, so that a missing acknowledgment is not due to its disk. Older builds never set it.
     #[prost(bool, tag = "9")]
     pub is_synced: bool,
+    /// Set if it was requested.
+    #[prost(message, optional, tag = "10")]
+    pub fitness: ::core::option::Option<Fitness>,
 }
 #[allow(clippy::all)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -788,6 +850,7 @@ pub mod peer_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
+        /// If the request has the header `evenkeel-acks`, releases since 0.5.0 acknowledge the stream with one StreamEnd each second.
         pub async fn stream(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::Frame>,
@@ -842,6 +905,7 @@ pub mod peer_server {
     /// Generated trait containing gRPC methods that should be implemented for use with PeerServer.
     #[async_trait]
     pub trait Peer: std::marker::Send + std::marker::Sync + 'static {
+        /// If the request has the header `evenkeel-acks`, releases since 0.5.0 acknowledge the stream with one StreamEnd each second.
         async fn stream(
             &self,
             request: tonic::Request<tonic::Streaming<super::Frame>>,

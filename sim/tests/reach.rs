@@ -14,7 +14,7 @@ const FEATURE_RUNS_MIN: usize = 2;
 const FEATURES: &str = "a fault of 10 s, a fault of 60 s, a hung disk, a link that stays slow, a small quota, backup, \
     balanced clients, continuous backup, corruption, gateway, hung connections, lasting faults, locks, loss of a minority, \
     lossy network, membership changes, misbehaving clients, moves to etcd, offline recovery, only small messages, \
-    operator mistakes, peer transport, proxy, restore, slow readers, upgrades, users";
+    operator mistakes, peer proxies, peer transport, proxy, restore, slow readers, upgrades, users";
 
 /// The fewest observations that the rules must judge in those runs. The usual numbers are at least five times as high.
 const JUDGED_MIN: [(u64, &str); 5] = [

@@ -190,8 +190,7 @@ limits! {
     promote_look: Duration = Duration::from_secs(1), least 10;
     /// Interval between checks of the members' versions (as in etcd).
     version_look: Duration = Duration::from_secs(4), least 10;
-    /// A leader transfers its leadership when its disk has completed no pending write for this long, or when
-    /// one write has been pending for this long while the followers have committed entries without it.
+    /// A leader looks for a successor when a WAL write has been pending for this long.
     disk_patience: Duration = Duration::from_secs(10), least 1_000;
     /// A leader transfers its leadership when it hears from its followers but too few for a quorum have received its
     /// entries for this long.

@@ -70,8 +70,14 @@ causes! {
     ClockDrift = "clock drift",
     /// A member's last write is torn, so it votes only once all voters have responded. The manual states this limit.
     MissingEntries = "missing entries",
-    /// A member with a slow or lossy link, or with a faulty disk, still counts as healthy, as a leader or for clients.
+    /// A member with a slow or lossy link, or with a faulty disk, still passes the health checks of clients.
     DegradedMember = "degraded member",
+    /// A link of the leader drops heartbeats, reads or peer RPCs by their type, although they share a connection. No real network can do that.
+    SelectiveLoss = "selective loss",
+    /// An operator has chosen this leader.
+    Appointment = "appointment",
+    /// A link has so little bandwidth that the leader's own traffic fills it, which the leader cannot tell from overload.
+    OwnLoad = "own load",
     /// A member that has never started needs more than a quorum to confirm that its ID is unused, and exits without that.
     FirstStart = "first start",
     /// A link to the leader is cut, and a member has turned relaying off or has not been heard since all members restarted.

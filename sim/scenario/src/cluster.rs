@@ -51,6 +51,8 @@ words! {
         Messages = "messages",
         /// The server's peer transport runs over simulated connections.
         Connections = "connections",
+        /// The same, through an HTTP/2 proxy beside each member, as in a service mesh.
+        Proxied = "proxied",
     }
 }
 
@@ -151,7 +153,10 @@ section! {
         /// How members exchange messages: separately, which is the default, or through the server's own peer transport.
         /// With connections, a fault of the link `a -> b` affects both directions of the connections that `a` opens, as a
         /// firewall does. Messages can still be dropped, but not duplicated, reordered or delayed by their type.
+        /// With `proxied`, a proxy accepts each connection, answers its pings, and drains it after a while.
         transport: Option<Transport> = unset(),
+        /// Whether a slow leader transfers leadership to a much faster voter. The default is true.
+        transfer_slow_leader: Option<bool> = unset(),
         /// Size of a WAL segment.
         segment_bytes: Bytes = Some(Bytes(1 << 20)),
         /// Number of applied entries between checkpoints. The smaller of this value and `snapshot_count` is used.

@@ -185,6 +185,7 @@ fn config(values: &Values, warnings: &mut Vec<String>) -> Result<Config, ConfigE
         watch_progress_notify_interval: interval(values, "watch-progress-notify-interval", warnings)
             .unwrap_or(usual.watch_progress_notify_interval),
         peer_indirect_paths: values.is_true("peer-indirect-paths"),
+        transfer_slow_leader: values.is_true("transfer-slow-leader"),
         metrics_key_prefixes: (values.text("metrics-key-prefixes") != "auto")
             .then(|| values.list("metrics-key-prefixes")),
         socket_reuse_port: values.is_true("socket-reuse-port"),

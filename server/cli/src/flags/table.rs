@@ -177,6 +177,7 @@ const CLUSTERING: &[Flag] = &[
     flag("auto-promote-learners", Bool, "false", Own, "While this member is the leader, automatically promote each learner as soon as it has caught up."),
     flag("replace", Bool, "false", Own, "Join the cluster as a replacement for the member that has the same peer URLs. Requires --initial-cluster-state existing; used only when the data directory is empty."),
     flag("peer-indirect-paths", Bool, "true", Own, "While this member cannot connect to a peer, send its messages over the connection that the peer has opened, or through other members."),
+    flag("transfer-slow-leader", Bool, "true", Own, "As the leader, transfer leadership if this member's links or disk are slow and another voter would be several times faster. If false, only a leader that fails hands over."),
     flag("import-etcd-data", Bool, "false", Own, "If etcd wrote the data directory, convert it and continue as the same member. etcd's files are kept in member.etcd. Not needed for a directory that etcdutl has just restored."),
     flag("snapshot-catchup-entries", Uint, "5000", Used, "Number of Raft log entries to keep after a checkpoint, so that slow followers can catch up without a Raft snapshot."),
     flag("snapshot-transfer-rate", Uint, "67108864", Own, "Maximum total rate, in bytes per second, at which Raft snapshots are sent to other members. 0 means no limit."),

@@ -74,6 +74,7 @@ impl Versions {
             is_synced: status.is_synced,
             data_format: if data_format { format::NEWEST } else { 0 },
             condition: None,
+            fitness: None,
             has_space: self.context.space.room() == crate::member::space::FreeSpace::Enough,
         }
     }

@@ -115,6 +115,8 @@ pub struct Config {
     /// While this member cannot connect to a peer, use a connection that the peer has opened, or relay messages through
     /// other members.
     pub peer_indirect_paths: bool,
+    /// A leader that is slow transfers leadership to a voter that would be several times faster.
+    pub transfer_slow_leader: bool,
     /// The key prefixes whose children get their own series in the metrics. `None` means `/registry/`, whose children
     /// are then named only while authentication is disabled.
     pub metrics_key_prefixes: Option<Vec<String>>,
@@ -263,6 +265,7 @@ impl Default for Config {
             watch_progress_notify_interval: Duration::from_secs(600),
             socket_reuse_port: false,
             peer_indirect_paths: true,
+            transfer_slow_leader: true,
             metrics_key_prefixes: None,
             max_concurrent_streams: u32::MAX,
             grpc_keepalive_interval: Duration::from_secs(7200),

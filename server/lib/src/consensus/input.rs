@@ -36,8 +36,6 @@ pub enum Input {
         /// Whether the reads are for a lease operation, such as a renewal or an expiry.
         for_leases: bool,
     },
-    /// Give up leadership, because no follower is receiving this leader's entries.
-    Resign(Resignation),
     /// Sending a Raft snapshot has ended.
     SnapshotDone {
         /// The receiver.
@@ -65,7 +63,7 @@ impl Weigh for Input {
     fn weight_bytes(&self) -> usize {
         match self {
             Input::Propose { data, .. } | Input::Change(Proposal { data, .. }) => data.len(),
-            Input::Transfer { .. } | Input::Resign(_) | Input::Read { .. } | Input::Health { .. } => 0,
+            Input::Transfer { .. } | Input::Read { .. } | Input::Health { .. } => 0,
             Input::BeginRepair(_) | Input::GiveUpRepair | Input::SendState(_) => 0,
             // A snapshot's values are on disk, and only a few snapshots can be queued (see `RECEIVED_MAX`).
             Input::SnapshotDone { .. } | Input::SnapshotArrived(_) => 0,
@@ -110,17 +108,4 @@ pub struct Health {
     pub links: Heard,
     /// The mutants that are enabled on this member.
     pub mutants: Mutants,
-}
-
-/// A request that the leader transfer leadership because replication has stalled.
-#[derive(Clone, Debug)]
-pub struct Resignation {
-    /// The transferee.
-    pub to: NodeId,
-    /// The term in which the stall was detected.
-    pub term: u64,
-    /// The commit index at which replication has stalled.
-    pub committed: Index,
-    /// The match indexes of the followers that receive no entries.
-    pub stalled: BTreeMap<NodeId, Index>,
 }

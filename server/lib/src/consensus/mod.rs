@@ -72,6 +72,7 @@ pub struct Consensus {
     committed: AtomicU64,
     last_index: AtomicU64,
     is_synced: AtomicBool,
+    disk_delay_micros: AtomicU64,
     kept_bytes: AtomicU64,
 }
 
@@ -98,6 +99,7 @@ impl Consensus {
             committed: AtomicU64::new(shared.applied_index().0),
             last_index: AtomicU64::new(shared.applied_index().0),
             is_synced: AtomicBool::new(false),
+            disk_delay_micros: AtomicU64::new(0),
             kept_bytes: AtomicU64::new(0),
         };
         (Arc::new(consensus), driver)

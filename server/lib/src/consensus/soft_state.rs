@@ -144,6 +144,16 @@ impl Consensus {
         self.context.observe(Event::Standing(standing));
     }
 
+    /// How long this member's WAL writes take.
+    pub fn disk_delay(&self) -> Duration {
+        Duration::from_micros(self.disk_delay_micros.load(Ordering::Relaxed))
+    }
+
+    /// Called by the driver with every tick.
+    pub fn publish_disk_delay(&self, delay: Duration) {
+        self.disk_delay_micros.store(delay.as_micros() as u64, Ordering::Relaxed);
+    }
+
     /// Called by the driver to publish the commit index, and the indexes of the last durable entry and the last entry.
     pub fn publish_progress(&self, committed: Index, persisted: Index, last_index: Index) {
         let before = self.committed.swap(committed.0, Ordering::Relaxed);

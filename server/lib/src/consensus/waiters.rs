@@ -190,6 +190,12 @@ impl Waiters {
         }
     }
 
+    /// The oldest request that was given to the leader of `term`, and still has no result.
+    pub fn oldest_proposed(&self, term: Term) -> Option<u64> {
+        let is_pending = |waiter: &&Waiter| waiter.proposed.as_ref().is_some_and(|proposed| proposed.term == term);
+        self.open().iter().filter(is_pending).map(|waiter| waiter.id).min()
+    }
+
     /// Called after an entry of `term` is applied. Returns the pending proposals of earlier terms, each only once.
     pub fn lost_before(&self, term: Term) -> Vec<Lost> {
         self.take_proposed(|of| of < term)

@@ -7,6 +7,7 @@
 //! Imports `cluster`, `peers`, `disk`, `consensus`, `state` and `env`.
 
 pub mod compaction;
+pub mod fitness;
 pub mod leader_term;
 pub mod lease;
 mod promote;

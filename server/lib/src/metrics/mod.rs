@@ -219,6 +219,8 @@ families! {
         etcd_peers: IntGauge = gauge("evenkeel_etcd_peers");
     "Whether messages to this peer go through other members, because the direct link is broken."
         peer_relayed: IntGaugeVec = gauges("evenkeel_peer_relayed", &["To"]);
+    "The attempts of this member to hand over its leadership because it served badly, by reason."
+        leader_handovers: IntCounterVec = counters("evenkeel_leader_handovers_total", &["reason"]);
     "Whether all members have agreed to relay messages for each other."
         relaying_enabled: IntGauge = gauge("evenkeel_relaying_enabled");
     "The total number of messages that this member has passed on for other members."

@@ -199,6 +199,12 @@ pub struct LeaseTtl {
     pub keys: Vec<bytes::Bytes>,
 }
 
+/// Sends a request that has no response.
+pub fn notify(context: &Context, to: NodeId, question: Question) {
+    let bytes = message::encode_ask(context.ids, to, pb::Ask { id: 0, question: Some(question) });
+    relay::send(context, to, MessageKind::Ask, bytes);
+}
+
 /// Sends the response to another member's RPC `id`.
 pub fn reply(context: &Context, to: NodeId, id: u64, said: Result<Said, RequestError>) {
     let (error, answer) = match said {

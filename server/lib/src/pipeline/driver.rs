@@ -44,21 +44,21 @@ use crate::util::random::RandomPurpose;
 
 mod apply_queue;
 mod disk_full;
+mod handover;
 mod inbound;
 mod leadership;
 mod loss;
 mod pending_writes;
 mod ready;
-mod replication_stall;
 mod report;
 mod resources;
 mod spool;
 
 use apply_queue::ApplyQueue;
 use disk_full::DiskFull;
+use handover::Handover;
 use loss::Loss;
 use pending_writes::PendingWrites;
-use replication_stall::ReplicationStall;
 use report::PositionReport;
 use spool::Spool;
 
@@ -90,9 +90,7 @@ pub struct Driver {
     membership: Arc<Membership>,
     leader_tasks: Arc<LeaderTasks>,
     disk_full: DiskFull,
-    /// The last term in which a fault of its own made this member attempt a leadership transfer.
-    handover_term: Option<Term>,
-    replication_stall: ReplicationStall,
+    handover: Handover,
     transfers: Arc<Transfers>,
     answer: AnswerPeer,
     raft: Raft,
@@ -147,8 +145,7 @@ impl Driver {
             apply_queue: ApplyQueue::new(context, apply, shared.applied_index()),
             applied_term: Term(0),
             disk_full: DiskFull::new(parts, &transfers),
-            handover_term: None,
-            replication_stall: ReplicationStall::new(parts, &transfers),
+            handover: Handover::new(parts, &transfers),
             loss: Loss::new(context, raft.missing_entries()),
             position_report: PositionReport::new(parts, locations),
             prober: Prober::default(),
@@ -333,12 +330,8 @@ impl Driver {
         self.spool.tick(&mut self.raft);
         self.check_peers();
         self.samples.store();
-        self.transfer_if_disk_hangs(now);
-        if let Some(to) = self.disk_full.check_own_disk(&mut self.raft, self.roster.contacts(), now) {
-            self.hand_over(to);
-        }
+        self.review_leadership();
         self.disk_full.check_commits(&self.raft, self.roster.contacts(), now);
-        self.replication_stall.tick(&self.raft, self.roster.contacts());
         self.loss.tick(&mut self.raft, &self.roster, &self.log, now);
         self.position_report.tick(&self.raft);
         self.publish_resources();
@@ -347,8 +340,10 @@ impl Driver {
     fn input(&mut self, input: Input) {
         match input {
             Input::Propose { data, only_in_term, id } => self.propose(data, only_in_term, id),
-            Input::Transfer { to, began } => self.transfer(to, began),
-            Input::Resign(resignation) => self.replication_stall.resign(&mut self.raft, resignation),
+            Input::Transfer { to, began } => {
+                to.into_iter().for_each(|to| self.handover.appoint(to, true));
+                self.transfer(to, began);
+            }
             Input::Read { readers, for_leases } => {
                 if !self.reads.add(readers, for_leases, self.context.now()) {
                     self.context.metrics.limits.waiting_reads.reached.inc();

@@ -16,9 +16,10 @@ use crate::cluster::version::Versions;
 use crate::consensus::Consensus;
 use crate::error::RequestError;
 use crate::integrity::Integrity;
+use crate::leader::fitness;
 use crate::leader::lease::Leases;
 use crate::member::Context;
-use crate::peers::rpcs::{self, LeaseTtl};
+use crate::peers::rpcs::{self, LeaseTtl, PeerRpcs};
 use crate::state::auth;
 use crate::state::shared::Shared;
 
@@ -28,6 +29,7 @@ pub struct PeerService {
     shared: Arc<Shared>,
     consensus: Arc<Consensus>,
     freshness: Arc<Freshness>,
+    peer_rpcs: Arc<PeerRpcs>,
     leases: Arc<Leases>,
     membership: Arc<Membership>,
     versions: Arc<Versions>,
@@ -41,6 +43,7 @@ impl PeerService {
             shared: parts.shared.clone(),
             consensus: parts.consensus.clone(),
             freshness: freshness.clone(),
+            peer_rpcs: parts.peer_rpcs.clone(),
             leases: parts.leases.clone(),
             membership: parts.membership.clone(),
             versions: parts.versions.clone(),
@@ -99,9 +102,20 @@ impl PeerService {
                 if let Some(theirs) = asked.compare {
                     told.condition = Some(self.integrity.condition(theirs).await);
                 }
+                if asked.fitness {
+                    let members = self.shared.members().into_iter().filter(|it| asked.round_trips && !it.is_learner);
+                    // The leader measures its own links.
+                    let others =
+                        members.map(|member| member.id).filter(|id| ![from.0, self.context.ids.member].contains(id));
+                    let voters = others.collect();
+                    told.fitness =
+                        Some(fitness::measure(&self.context, &self.consensus, &self.peer_rpcs, voters).await);
+                }
                 Said::VersionsTold(told)
             }
-            Question::LinkProbe(_) => unreachable!("the Raft driver handles probes"),
+            Question::LinkProbe(_) | Question::Appointment(_) | Question::PendingProposal(_) => {
+                unreachable!("the Raft driver handles the requests without a response")
+            }
             Question::ValuesWanted(wanted) => Said::ValuesGiven(self.integrity.give_values(wanted).await),
             Question::StateWanted(wanted) => Said::StateComes(self.integrity.give_state(from, wanted).await?),
             Question::ChangeMembership(pb::ChangeMembership { change, term, caller }) => {

@@ -105,14 +105,6 @@ impl SimDisk {
         self.0.with(|store, _| store.has_corrupt_file())
     }
 
-    /// Whether a fault makes the disk slow, while it still completes every operation.
-    pub fn is_only_slow(&self) -> bool {
-        self.0.with(|store, _| {
-            let Faults { slow_sync, slow_read, slow_name, stuck, full, .. } = store.faults();
-            (slow_sync.is_some() || slow_read.is_some() || slow_name.is_some()) && !stuck && !full
-        })
-    }
-
     /// Whether reads currently return flipped bits.
     pub fn flips_bits(&self) -> bool {
         self.0.with(|store, _| 0.0 < store.faults().rot)

@@ -173,6 +173,7 @@ impl Nemesis {
         let is_typed = self.workload.uses_rare_options;
         let connection = self.connections[leader as usize - 1].clone().with_rare_options(is_typed);
         let (sent, term) = (self.run_log.now(), self.cluster.machine(leader).observer.standing().term.0);
+        self.cluster.machine(to).observer.change(|seen| seen.appointed_for = term + 1);
         match self.bounded(self.justified((to, Some(request.target_id)), true, connection.move_leader(request))).await {
             RequestOutcome::Done(_) => self.ended(id, None),
             RequestOutcome::Refused(reason) => {

@@ -5,15 +5,16 @@
 //! Each member of the quorum is judged separately. If it has one of these excuses, the quorum is disconnected from all others,
 //! and must then serve alone:
 //!
-//! - It follows a leader outside the quorum over a link that is slow or lossy, but still delivers heartbeats.
-//! - Such a leader has a slow disk, and so expires leases late, or commits entries only now and then.
-//! - Such a leader has been replaced, or is the first successor, and was still committing entries in the second half of the check.
-//! - Relaying is off, and the leader's link to this member is cut, or to one that it needs to commit.
+//! - The leader is outside the quorum, relaying is off, and the leader's link to this member is cut, or to one that it needs to commit.
+//! - An operator has chosen such a leader, and its links are faulty.
+//! - A link of such a leader lacks bandwidth, or drops small messages by their type.
 //! - Too little time has passed on the clock of such a leader, on which leases and its own timeouts count.
 //!
-//! [`balanced`] requires the same of clients that leave the choice of a member to the library.
+//! [`balanced`] requires the same of clients that leave the choice of a member to the library. [`handovers`] then requires that
+//! a slow leader is replaced, and that leadership does not flap.
 
 mod balanced;
+mod handovers;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -144,10 +145,13 @@ impl Nemesis {
             let cut = |(from, to)| self.cluster.net.add_rule(Rule { from, to, kinds: Kinds::ALL, effect: Effect::Cut });
             self.remember(&[(one, other), (other, one)].map(cut));
         }
+        let steady = (liveness == Liveness::LastingFaults).then(|| self.begin_steady_phase(&quorum));
         if let Some(Unserved { member, service, why }) = self.first_unserved(&quorum, &others, &clients).await {
             let who = if member == MemberId::ANY { "a balanced client".to_owned() } else { format!("n{}", member.0) };
             let failure = format!("{who} does not complete {}: {why}", service.text());
             self.report_outage(format!("the quorum {names} has had no fault for {SERVED_WITHIN:?}, but {failure}"));
+        } else if let Some(steady) = steady {
+            self.check_handovers(steady, &quorum, &others).await;
         }
     }
 
@@ -168,12 +172,10 @@ impl Nemesis {
     /// Returns the first failure that has no excuse.
     async fn first_unserved(&self, quorum: &[u64], others: &[u64], clients: &[BalancedClient]) -> Option<Unserved> {
         let mut must_serve_alone = false;
-        let first_term = self.cluster.numbers().map(|number| self.term_of(number)).max().unwrap_or_default();
         let outcomes = self.require_service(quorum, clients, SERVED_WITHIN).await;
         // Finding an excuse takes time, in which the leader can change, so all are sought at once.
-        let excuses = outcomes
-            .iter()
-            .map(async |(_, outcome)| self.excuse(outcome.as_ref().err()?, quorum, others, first_term).await);
+        let excuses =
+            outcomes.iter().map(async |(_, outcome)| self.excuse(outcome.as_ref().err()?, quorum, others).await);
         let excuses = join_all(excuses).await;
         for ((member, outcome), excuse) in outcomes.into_iter().zip(excuses) {
             let rule = if member == MemberId::ANY { "liveness: balanced client" } else { "liveness: member" };
@@ -192,19 +194,11 @@ impl Nemesis {
         outcomes.into_iter().find_map(|(_, outcome)| outcome.err()).filter(|_| is_judged)
     }
 
-    async fn excuse(&self, failure: &Unserved, quorum: &[u64], others: &[u64], first_term: u64) -> Option<Cause> {
+    async fn excuse(&self, failure: &Unserved, quorum: &[u64], others: &[u64]) -> Option<Cause> {
         if self.misses_entries(quorum) {
             return Some(Cause::MissingEntries);
         }
         let leader = self.cluster.leader().filter(|leader| others.contains(leader));
-        if leader.is_none() && others.iter().any(|number| self.has_committed_lately(*number)) {
-            return Some(Cause::DegradedMember);
-        }
-        // Only the first successor gets more time, so that faulty members cannot pass leadership back and forth.
-        let is_first_successor = self.cluster.leader().is_some_and(|leader| self.term_of(leader) == first_term + 1);
-        if is_first_successor && others.iter().any(|number| self.has_led_on_slow_links(*number, quorum)) {
-            return Some(Cause::DegradedMember);
-        }
         let is_hindered = |number: &u64| leader.is_some_and(|leader| self.has_degraded_route(leader, *number));
         let is_cut_off = |number: &u64| leader.is_some_and(|leader| self.lacks_relay(leader, *number));
         if let Some(leader) = leader.filter(|_| quorum.iter().any(is_cut_off)) {
@@ -219,16 +213,9 @@ impl Nemesis {
             return (quorum.iter().any(is_hindered) || others.iter().any(is_misleading))
                 .then_some(Cause::DegradedMember);
         }
-        // A leader that commits nothing must step down, unless its links only need more time.
-        let (leader, member) = (leader?, failure.member.0);
-        let is_throttled = self.cluster.net.is_throttled(self.cluster.station(leader), self.cluster.station(member));
-        let is_slow = self.cluster.machine(leader).disk.is_only_slow() && self.has_committed_lately(leader);
-        if is_slow && (failure.service == Service::Expiry || !self.commits(leader).await) {
-            return Some(Cause::DegradedMember);
-        }
-        let is_new = is_first_successor && self.has_committed_lately(leader);
-        if is_hindered(&member) && (is_throttled || is_new || self.commits(leader).await) {
-            return Some(Cause::DegradedMember);
+        let leader = leader?;
+        if let Some(cause) = self.excuse_for_staying(leader, quorum).filter(|_| quorum.iter().any(is_hindered)) {
+            return Some(cause);
         }
         (self.round_on_clock_of(leader).await < EXPIRY_MAX).then_some(Cause::ClockDrift)
     }
@@ -273,20 +260,6 @@ impl Nemesis {
 
     fn term_of(&self, number: u64) -> u64 {
         self.cluster.machine(number).observer.standing().term.0
-    }
-
-    /// Whether a member has committed an entry as the leader in the second half of the check. It did not have to step down before that.
-    fn has_committed_lately(&self, number: u64) -> bool {
-        let last_commit = self.cluster.machine(number).observer.with(|seen| seen.committed_as_leader);
-        last_commit.is_some_and(|at| self.run_log.now() < at + SERVED_WITHIN / 2)
-    }
-
-    /// Whether a member whose links to the quorum need more time has been the leader until the second half of the check.
-    fn has_led_on_slow_links(&self, number: u64, quorum: &[u64]) -> bool {
-        let is_throttled =
-            |to: &u64| self.cluster.net.is_throttled(self.cluster.station(number), self.cluster.station(*to));
-        let stepped_down = self.cluster.machine(number).observer.with(|seen| seen.stepped_down);
-        quorum.iter().any(is_throttled) && stepped_down.is_some_and(|at| self.run_log.now() < at + SERVED_WITHIN / 2)
     }
 
     /// Whether the leader still commits the entries that it has. Faulty links may keep all proposals away from it.

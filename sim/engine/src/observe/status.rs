@@ -23,10 +23,8 @@ pub struct Status {
     pub standing: SoftState,
     /// Commit index.
     pub committed: u64,
-    /// When it last committed an entry as the leader. Only simulated members report it.
-    pub committed_as_leader: Option<Duration>,
-    /// When it last stopped being the leader. Only simulated members report it.
-    pub stepped_down: Option<Duration>,
+    /// The term that it would lead after the last `transfer` step to it.
+    pub appointed_for: u64,
     /// The index of the entry that it last appended. Only simulated members report it.
     pub last_appended: u64,
     /// Applied index.

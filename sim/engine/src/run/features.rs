@@ -16,7 +16,8 @@ const SMALL_QUOTA_BYTES: u64 = 1 << 30;
 /// Returns the names of the scenario's features, given the liveness check that ran. A name may occur more than once.
 pub(super) fn of(resolved: &Resolved, liveness: Option<Liveness>) -> impl Iterator<Item = &'static str> {
     let cluster = [
-        (resolved.cluster.transport == Some(Transport::Connections), "peer transport"),
+        (resolved.cluster.transport.is_some_and(|it| it != Transport::Messages), "peer transport"),
+        (resolved.cluster.transport == Some(Transport::Proxied), "peer proxies"),
         ((1..SMALL_QUOTA_BYTES).contains(&resolved.cluster.quota.0), "a small quota"),
         (0.0 < resolved.cluster.net.loss.0, "lossy network"),
         (liveness == Some(Liveness::LastingFaults), "lasting faults"),

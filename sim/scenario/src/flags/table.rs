@@ -67,6 +67,7 @@ pub(crate) const FLAGS: &[Flag] = &[
     flag("pre-vote", Key("pre_vote", Same), ""),
     flag("initial-election-tick-advance", Key("tick_advance", Same), ""),
     flag("peer-indirect-paths", Key("indirect_paths", Same), ""),
+    flag("transfer-slow-leader", Key("transfer_slow_leader", Same), ""),
     flag("snapshot-count", Key("snapshot_count", Same), ""),
     flag("snapshot-catchup-entries", Key("snapshot_catchup", Same), ""),
     flag("snapshot-transfer-rate", Key("snapshot_rate", Same), ""),

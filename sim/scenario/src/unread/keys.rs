@@ -62,7 +62,10 @@ pub(super) fn check(found: &mut Findings<'_>) {
         }
     }
     let has_connections = scenario.cells().iter().any(|cell| {
-        scenario.cluster_in(cell).transport.is_some_and(|transport| can_be(&transport, &[Transport::Connections]))
+        scenario
+            .cluster_in(cell)
+            .transport
+            .is_some_and(|transport| can_be(&transport, &[Transport::Connections, Transport::Proxied]))
     });
     for (step, table) in scenario.steps.iter().zip(found.tables("step")) {
         check_step(found, &step.action, table);

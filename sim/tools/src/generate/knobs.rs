@@ -174,6 +174,9 @@ pub(super) fn cluster(frame: &Frame, swarm: bool, choices: &mut Choices) -> Tabl
     if choices.chance("tick_advance", 0.3) {
         table.set("tick_advance", false);
     }
+    if !frame.has_lasting_faults() && choices.chance("transfer_slow_leader", 0.1) {
+        table.set("transfer_slow_leader", false);
+    }
     // Raft must also survive the partial partitions that relaying would hide.
     if !frame.has(Family::Partial) && choices.chance("indirect_paths", 0.3) {
         table.set("indirect_paths", false);

@@ -38,6 +38,8 @@ const FULL_LOAD_FRACTION: f64 = 0.05;
 const LIVENESS_FRACTION: f64 = 0.68;
 /// The fraction of the others that change the cluster version, which most of the profiles that it uses never do.
 const RELEASES_FRACTION: f64 = 0.12;
+/// The fraction of the runs with the server's peer transport in which proxies are between the members.
+const PROXIED: f64 = 0.3;
 /// The fraction of random runs that use the server's peer transport.
 const CONNECTIONS: f64 = 0.55;
 /// The maximum time that a joining member spends looking for its peers before it is restarted.
@@ -171,7 +173,8 @@ fn draw(profile: &Profile, seed: u64, mutants: &MutantList) -> Draft {
         load::slow_clients(&mut draft, &frame, choices);
         draft.clients.iter_mut().filter(|it| it.has("lock_services")).for_each(|it| it.set("rare_options", 0.3));
         if frame.uses_connections {
-            draft.cluster.set("transport", "connections");
+            let has_proxies = choices.chance("connections/proxied", PROXIED);
+            draft.cluster.set("transport", if has_proxies { "proxied" } else { "connections" });
             draft.mention("connections");
         }
     }
@@ -310,7 +313,7 @@ mod tests {
         let drafts = Vec::from_iter((0..1_500).map(|seed| draft(&Profile::default(), seed, &nothing())));
         let lasting =
             drafts.iter().filter(|draft| draft.steps.iter().any(|step| step.is("liveness", "lasting_faults")));
-        let connected = drafts.iter().filter(|draft| draft.cluster.is("transport", "connections"));
+        let connected = drafts.iter().filter(|draft| draft.cluster.has("transport"));
         let counts = [lasting.count(), connected.count()];
         assert!(counts.iter().all(|count| drafts.len() <= 3 * count), "{counts:?} of {}", drafts.len());
     }

@@ -391,6 +391,7 @@ fn leader_disk_cannot_keep_up(run: &mut Run, _: &mut Choices) {
         // Four group commits and one more value take two election timeouts to write, and as long again to preallocate.
         run.period.1 = START + 12.0;
         run.draft.set_limit("group_commit_bytes", 64 << 10);
+        run.draft.cluster.set("transfer_slow_leader", false);
         let readers = table! { id = "r", mix = table! { get = 1 }, on = Leader, rate = 4 };
         run.draft.clients.push(readers.with("count", 4).with("timeout", secs(20.0)));
         run.expect("the leader's backlog is bounded", "latency(r, max)", &format!("< {}", run.time(5.0)));

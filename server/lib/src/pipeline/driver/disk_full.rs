@@ -1,12 +1,6 @@
-//! Handles a full disk on this member, and full disks on a quorum.
+//! Rejects writes while the disks of a quorum are full.
 //!
-//! **This member's disk.** A leader whose disk is full transfers leadership while its WAL still has space, and avoids
-//! campaigning (`evenkeel_raft::Candidacy`). It cannot ask which members have space. However, a member that recently
-//! gave up leadership while staying in contact may have had the same reason, so that member is the last choice. If all
-//! members have given up leadership, the last one keeps it for a while. A leader with corrupt data is handled in the
-//! same way.
-//!
-//! **A quorum's disks.** The symptom is that entries are pending and the members respond, but nothing is committed and
+//! The symptom is that entries are pending and the members respond, but nothing is committed and
 //! no lagging member stores anything. If this lasts for a request timeout, or for a few seconds while this member's own
 //! disk is full, new requests are rejected without being proposed. Pending requests fail with an unknown outcome. The
 //! next commit ends the condition. Followers detect it too, because they hold the pending entries.
@@ -15,21 +9,19 @@
 //! member that has space therefore keeps asking the other voters, and rejects requests only while one of them has none. An
 //! older build does not report its space, and counts as full.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_proto::peer::answer::Answer;
 use evenkeel_proto::peer::ask::Question;
 use evenkeel_raft::ready::Role;
-use evenkeel_raft::{Candidacy, Index, NodeId, Raft, mutant, quorum};
+use evenkeel_raft::{Index, NodeId, Raft, mutant, quorum};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use tokio::task::JoinHandle;
 
 use crate::consensus::Consensus;
 use crate::error::RequestError;
-use crate::leader::transfer;
 use crate::member::Context;
 use crate::member::space::FreeSpace;
 use crate::peers::contacts::Contacts;
@@ -42,12 +34,6 @@ use crate::pipeline::Parts;
 const STALL_TIMEOUT_LOW_SPACE: Duration = Duration::from_secs(2);
 /// The same timeout, if this member cannot store any more entries.
 const STALL_TIMEOUT_NO_SPACE: Duration = Duration::from_secs(1);
-/// For this long after a member has stopped leading, it is not chosen as the transferee because of a full disk.
-const FORMER_LEADER_COOLDOWN: Duration = Duration::from_secs(300);
-/// The same period for a member that was chosen as the transferee but did not become the leader.
-const FAILED_TRANSFEREE_COOLDOWN: Duration = Duration::from_secs(20);
-/// The interval between attempts to transfer leadership.
-const TRANSFER_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The state for handling full disks.
 pub(super) struct DiskFull {
@@ -57,22 +43,12 @@ pub(super) struct DiskFull {
     peer_rpcs: Arc<PeerRpcs>,
     /// The task that asks the other voters whether one of them lacks space.
     inquiry: Option<JoinHandle<bool>>,
-    leader: Option<NodeId>,
-    /// The members to avoid as transferees.
-    passed_over: BTreeMap<NodeId, TransferCooldown>,
-    transfer_at: Duration,
     /// The progress at the last tick: the highest committed index that this member can apply, and a counter for the
     /// progress of lagging members.
     progress: (Index, u64),
     /// Consecutive ticks with pending entries and no progress. This counts ticks instead of time, because the process
     /// itself may have been paused.
     ticks: u32,
-}
-
-/// Records that a member stopped leading or was chosen as a transferee.
-struct TransferCooldown {
-    at: Duration,
-    until: Duration,
 }
 
 impl DiskFull {
@@ -83,70 +59,9 @@ impl DiskFull {
             transfers: transfers.clone(),
             peer_rpcs: parts.peer_rpcs.clone(),
             inquiry: None,
-            leader: None,
-            passed_over: BTreeMap::new(),
-            transfer_at: Duration::ZERO,
             progress: (Index(0), 0),
             ticks: 0,
         }
-    }
-
-    /// Records the current leader, and marks the previous one as a member to avoid.
-    pub(super) fn led_by(&mut self, leader: Option<NodeId>) {
-        let Some(leader) = leader else { return };
-        if let Some(before) = self.leader.replace(leader).filter(|before| *before != leader) {
-            let at = self.context.now();
-            self.passed_over.insert(before, TransferCooldown { at, until: at + FORMER_LEADER_COOLDOWN });
-        }
-    }
-
-    /// Sets whether this member may campaign. If it leads and should not, returns the member to transfer leadership to.
-    pub(super) fn check_own_disk(&mut self, raft: &mut Raft, contacts: &Contacts, now: Duration) -> Option<NodeId> {
-        let (free_space, withholds) = (self.context.space.room(), self.context.damage.withholds());
-        let alone = raft.configuration().voters.len() == 1;
-        raft.set_candidacy(match free_space {
-            FreeSpace::Short | FreeSpace::Low if !alone => Candidacy::Reluctant,
-            FreeSpace::None if !alone => Candidacy::Unable,
-            _ if withholds && !alone => Candidacy::Reluctant,
-            _ => Candidacy::Willing,
-        });
-        let leads = raft.soft_state().role == Role::Leader;
-        if (free_space != FreeSpace::Enough || withholds)
-            && leads
-            && raft.transferring().is_none()
-            && self.transfer_at <= now
-        {
-            return self.choose_transferee(raft, contacts, free_space, now);
-        }
-        None
-    }
-
-    fn choose_transferee(
-        &mut self,
-        raft: &Raft,
-        contacts: &Contacts,
-        free_space: FreeSpace,
-        now: Duration,
-    ) -> Option<NodeId> {
-        let passed_over = &mut self.passed_over;
-        passed_over.retain(|_, one| now < one.until);
-        // A member that has been out of contact since then did not give up leadership voluntarily.
-        let gave_it_away =
-            |peer: NodeId| passed_over.get(&peer).is_some_and(|one| contacts.since(peer, now) < Some(one.at));
-        let anybody = transfer::successor(raft, contacts, now, |_| false);
-        let fresh = transfer::successor(raft, contacts, now, gave_it_away);
-        // If this leader holds the cluster back, any other voter is a better leader.
-        let damaged = self.context.damage.withholds();
-        let hinders = damaged || free_space == FreeSpace::None && raft.persisted() < raft.committed();
-        let to = if hinders { fresh.or(anybody) } else { fresh }?;
-        let why = if damaged { "the data is corrupt" } else { "the disk is full" };
-        tracing::warn!(%to, "{why}: transferring leadership");
-        self.passed_over.insert(to, TransferCooldown { at: now, until: now + FAILED_TRANSFEREE_COOLDOWN });
-        // A leader with corrupt data serves nobody, so it tries again as soon as this attempt has timed out.
-        let interval = if damaged { 2 * self.context.config.election_timeout } else { TRANSFER_INTERVAL };
-        mutant!(self.context.config.mutants, CorruptLeaderRetriesLate => let interval = TRANSFER_INTERVAL);
-        self.transfer_at = now + interval.min(TRANSFER_INTERVAL);
-        Some(to)
     }
 
     /// Detects whether pending entries have stopped being committed, and rejects writes if so.

@@ -80,6 +80,9 @@ impl Driver {
         mutant!(self.context.config.mutants, RelayCountsAsSender, when last_relay.is_some() =>
             let from = last_relay.unwrap_or(from));
         self.roster.contacts().heard(from, now);
+        if let message::Content::Raft(message) = &content {
+            self.handover.received(from, message, now);
+        }
         match content {
             // A new member neither votes nor accepts entries before a quorum has recorded its start.
             message::Content::Raft(_) | message::Content::SnapshotChunk(_) if !self.takes_part() => {}
@@ -110,6 +113,10 @@ impl Driver {
             }
             message::Content::SnapshotChunk(chunk) => self.receiver.chunk(from, chunk),
             message::Content::SnapshotAck(ack) => self.transfers.acknowledged(from, ack),
+            message::Content::Ask(Ask { question: Some(Question::Appointment(it)), .. }) => self.handover.appointed(it),
+            message::Content::Ask(Ask { question: Some(Question::PendingProposal(it)), .. }) => {
+                self.handover.received_pending(from, it)
+            }
             message::Content::Ask(question) => (self.answer)(from, question),
             message::Content::Answer(answer) => self.peer_rpcs.answered(from, answer),
             message::Content::Relayed(_) => self.reject(from, "a relayed message inside another one"),

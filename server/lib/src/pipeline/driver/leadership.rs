@@ -8,9 +8,9 @@ use evenkeel_raft::{Data, Index, NodeId, Term, mutant};
 use tokio::sync::oneshot;
 
 use super::Driver;
+use super::handover::{Action, Moment, SLOW_FOR};
 use crate::error::RequestError;
 use crate::leader::transfer;
-use crate::member::space::FreeSpace;
 use crate::pipeline::parking::Parked;
 
 /// A leader parks proposals at the limit of unapplied bytes. At this multiple of the limit, it also stops taking those that
@@ -18,49 +18,18 @@ use crate::pipeline::parking::Parked;
 const REJECTION_FACTOR: usize = 2;
 
 impl Driver {
-    /// Transfers leadership if the leader's disk has stalled, or has fallen far behind the disks of its followers.
-    ///
-    /// Followers can commit without the leader's disk, so Raft would never detect the stall, but the leader would apply
-    /// nothing and renew no leases. It cannot be elected again while the stall lasts, because its own vote must be
-    /// durable first.
-    pub(super) fn transfer_if_disk_hangs(&mut self, now: Duration) {
+    /// Gives up leadership if another voter would serve much better.
+    pub(super) fn review_leadership(&mut self) {
         self.completed(); // The process itself may have been paused, and not the disk.
-        let timeout = self.context.config.limits.disk_patience;
-        let is_stalled = self.writes.is_stalled(timeout, now);
-        let lags = self.writes.is_lagging(timeout, now) && self.raft.persisted() < self.raft.committed();
-        mutant!(self.context.config.mutants, LaggingLeaderStays, differs lags && !is_stalled => let lags = false);
-        // A full disk is handled in `disk_full.rs`.
-        let full = self.context.space.room() == FreeSpace::None;
-        if !(is_stalled || lags)
-            || full
-            || self.raft.soft_state().role != Role::Leader
-            || self.raft.transferring().is_some()
-        {
-            return;
-        }
-        if let Some(to) = transfer::successor(&self.raft, self.roster.contacts(), now, |_| false) {
-            let seconds = timeout.as_secs();
-            let problem = if is_stalled { "no WAL write has completed" } else { "a WAL write has been waiting" };
-            tracing::error!(%to, "{problem} for {seconds} s; transferring leadership. Check this member's disk");
-            self.writes.restart_timeout(now); // If the transfer fails, serve requests until the next attempt.
-            self.hand_over(to);
-        }
-    }
-
-    /// Transfers leadership because of a fault of this member's disk or data.
-    ///
-    /// A transfer needs working links to `to`. If one has already failed in this term, a leader that holds the cluster back
-    /// steps down instead, and the other voters elect its successor. They can, if they commit entries that it has not stored.
-    pub(super) fn hand_over(&mut self, to: NodeId) {
-        let term = self.raft.soft_state().term;
-        let has_failed = self.handover_term.replace(term) == Some(term);
-        let holds_back = self.raft.persisted() < self.raft.committed() || self.context.damage.withholds();
-        mutant!(self.context.config.mutants, FailedHandoverIsRepeated, differs has_failed && holds_back => let has_failed = false);
-        if has_failed && holds_back {
-            tracing::error!(%to, "stepping down as leader: the leadership transfer has failed");
-            self.raft.step(RaftInput::Resign { to });
-        } else {
-            self.transfer(Some(to), oneshot::channel().0);
+        let now = self.context.now();
+        let (disk_delay, disk_wait) = (self.writes.delay(now, SLOW_FOR / 2), self.writes.waited(now));
+        self.consensus.publish_disk_delay(self.writes.delay(now, Duration::MAX));
+        self.raft.set_candidacy(self.handover.candidacy(&self.raft));
+        let moment = Moment { raft: &self.raft, contacts: self.roster.contacts(), now, disk_delay, disk_wait };
+        match self.handover.tick(moment) {
+            Some(Action::Transfer(to)) => self.transfer(Some(to), oneshot::channel().0),
+            Some(Action::StepDown(to)) => self.raft.step(RaftInput::Resign { to }),
+            None => {}
         }
     }
 
@@ -89,7 +58,8 @@ impl Driver {
         self.raft.transferring().is_some() && self.raft.soft_state().term == term
     }
 
-    /// Whether this member leads and its own WAL or apply task has a backlog, in which case it parks client requests.
+    /// Whether this member leads and its own WAL or apply task has a backlog, or it is measuring its idle links, in
+    /// which case it parks client requests.
     ///
     /// Followers can commit without the leader's disk, so the limit on uncommitted entries does not slow their clients
     /// down. The backlog would grow in memory, and the leader would apply entries and renew leases ever later.
@@ -101,6 +71,9 @@ impl Driver {
     fn headroom(&self) -> Option<usize> {
         if self.raft.soft_state().role != Role::Leader {
             return Some(usize::MAX);
+        }
+        if self.handover.is_draining() {
+            return None;
         }
         let limits = &self.context.config.limits;
         let for_apply = limits.unapplied_bytes.checked_sub(self.apply_queue.counted_bytes());

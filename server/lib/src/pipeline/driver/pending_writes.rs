@@ -1,4 +1,4 @@
-//! Tracks the writes that were passed to the WAL task, and detects a disk that has stalled or cannot keep up.
+//! Tracks the writes that were passed to the WAL task, and measures how long they take.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -20,10 +20,10 @@ pub(super) struct PendingWrites {
     reported: WriteSeq,
     /// The newest write that was passed to the WAL task.
     submitted: WriteSeq,
-    /// The time since which pending writes have made no progress.
-    stalled_since: Option<Duration>,
     /// A pending write whose duration is being measured, and the start of that measurement.
     sample: Option<(WriteSeq, Duration)>,
+    /// The duration of the last measured write, and when it ended.
+    last: (Duration, Duration),
     /// The size of each pending write, oldest first. The core limits their number.
     sizes: VecDeque<(WriteSeq, usize)>,
     /// The sum of `sizes`.
@@ -36,8 +36,8 @@ impl PendingWrites {
             persisted,
             reported: WriteSeq::default(),
             submitted: WriteSeq::default(),
-            stalled_since: None,
             sample: None,
+            last: Default::default(),
             sizes: VecDeque::new(),
             bytes: 0,
         }
@@ -49,8 +49,7 @@ impl PendingWrites {
         self.sizes.push_back((write, bytes));
         self.bytes += bytes;
         self.submitted = write;
-        let since = *self.stalled_since.get_or_insert_with(|| context.now());
-        self.sample.get_or_insert((write, since));
+        self.sample.get_or_insert_with(|| (write, context.now()));
     }
 
     /// Returns the newest durable write, unless it has been returned before.
@@ -60,9 +59,10 @@ impl PendingWrites {
         while let Some((_, bytes)) = self.sizes.pop_front_if(|(pending, _)| *pending <= write) {
             self.bytes -= bytes;
         }
-        self.stalled_since = (write < self.submitted).then(|| context.now());
-        if self.sample.is_some_and(|(sample, _)| sample <= write) {
-            self.sample = self.stalled_since.map(|now| (self.submitted, now));
+        if let Some((_, since)) = self.sample.take_if(|(sample, _)| *sample <= write) {
+            let now = context.now();
+            self.last = (now.saturating_sub(since), now);
+            self.sample = (write < self.submitted).then_some((self.submitted, now));
         }
         Some(write)
     }
@@ -72,19 +72,14 @@ impl PendingWrites {
         group_commit_bytes.saturating_mul(GROUP_COMMITS_MAX).checked_sub(self.bytes)
     }
 
-    /// Whether writes are pending and none has completed within `timeout`.
-    pub(super) fn is_stalled(&self, timeout: Duration, now: Duration) -> bool {
-        self.stalled_since.is_some_and(|since| since + timeout <= now)
+    /// How long the measured write has been pending. Earlier ones may have completed meanwhile.
+    pub(super) fn waited(&self, now: Duration) -> Duration {
+        self.sample.map_or(Duration::ZERO, |(_, since)| now.saturating_sub(since))
     }
 
-    /// Whether a write has been pending for `timeout`, although earlier ones may have completed meanwhile.
-    pub(super) fn is_lagging(&self, timeout: Duration, now: Duration) -> bool {
-        self.sample.is_some_and(|(_, since)| since + timeout <= now)
-    }
-
-    /// Starts the timeouts again.
-    pub(super) fn restart_timeout(&mut self, now: Duration) {
-        self.stalled_since = Some(now);
-        self.sample = Some((self.submitted, now));
+    /// How long a write takes, as far as those show that have ended within `recently`.
+    pub(super) fn delay(&self, now: Duration, recently: Duration) -> Duration {
+        let (duration, ended) = self.last;
+        self.waited(now).max(if now.saturating_sub(ended) <= recently { duration } else { Duration::ZERO })
     }
 }

@@ -35,6 +35,7 @@ impl Driver {
             self.reconfigured(&configuration);
         }
         self.samples.prepare_messages(&self.context, &self.raft);
+        messages.iter().for_each(|(to, message)| self.handover.sent(*to, message));
         self.spool.send(messages);
         failpoint!(self.context, "node.sent");
         if let Some(write) = write {
@@ -61,15 +62,16 @@ impl Driver {
             leader = soft_state.leader.map_or_else(|| "none".into(), |id| id.to_string()),
             "raft term, role or leader changed"
         );
-        self.disk_full.led_by(soft_state.leader);
         let leader_term_began = soft_state.role == Role::Leader && soft_state.term.0 != self.last_term;
         if soft_state.role == Role::Leader {
             self.last_term = soft_state.term.0;
         }
         self.consensus.publish_soft_state(soft_state);
         if leader_term_began {
+            self.handover.begin(Some(soft_state.term));
             self.leader_tasks.begin();
         } else if soft_state.role != Role::Leader {
+            self.handover.begin(None);
             self.leader_tasks.end();
         }
         if soft_state.leader.is_some() {

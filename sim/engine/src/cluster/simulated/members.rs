@@ -70,8 +70,8 @@ pub struct SimHost {
     /// The baseline fraction of writes and syncs that fail. Steps can override it.
     disk_errors: f64,
     node: NodeHandle,
-    /// Whether its member runs the server's peer transport.
-    pub(super) uses_connections: bool,
+    /// How its member exchanges messages.
+    pub(super) transport: Transport,
     /// Whether its links lose messages even without a fault.
     pub(super) has_lossy_links: bool,
     /// The part of the server's configuration that is the same for every start.
@@ -278,11 +278,12 @@ impl Cluster for SimCluster {
         let seed = self.draws.draw(self.draws.label(&format!("node/n{number}/seed")));
         // Get a new handle, because tasks spawned on the handle of a killed machine never run.
         let node = Handle::current().get_node(machine.node.id()).expect("the machine exists");
-        let (clock, uses_connections) = (Arc::new(machine.clock.clone()), machine.uses_connections);
+        let (clock, uses_connections) = (Arc::new(machine.clock.clone()), machine.transport != Transport::Messages);
+        let has_proxy = machine.transport == Transport::Proxied;
         let env = Env {
             disk: machine.disk.mount(),
             network: match uses_connections {
-                true => self.net.plug_transport(station(number), &machine.config, clock.clone(), &node),
+                true => self.net.plug_transport(station(number), &machine.config, clock.clone(), &node, has_proxy),
                 false => self.net.plug(station(number)),
             },
             clock,
@@ -646,7 +647,7 @@ fn new_machine(number: u64, settings: &Settings, run_log: &RunLog, draws: &Draws
         drift,
         disk_errors: settings.disk.error_rate.0,
         node,
-        uses_connections: settings.transport == Some(Transport::Connections),
+        transport: settings.transport.unwrap_or(Transport::Messages),
         has_lossy_links: 0.0 < settings.net.loss.0,
         config,
         incarnation: Mutex::default(),

@@ -166,6 +166,20 @@ impl Link {
         self.rules.iter().any(|(_, rule)| !matches!(rule.effect, Effect::Hang(_)))
     }
 
+    pub fn least_delay(&self) -> Duration {
+        let rules = self.rules.iter().filter(|(_, rule)| rule.kinds == Kinds::ALL);
+        rules.filter_map(|(_, rule)| if let Effect::Slow(add) = &rule.effect { Some(add.start) } else { None }).sum()
+    }
+
+    pub fn loses_small_requests(&self) -> bool {
+        let small = [MessageKind::Heartbeat, MessageKind::Read, MessageKind::Ask];
+        let is_selective =
+            |kinds: Kinds| (1..small.len()).contains(&small.iter().filter(|it| kinds.contains(**it)).count());
+        self.rules
+            .iter()
+            .any(|(_, rule)| matches!(rule.effect, Effect::Cut | Effect::Drop(_)) && is_selective(rule.kinds))
+    }
+
     pub fn is_throttled(&self) -> bool {
         self.rules.iter().any(|(_, rule)| matches!(rule.effect, Effect::Throttle(_)))
     }

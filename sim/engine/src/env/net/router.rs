@@ -357,6 +357,16 @@ impl Router {
         self.link(from, to).has_rules() && !self.is_cut(from, to)
     }
 
+    /// Returns the time that faults add to every message on a link.
+    pub fn least_delay(&mut self, from: NodeId, to: NodeId) -> Duration {
+        self.link(from, to).least_delay()
+    }
+
+    /// Returns whether a link drops some of heartbeats, reads and peer RPCs by their type, although they share a connection.
+    pub fn loses_small_requests(&mut self, from: NodeId, to: NodeId) -> bool {
+        self.link(from, to).loses_small_requests()
+    }
+
     /// Returns whether a fault limits the bandwidth of a link.
     pub fn is_throttled(&mut self, from: NodeId, to: NodeId) -> bool {
         self.link(from, to).is_throttled()

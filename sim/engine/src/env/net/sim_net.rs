@@ -1,5 +1,6 @@
 //! The simulated implementation of the server's `Network` trait: a switchboard and one task that delivers messages.
 
+mod sidecar;
 mod transport;
 
 use std::collections::BTreeMap;
@@ -267,6 +268,16 @@ impl SimNet {
     /// See [`Router::is_degraded`].
     pub fn is_degraded(&self, from: NodeId, to: NodeId) -> bool {
         self.0.with(|state, _| state.board.is_degraded(from, to))
+    }
+
+    /// See [`Router::least_delay`].
+    pub fn least_delay(&self, from: NodeId, to: NodeId) -> Duration {
+        self.0.with(|state, _| state.board.least_delay(from, to))
+    }
+
+    /// See [`Router::loses_small_requests`].
+    pub fn loses_small_requests(&self, from: NodeId, to: NodeId) -> bool {
+        self.0.with(|state, _| state.board.loses_small_requests(from, to))
     }
 
     /// See [`Router::is_throttled`].

@@ -16,7 +16,6 @@ use evenkeel_check::suite::DETECTION;
 use evenkeel_check::{Index, LeaseId, Revision, Term};
 use evenkeel_mvcc::{EventKind, ValueRef};
 use evenkeel_proto::etcdserverpb::InternalRaftRequest;
-use evenkeel_raft::ready::Role;
 use evenkeel_raft::{Payload, SoftState};
 use evenkeel_scenario::Value as ExprValue;
 use evenkeel_sim_base::record::trace::Value;
@@ -146,9 +145,6 @@ impl MemberObserver {
         match event {
             Event::Standing(standing) => {
                 self.condition(Condition::Leaderless, standing.leader.is_none());
-                if self.standing().role == Role::Leader && standing.role != Role::Leader {
-                    self.change(|seen| seen.stepped_down = Some(self.run_log.now()));
-                }
                 self.standing_changed(standing);
             }
             Event::Appended { entries } => {
@@ -178,11 +174,7 @@ impl MemberObserver {
                 self.placed((segment, offset, len), hard_state, entries, snapshot);
             }
             Event::Committed { index } => {
-                let led = (self.standing().role == Role::Leader).then(|| self.run_log.now());
-                self.change(|seen| {
-                    seen.committed = index.0;
-                    seen.committed_as_leader = led.or(seen.committed_as_leader);
-                });
+                self.change(|seen| seen.committed = index.0);
                 self.highest_commit.fetch_max(index.0, Ordering::Relaxed);
                 self.note_backlog(false);
                 self.run_log.aside("committed", || json!({"node": member.0, "index": index.0}));

@@ -160,6 +160,8 @@ pub(super) fn tasks_due(file: &str, loses_queries: bool, is_leader: bool, peers:
         "server/lib/src/ports/peers/link.rs" => 2 * peers,
         // The peers' lanes, the listener and the observer of arrivals.
         "sim/engine/src/env/net/sim_net/transport.rs" => 2 * peers + 2,
+        // A proxy carries each lane.
+        "sim/engine/src/env/net/sim_net/sidecar.rs" => 2 * peers,
         _ => 0,
     }
 }

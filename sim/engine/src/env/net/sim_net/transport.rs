@@ -17,6 +17,7 @@ use futures_util::future::BoxFuture;
 use madsim::runtime::NodeHandle;
 use tokio::sync::mpsc;
 
+use super::sidecar::Sidecar;
 use super::{Delivery, NetEvent, Shared, SimNet, Socket};
 
 /// The timeout that the server has for real sockets.
@@ -35,10 +36,15 @@ impl SimNet {
         config: &Config,
         clock: Arc<dyn Clock>,
         node: &NodeHandle,
+        has_proxy: bool,
     ) -> Arc<dyn Network> {
         self.0.with(|state, _| _ = state.undelivered.get_or_insert_default());
         let socket = self.socket(id);
-        let transport = PeerTransport::new(config, socket.clone(), clock);
+        let connector: Arc<dyn Connector> = match has_proxy {
+            true => Arc::new(Sidecar { network: socket.clone(), clock: clock.clone() }),
+            false => socket.clone(),
+        };
+        let transport = PeerTransport::new(config, connector, clock);
         let (mut port, accept) = (self.0.streams.listen(id, &config.listen_peer_urls[0]), accept_peer(&transport));
         node.spawn(async move {
             while let Some(connection) = port.recv().await {

@@ -1,0 +1,58 @@
+//! Measures how well this member would serve as the leader, for a leader that is looking for a successor.
+
+use std::time::Duration;
+
+use evenkeel_proto::peer::Fitness;
+use evenkeel_proto::peer::ask::Question;
+use evenkeel_proto::peer::fitness::RoundTrip;
+use evenkeel_raft::NodeId;
+use futures_util::future::{join_all, select_ok};
+
+use crate::consensus::Consensus;
+use crate::member::Context;
+use crate::member::space::FreeSpace;
+use crate::peers::rpcs::PeerRpcs;
+
+/// A link is measured with so many series of requests at the same time,
+const SERIES: usize = 3;
+/// each of which has at most this length.
+const REQUESTS_MAX: usize = 24;
+/// A request is lost after this many times the first one's round trip, plus a heartbeat interval.
+const LOST_FACTOR: u32 = 4;
+
+/// A link with a longer round trip is not measured, and is no better than a broken one.
+pub fn delay_max(context: &Context) -> Duration {
+    context.request_timeout() / 2
+}
+
+/// Measures the links to `voters`, which takes at most about twice [`delay_max`].
+pub async fn measure(context: &Context, consensus: &Consensus, rpcs: &PeerRpcs, voters: Vec<u64>) -> Fitness {
+    let measured = join_all(voters.into_iter().map(|peer| mean_round_trip(context, rpcs, peer))).await;
+    Fitness {
+        disk_delay_us: consensus.disk_delay().as_micros() as u64,
+        is_corrupt: context.damage.withholds(),
+        is_full: context.space.room() == FreeSpace::None,
+        round_trips: measured.into_iter().flatten().collect(),
+    }
+}
+
+/// A lost request counts with the request timeout, as it does in the leader's own measurement.
+async fn mean_round_trip(context: &Context, rpcs: &PeerRpcs, peer: u64) -> Option<RoundTrip> {
+    let round_trip = async |timeout| {
+        let (sent, question) = (context.now(), Question::Versions(Default::default()));
+        rpcs.ask_within(context, NodeId(peer), question, timeout).await.map(|_| context.since(sent))
+    };
+    let (first, _) = select_ok([(); SERIES].map(|()| Box::pin(round_trip(delay_max(context))))).await.ok()?;
+    let timeout = (LOST_FACTOR * first + context.config.heartbeat_interval).min(delay_max(context));
+    let end = context.now() + (delay_max(context) / 2).saturating_sub(first);
+    let series = [(); SERIES].map(async |()| {
+        let mut results = vec![first];
+        while results.len() < REQUESTS_MAX && context.now() < end {
+            results.push(round_trip(timeout).await.unwrap_or(context.request_timeout()));
+        }
+        results
+    });
+    let results = join_all(series).await.concat();
+    let sum: Duration = results.iter().sum();
+    Some(RoundTrip { peer, duration_us: sum.as_micros() as u64 / results.len() as u64 })
+}

@@ -1,0 +1,365 @@
+//! Makes a leader hand over when it serves badly and another voter would do several times better.
+//!
+//! The leader watches for a [`Reason`], [surveys](survey) the other voters, and lets the [rule] compare them. It then transfers its
+//! leadership. If that cannot succeed or has failed, it steps down, provided that another quorum could commit.
+//!
+//! A leader's own load delays its messages too, and would move to its successor. Before a busy leader hands over for slow links, it therefore
+//! holds proposals back until its followers have caught up, and measures the links again.
+
+mod decision;
+mod delays;
+mod reason;
+mod rule;
+mod stall;
+mod survey;
+mod unserved;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use evenkeel_proto::peer::ask::Question;
+use evenkeel_proto::peer::{Appointment, PendingProposal};
+use evenkeel_raft::message::{Body, Message};
+use evenkeel_raft::ready::Role;
+use evenkeel_raft::{Candidacy, Index, NodeId, Raft, Term, mutant};
+
+use self::delays::Delays;
+pub(super) use self::reason::SLOW_FOR;
+use self::reason::{Reason, Slowness};
+use self::rule::View;
+use self::stall::Stall;
+use self::survey::{Reports, Survey};
+use self::unserved::Unserved;
+use crate::consensus::Consensus;
+use crate::leader::fitness;
+use crate::member::Context;
+use crate::member::space::FreeSpace;
+use crate::peers::contacts::Contacts;
+use crate::peers::rpcs::{self, PeerRpcs};
+use crate::peers::snapshot::send::{STALL_MAX, Transfers};
+use crate::pipeline::Parts;
+
+/// The time between two attempts of a leader that fails.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// After its own load has turned out to be the cause, a leader does not hold proposals back again for this long.
+const OVERLOAD_INTERVAL: Duration = Duration::from_secs(30);
+/// It holds them back for at most this many times as long as a write takes.
+const DRAIN_FACTOR: u32 = 6;
+
+/// What the driver does about its leadership.
+pub(super) enum Action {
+    Transfer(NodeId),
+    StepDown(NodeId),
+}
+
+/// What the leader knows at one tick.
+#[derive(Clone, Copy)]
+pub(super) struct Moment<'a> {
+    pub raft: &'a Raft,
+    pub contacts: &'a Contacts,
+    pub now: Duration,
+    /// How long WAL writes take, and how long a pending one has waited.
+    pub disk_delay: Duration,
+    pub disk_wait: Duration,
+}
+
+#[derive(Default)]
+enum Phase {
+    #[default]
+    Watching,
+    /// Those that have not responded are asked once more if `may_repeat` holds.
+    Surveying { reason: Reason, survey: Survey, may_repeat: bool },
+    /// Proposals are held back until the followers have stored the `backlog`, and then until they have responded once more.
+    /// The log may still grow, because the leader's own small entries are never held back.
+    Draining { backlog: Option<Index>, until: Duration },
+}
+
+/// The state of one term as the leader.
+#[derive(Default)]
+struct Leadership {
+    term: Term,
+    phase: Phase,
+    stall: Stall,
+    delays: Delays,
+    unserved: Unserved,
+    reports: Reports,
+    slowness: Option<Slowness>,
+    has_logged_staying: bool,
+    /// Until then, slow links are put down to this leader's own load, unless that is light.
+    overloaded_until: Duration,
+    /// The reason of the last attempt, and when the next may begin unless it has a worse one.
+    retry: Option<(Reason, Duration)>,
+    /// The target of the last transfer, which has failed if this member still leads.
+    transferee: Option<NodeId>,
+    /// The longest wait when this member took over, if an operator has chosen it, and until when that is measured.
+    accepted: Option<(Duration, Duration)>,
+}
+
+pub(super) struct Handover {
+    context: Arc<Context>,
+    consensus: Arc<Consensus>,
+    peer_rpcs: Arc<PeerRpcs>,
+    transfers: Arc<Transfers>,
+    leadership: Leadership,
+    /// The last announcement that this member is about to lead.
+    appointment: Option<Appointment>,
+    /// As a follower: the oldest pending proposal, and when to look at it again.
+    pending: (Option<u64>, Duration),
+}
+
+impl Handover {
+    pub(super) fn new(parts: &Parts<'_>, transfers: &Arc<Transfers>) -> Handover {
+        Handover {
+            context: parts.context.clone(),
+            consensus: parts.consensus.clone(),
+            peer_rpcs: parts.peer_rpcs.clone(),
+            transfers: transfers.clone(),
+            leadership: Leadership::default(),
+            appointment: None,
+            pending: (None, Duration::ZERO),
+        }
+    }
+
+    /// Called when this member's role changes. `term` is the one in which it now leads.
+    pub(super) fn begin(&mut self, term: Option<Term>) {
+        let Some(term) = term else { return self.leadership = Leadership::default() };
+        let appointment = self.appointment.take().filter(|it| it.term == term.0 - 1).unwrap_or_default();
+        let accepted = appointment.is_requested.then(|| (Duration::ZERO, self.context.now() + SLOW_FOR / 2));
+        let unserved = Unserved::inherit(appointment.unserved.into_iter().map(NodeId));
+        self.leadership = Leadership { term, accepted, unserved, ..Leadership::default() };
+    }
+
+    /// Tells the successor what it must put up with. `is_requested` means that an operator has chosen it.
+    pub(super) fn appoint(&self, to: NodeId, is_requested: bool) {
+        let unserved = self.leadership.unserved.all().map(|id| id.0).collect();
+        let appointment = Appointment { term: self.leadership.term.0, is_requested, unserved };
+        rpcs::notify(&self.context, to, Question::Appointment(appointment));
+    }
+
+    pub(super) fn appointed(&mut self, appointment: Appointment) {
+        self.appointment = Some(appointment);
+    }
+
+    pub(super) fn sent(&mut self, to: NodeId, message: &Message) {
+        match (&message.body, &mut self.leadership.slowness) {
+            (Body::Heartbeat { round, .. }, _) => {
+                self.leadership.delays.sent_heartbeat(to, *round, || self.context.now())
+            }
+            (Body::AppendRequest { entries, .. }, Some(slowness)) => {
+                slowness.sent_bytes += entries.iter().map(|entry| entry.payload.size_bytes() as u64).sum::<u64>();
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn received(&mut self, from: NodeId, message: &Message, now: Duration) {
+        match message.body {
+            _ if message.term != self.leadership.term => {}
+            Body::HeartbeatResponse { round } => self.leadership.delays.received_response(from, round, now),
+            Body::Propose { .. } => self.leadership.unserved.received_proposal(from),
+            _ => {}
+        }
+    }
+
+    pub(super) fn received_pending(&mut self, from: NodeId, PendingProposal { request_id }: PendingProposal) {
+        self.leadership.unserved.received_pending(from, request_id);
+    }
+
+    /// Whether proposals must wait.
+    pub(super) fn is_draining(&self) -> bool {
+        matches!(self.leadership.phase, Phase::Draining { .. })
+    }
+
+    /// A member that would hand over at once avoids campaigning.
+    pub(super) fn candidacy(&self, raft: &Raft) -> Candidacy {
+        match self.context.space.room() {
+            _ if raft.configuration().voters.len() == 1 => Candidacy::Willing,
+            FreeSpace::None => Candidacy::Unable,
+            FreeSpace::Enough if !self.context.damage.withholds() => Candidacy::Willing,
+            _ => Candidacy::Reluctant,
+        }
+    }
+
+    pub(super) fn tick(&mut self, at: Moment<'_>) -> Option<Action> {
+        if at.raft.soft_state().role != Role::Leader {
+            self.report_pending_proposal(at);
+            return None;
+        }
+        self.leadership.stall.tick(&self.context.config, at.raft, self.transfers.news());
+        let has_snapshot_stalled = STALL_MAX <= self.leadership.stall.snapshot_silence(&self.context.config);
+        self.leadership.unserved.tick(at.raft, has_snapshot_stalled);
+        let is_member = |id: &NodeId| at.raft.progress().any(|(follower, _)| follower == *id);
+        self.leadership.delays.tick(at.now, self.context.request_timeout(), is_member);
+        let reason = self.reason(at);
+        self.leadership.transferee.take_if(|_| reason.is_none());
+        let reason = reason.filter(|_| at.raft.transferring().is_none());
+        match (std::mem::take(&mut self.leadership.phase), reason) {
+            (Phase::Watching | Phase::Surveying { .. }, None) => {}
+            (Phase::Watching, Some(reason)) if self.must_wait(reason, at.now) => {}
+            (Phase::Surveying { reason: first, mut survey, may_repeat }, Some(reason))
+                if reason <= first || reason.is_delay() =>
+            {
+                let Some(reports) = survey.take_reports() else {
+                    self.leadership.phase = Phase::Surveying { reason: first, survey, may_repeat };
+                    return None;
+                };
+                self.leadership.reports.extend(reports);
+                return self.conclude(at, reason, may_repeat);
+            }
+            (Phase::Draining { backlog, until }, _) if reason.is_none_or(Reason::is_delay) => {
+                return self.drain(at, backlog, until);
+            }
+            (_, reason) => {
+                self.leadership.reports.clear();
+                self.survey(at, reason?, true);
+            }
+        }
+        None
+    }
+
+    fn must_wait(&self, reason: Reason, now: Duration) -> bool {
+        let is_overloaded = now < self.leadership.overloaded_until && self.may_be_overloaded(now);
+        let is_early =
+            self.leadership.retry.is_some_and(|(last, at)| now < at && (reason <= last || reason.is_delay()));
+        is_early || reason == Reason::SlowLinks && is_overloaded
+    }
+
+    /// A leader cannot know of proposals that do not reach it.
+    fn report_pending_proposal(&mut self, at: Moment<'_>) {
+        let state = at.raft.soft_state();
+        let Some(leader) = state.leader.filter(|_| self.pending.1 <= at.now) else { return };
+        let oldest = self.consensus.waiters().oldest_proposed(state.term);
+        if let Some(request_id) = oldest.filter(|_| oldest == self.pending.0) {
+            rpcs::notify(&self.context, leader, Question::PendingProposal(PendingProposal { request_id }));
+        }
+        self.pending = (oldest, at.now + self.context.config.election_timeout);
+    }
+
+    /// The other voters that are known to run. One that another member hears can vote, even if nothing from here reaches it.
+    fn followers(&self, at: Moment<'_>) -> BTreeSet<NodeId> {
+        let configuration = at.raft.configuration();
+        let is_relayed = |id: &NodeId| self.context.links().is_some_and(|links| links.routes().contains_key(id));
+        let voters = configuration.voters.union(&configuration.outgoing).filter(|id| id.0 != self.context.ids.member);
+        voters.copied().filter(|id| at.contacts.since(*id, at.now).is_some() || is_relayed(id)).collect()
+    }
+
+    /// The other voters that respond to heartbeats, however slowly.
+    fn responders(&self, at: Moment<'_>) -> BTreeSet<NodeId> {
+        let is_recent = |responded| at.now < responded + self.context.request_timeout();
+        let voters = at.raft.configuration().voters.iter().copied();
+        voters.filter(|id| self.leadership.delays.responded(*id).is_some_and(is_recent)).collect()
+    }
+
+    fn survey(&mut self, at: Moment<'_>, reason: Reason, is_first: bool) {
+        let context = &self.context;
+        let mut voters = if reason.is_delay() { self.responders(at) } else { self.followers(at) };
+        voters.retain(|id| !self.leadership.reports.contains_key(id));
+        // Heartbeats keep a leader in place over links whose round trips exceed the usual timeout.
+        let may_repeat = is_first && !reason.is_delay();
+        let timeout = match reason.is_delay() {
+            true => context.request_timeout() + 2 * fitness::delay_max(context),
+            false if may_repeat => context.config.election_timeout,
+            false => context.request_timeout(),
+        };
+        let survey = Survey::begin((context.clone(), self.peer_rpcs.clone()), voters, reason.is_delay(), timeout);
+        self.leadership.phase = Phase::Surveying { reason, survey, may_repeat };
+    }
+
+    /// Whether a follower's link is at fault. One that waits for its own disk is no better off under another leader.
+    fn is_unserved(&self, id: NodeId) -> bool {
+        let is_ready = self.leadership.reports.get(&id).is_some_and(|it| it.is_synced && it.has_space);
+        is_ready && self.leadership.unserved.contains(id)
+    }
+
+    fn conclude(&mut self, at: Moment<'_>, reason: Reason, may_repeat: bool) -> Option<Action> {
+        let has_unserved = self.leadership.reports.keys().any(|id| self.is_unserved(*id));
+        let reason = if reason == Reason::UnservedFollower && !has_unserved { Reason::SlowLinks } else { reason };
+        let has_silent_voter = self.followers(at).iter().any(|id| !self.leadership.reports.contains_key(id));
+        // The fault that drops the entries may drop the survey too. A leader that can still serve does not act on a guess.
+        let assumes = !may_repeat && Reason::FullDisk < reason;
+        mutant!(self.context.config.mutants, StalledLeaderAwaitsReports, when assumes && has_silent_voter =>
+            let assumes = false);
+        let view = self.view(at, reason, assumes);
+        let is_allowed = reason != Reason::SlowLinks || self.context.config.transfer_slow_leader;
+        let action = self.action(at, reason, &view).filter(|_| is_allowed);
+        if action.is_none() && may_repeat && has_silent_voter {
+            self.survey(at, reason, false);
+            return None;
+        }
+        self.leadership.retry = Some((reason, at.now + self.retry_interval(reason)));
+        if action.is_none() && !std::mem::replace(&mut self.leadership.has_logged_staying, true) {
+            let (label, waits, tolerated) = (reason.texts().0, view.longest_waits(), view.tolerated);
+            tracing::info!(
+                reason = label,
+                ?waits,
+                ?tolerated,
+                "staying as leader: no other voter would do much better"
+            );
+        }
+        if action.is_none() {
+            self.leadership.slowness = None;
+        }
+        let longest_wait = view.longest_wait();
+        if action.is_some() && reason == Reason::SlowLinks && self.may_be_own_fault(at.now, view) {
+            let until = at.now + (DRAIN_FACTOR * longest_wait).min(self.context.request_timeout() * 3 / 4);
+            self.leadership.phase = Phase::Draining { backlog: Some(at.raft.last_index()), until };
+            return None;
+        }
+        action.inspect(|action| self.announce(reason, action))
+    }
+
+    /// Whether this leader's own load may explain why another would do better. Load delays heartbeats, but loses none.
+    fn may_be_own_fault(&self, now: Duration, mut view: View) -> bool {
+        let links = &mut view.voters.get_mut(&view.leader).expect("the leader is a voter").links;
+        links.iter_mut().for_each(|(id, delay)| *delay = self.leadership.delays.least_loss(*id));
+        self.may_be_overloaded(now) && view.successors().is_empty()
+    }
+
+    fn retry_interval(&self, reason: Reason) -> Duration {
+        let config = &self.context.config;
+        mutant!(config.mutants, CorruptLeaderRetriesLate, when reason == Reason::CorruptData => return RETRY_INTERVAL);
+        match reason {
+            // This leader serves nobody, so it tries again as soon as the transfer has timed out.
+            Reason::CorruptData | Reason::StalledDisk => RETRY_INTERVAL.min(2 * config.election_timeout),
+            _ => RETRY_INTERVAL,
+        }
+    }
+
+    fn drain(&mut self, at: Moment<'_>, mut backlog: Option<Index>, until: Duration) -> Option<Action> {
+        let followers = self.responders(at);
+        let stored = at.raft.progress().filter(|(id, _)| followers.contains(id)).map(|(_, it)| it.matched).min();
+        if backlog.is_none() && !followers.iter().any(|id| self.leadership.delays.awaits_recheck(*id)) {
+            let action = self.action(at, Reason::SlowLinks, &self.view(at, Reason::SlowLinks, false));
+            if let Some(action) = action {
+                self.announce(Reason::SlowLinks, &action);
+                return Some(action);
+            }
+        } else if at.now < until {
+            if backlog.take_if(|last| Some(*last) <= stored).is_some() {
+                self.leadership.delays.recheck();
+            }
+            self.leadership.phase = Phase::Draining { backlog, until };
+            return None;
+        }
+        tracing::info!("staying as leader: its own load may be what makes its links slow");
+        self.leadership.overloaded_until = at.now + OVERLOAD_INTERVAL;
+        self.leadership.slowness = None;
+        None
+    }
+
+    fn announce(&mut self, reason: Reason, action: &Action) {
+        let (label, text) = reason.texts();
+        self.context.metrics.leader_handovers.with_label_values(&[label]).inc();
+        if let (Reason::UnservedFollower, Action::Transfer(to) | Action::StepDown(to)) = (reason, action) {
+            self.appoint(*to, false);
+        }
+        match *action {
+            Action::Transfer(to) => {
+                self.leadership.transferee = Some(to);
+                tracing::warn!(%to, reason = label, "transferring leadership: {text}");
+            }
+            Action::StepDown(to) => tracing::error!(%to, reason = label, "stepping down as leader: {text}"),
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Describes the cluster for the [rule](super::rule), and turns its result into an action.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use evenkeel_raft::{NodeId, mutant, quorum};
+
+use super::reason::Reason;
+use super::rule::{Condition, NEVER, View, Voter};
+use super::{Action, Handover, Leadership, Moment, stall, survey};
+use crate::leader::{fitness, transfer};
+use crate::member::space::FreeSpace;
+use crate::util::random::RandomPurpose;
+
+impl Handover {
+    /// If it `assumes`, a silent voter that runs counts with what it has acknowledged.
+    pub(super) fn view(&self, at: Moment<'_>, reason: Reason, assumes: bool) -> View {
+        let (config, raft, leader) = (&self.context.config, at.raft, NodeId(self.context.ids.member));
+        let Leadership { reports, delays, stall, .. } = &self.leadership;
+        let (followers, wanted) = (self.followers(at), stall.wanted(config, raft));
+        let assumed = raft.progress().filter(|(id, _)| assumes && followers.contains(id));
+        let assumed = assumed.map(|(id, it)| (id, Voter { last_index: it.matched.0, ..Voter::default() }));
+        let reported = reports.iter().map(|(id, report)| (*id, survey::voter(config, report)));
+        // A responder whose report is missing still has clients, but cannot be the successor.
+        let unreported = self.responders(at).into_iter().filter(|_| reason.is_delay());
+        let unreported = unreported.map(|id| (id, Voter { condition: Condition::Unfit, ..Voter::default() }));
+        let mut voters = BTreeMap::from_iter(unreported.chain(assumed).chain(reported));
+        let waits_for_disk = |id: &NodeId| reports.get(id).is_some_and(|it| survey::waits_for_disk(it, wanted[id]));
+        let unreached = BTreeSet::from_iter(wanted.keys().copied().filter(|id| !waits_for_disk(id)));
+
+        let stores = !stall::is_awaited(raft, raft.persisted());
+        mutant!(config.mutants, StalledLeaderCountsItself, when !stores => let stores = true);
+        let is_reached = |id| if id == leader { stores } else { voters.contains_key(&id) && !unreached.contains(&id) };
+        let reaches_quorum = quorum::is_quorum(raft.configuration(), is_reached);
+        mutant!(config.mutants, LeaderStaysForOneReceiver,
+            when followers.iter().any(|id| is_reached(*id)) => let reaches_quorum = true);
+        let space = self.context.space.room();
+        let condition = match reason {
+            Reason::StalledDisk => Condition::Stalled,
+            _ if space == FreeSpace::None => Condition::Stalled,
+            Reason::CorruptData => Condition::Unfit,
+            Reason::StalledReplication if !reaches_quorum => Condition::Unfit,
+            _ if space != FreeSpace::Enough => Condition::ShortOfSpace,
+            _ => Condition::Sound,
+        };
+        let is_unserved = |id| reason == Reason::UnservedFollower && self.is_unserved(id);
+        let link = |id: &NodeId| if is_unserved(*id) { Some(NEVER) } else { delays.least(*id) };
+        let responders = self.responders(at);
+        let links = responders.iter().filter_map(|id| Some((*id, link(id)?))).collect();
+        let disk = self.leadership.slowness.as_ref().map_or(Duration::ZERO, |it| it.disk_delay);
+        voters.insert(leader, Voter { condition, disk, links, last_index: raft.last_index().0 });
+        let (configuration, tolerated) = (raft.configuration().clone(), self.tolerated());
+        View {
+            leader,
+            configuration,
+            voters,
+            unreached,
+            tolerated,
+            wait_max: fitness::delay_max(&self.context),
+            mutants: config.mutants,
+        }
+    }
+
+    pub(super) fn action(&self, at: Moment<'_>, reason: Reason, view: &View) -> Option<Action> {
+        let (successors, Leadership { term, transferee, .. }) = (view.successors(), &self.leadership);
+        let has_failed = transferee.is_some();
+        mutant!(self.context.config.mutants, FailedHandoverIsRepeated, when has_failed => let has_failed = false);
+        let is_hopeless = has_failed || successors.is_subset(&view.unreached) || reason == Reason::StalledReplication;
+        let holds_back = view.voters[&view.leader].condition != Condition::ShortOfSpace;
+        let random = RandomPurpose::Successor.number(self.context.env.seed ^ term.0);
+        if is_hopeless
+            && holds_back
+            && view.could_commit()
+            && let Some(to) =
+                view.electable(&successors, random).or_else(|| view.electable(&view.improvements(), random))
+        {
+            return Some(Action::StepDown(to));
+        }
+        let is_unfit = |id| !successors.contains(&id) || view.unreached.contains(&id);
+        let choose =
+            |avoided| transfer::successor(at.raft, at.contacts, at.now, |id| is_unfit(id) || Some(id) == avoided);
+        choose(*transferee).or_else(|| choose(None)).map(Action::Transfer)
+    }
+}

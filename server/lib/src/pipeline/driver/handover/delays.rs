@@ -1,0 +1,165 @@
+//! Measures the delay of a leader's links from the messages that it exchanges anyway.
+//!
+//! A link's delay is the mean round-trip time of the heartbeats in a window, plus a share of the request timeout for those that were
+//! lost. That is how long a request takes on average. The best window of a period counts, so that a hiccup does not.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use evenkeel_raft::NodeId;
+use evenkeel_raft::message::Round;
+
+use super::rule::FACTOR;
+
+const WINDOW: Duration = Duration::from_secs(2);
+
+/// The delays of one term's links.
+#[derive(Default)]
+pub(super) struct Delays {
+    links: BTreeMap<NodeId, Link>,
+    window_end: Duration,
+}
+
+/// The two parts of a delay.
+#[derive(Clone, Copy)]
+struct Delay {
+    round_trip: Duration,
+    loss: Duration,
+}
+
+impl Delay {
+    fn total(self) -> Duration {
+        self.round_trip + self.loss
+    }
+}
+
+#[derive(Default)]
+struct Window {
+    /// The heartbeats whose responses were due, and how many more of them were missing at the end than at the beginning.
+    heartbeats: u32,
+    lost: i32,
+    /// The measured round trips, and their sum.
+    round_trips: (u32, Duration),
+}
+
+#[derive(Default)]
+struct Link {
+    /// The heartbeat whose round trip is being measured, and when it was sent.
+    sent: Option<(Round, Duration)>,
+    /// The heartbeats up to that one that the window has not counted yet, and the later ones.
+    uncounted: (u32, u32),
+    /// The responses since the last measured one.
+    responses: u32,
+    /// When the last response arrived.
+    responded: Option<Duration>,
+    window: Window,
+    /// The delay in the last window with a round trip, and the least one since [`Delays::begin_period`].
+    latest: Option<Delay>,
+    least: Option<Delay>,
+    /// The next round trip may replace that of `least`.
+    is_rechecked: bool,
+}
+
+impl Link {
+    fn end_window(&mut self, request_timeout: Duration) {
+        let Window { heartbeats, lost, round_trips: (count @ 1.., sum) } = self.window else { return };
+        let loss = request_timeout * lost.max(0).unsigned_abs() / heartbeats.max(1);
+        let delay = Delay { round_trip: sum / count, loss };
+        self.least = self.least.into_iter().chain([delay]).min_by_key(|it| it.total());
+        (self.latest, self.window) = (Some(delay), Window::default());
+    }
+}
+
+impl Delays {
+    /// Forgets the members that have left, and ends the window if it is over.
+    pub(super) fn tick(&mut self, now: Duration, request_timeout: Duration, is_member: impl Fn(&NodeId) -> bool) {
+        self.links.retain(|id, _| is_member(id));
+        if self.window_end <= now {
+            self.window_end = now + WINDOW;
+            self.links.values_mut().for_each(|link| link.end_window(request_timeout));
+        }
+    }
+
+    pub(super) fn sent_heartbeat(&mut self, to: NodeId, round: Round, now: impl FnOnce() -> Duration) {
+        let link = self.links.entry(to).or_default();
+        link.uncounted.1 = link.uncounted.1.saturating_add(1);
+        if link.sent.is_none() {
+            link.sent = Some((round, now()));
+            link.uncounted = (link.uncounted.0.saturating_add(link.uncounted.1), 0);
+        }
+    }
+
+    pub(super) fn received_response(&mut self, from: NodeId, round: Round, now: Duration) {
+        let Some(link) = self.links.get_mut(&from) else { return };
+        (link.responded, link.responses) = (Some(now), link.responses.saturating_add(1));
+        let Some((_, at)) = link.sent.take_if(|(sent, _)| *sent <= round) else { return };
+        let (round_trip, (count, sum)) = (now.saturating_sub(at), link.window.round_trips);
+        link.window.round_trips = (count + 1, sum + round_trip);
+        let (due, responses) = (std::mem::take(&mut link.uncounted.0), std::mem::take(&mut link.responses));
+        link.window.heartbeats = link.window.heartbeats.saturating_add(due);
+        link.window.lost = link.window.lost.saturating_add_unsigned(due).saturating_sub_unsigned(responses);
+        let is_rechecked = std::mem::take(&mut link.is_rechecked);
+        if let Some(least) = link.least.as_mut().filter(|least| is_rechecked && FACTOR * round_trip < least.round_trip)
+        {
+            least.round_trip = round_trip;
+        }
+    }
+
+    /// When a follower has last responded to a heartbeat.
+    pub(super) fn responded(&self, follower: NodeId) -> Option<Duration> {
+        self.links.get(&follower)?.responded
+    }
+
+    pub(super) fn latest(&self, to: NodeId) -> Option<Duration> {
+        self.links.get(&to)?.latest.map(Delay::total)
+    }
+
+    pub(super) fn least(&self, to: NodeId) -> Option<Duration> {
+        self.links.get(&to)?.least.map(Delay::total)
+    }
+
+    /// The part of that which is due to lost heartbeats.
+    pub(super) fn least_loss(&self, to: NodeId) -> Duration {
+        self.links.get(&to).and_then(|link| link.least).map_or(Duration::ZERO, |delay| delay.loss)
+    }
+
+    pub(super) fn begin_period(&mut self) {
+        self.links.values_mut().for_each(|link| link.least = link.latest);
+    }
+
+    /// Lets the next heartbeat's round trip count for the whole period, if it is several times shorter.
+    pub(super) fn recheck(&mut self) {
+        self.links.values_mut().for_each(|link| (link.sent, link.is_rechecked) = (None, link.least.is_some()));
+    }
+
+    pub(super) fn awaits_recheck(&self, follower: NodeId) -> bool {
+        self.links.get(&follower).is_some_and(|link| link.is_rechecked)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FOLLOWER: NodeId = NodeId(2);
+
+    /// The least delay in milliseconds after 10 s of heartbeats. `response` gives each one's round trip, unless it is lost.
+    fn least(response: impl Fn(u64) -> Option<u64>) -> u128 {
+        let (mut delays, ms) = (Delays::default(), Duration::from_millis);
+        for round in 0..=100 {
+            delays.tick(ms(100 * round), ms(7_000), |_| true);
+            delays.sent_heartbeat(FOLLOWER, Round(round), || ms(100 * round));
+            if let Some(round_trip) = response(round) {
+                delays.received_response(FOLLOWER, Round(round), ms(100 * round + round_trip));
+            }
+        }
+        delays.least(FOLLOWER).unwrap().as_millis()
+    }
+
+    #[test]
+    fn lasting_loss_and_jitter_count_but_a_hiccup_does_not() {
+        assert_eq!(least(|round| Some(if round % 2 == 0 { 90 } else { 10 })), 50);
+        assert!((700..750).contains(&least(|round| (round % 10 != 3).then_some(10))));
+        assert_eq!(least(|round| (!(30..50).contains(&round)).then_some(10)), 10);
+    }
+}

@@ -1,0 +1,139 @@
+//! The reasons for which a leader looks for a successor, and when each holds.
+
+use std::time::Duration;
+
+use evenkeel_raft::mutant;
+
+use super::{Handover, Moment};
+use crate::leader::fitness;
+use crate::member::space::FreeSpace;
+
+/// A write that takes no longer than this, or than a heartbeat interval, is never a reason.
+const TOLERATED_MIN: Duration = Duration::from_millis(100);
+/// Slowness must last this long.
+pub(in crate::pipeline::driver) const SLOW_FOR: Duration = Duration::from_secs(10);
+/// So little traffic fills no link.
+const LIGHT_BYTES_PER_SECOND: u64 = 4 << 10;
+/// A leader that an operator has chosen stays until it is this many times slower than at first.
+const WORSE_FACTOR: u32 = 2;
+
+/// Why a leader serves badly, from the mildest reason to the worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Reason {
+    SlowLinks,
+    SlowDisk,
+    UnservedFollower,
+    FullDisk,
+    StalledReplication,
+    StalledDisk,
+    CorruptData,
+}
+
+impl Reason {
+    /// The label in the metric, and the text in the log.
+    pub(super) fn texts(self) -> (&'static str, &'static str) {
+        match self {
+            Reason::SlowLinks => ("slow_links", "the links to the other members are slow; check the network"),
+            Reason::SlowDisk => ("slow_disk", "the disk is slow; check the disk"),
+            Reason::UnservedFollower => {
+                ("unserved_follower", "the proposals or the entries of a follower do not arrive; check the network")
+            }
+            Reason::FullDisk => ("full_disk", "the disk is full"),
+            Reason::StalledReplication => (
+                "stalled_replication",
+                "followers receive heartbeats but no entries; check the network for loss of large packets",
+            ),
+            Reason::StalledDisk => ("stalled_disk", "WAL writes do not complete; check the disk"),
+            Reason::CorruptData => ("corrupt_data", "the data is corrupt"),
+        }
+    }
+
+    /// Whether the leader still serves, so that a successor must prove to be faster.
+    pub(super) fn is_delay(self) -> bool {
+        self <= Reason::UnservedFollower
+    }
+}
+
+/// A period in which the leader has been slow throughout.
+pub(super) struct Slowness {
+    since: Duration,
+    /// A follower has been unserved throughout.
+    has_unserved: bool,
+    /// The shortest delay of its disk.
+    pub disk_delay: Duration,
+    /// The bytes of the entries that it has sent, and the progress of Raft snapshots when the period began.
+    pub sent_bytes: u64,
+    snapshot_news: u64,
+}
+
+impl Handover {
+    /// The worst reason that holds now.
+    pub(super) fn reason(&mut self, at: Moment<'_>) -> Option<Reason> {
+        let delay = self.delay_reason(at);
+        let config = &self.context.config;
+        let is_disk_stalled = config.limits.disk_patience <= at.disk_wait;
+        mutant!(config.mutants, LaggingLeaderStays, when is_disk_stalled => let is_disk_stalled = false);
+        mutant!(config.mutants, enabled LaggingLeaderStays, when delay == Some(Reason::SlowDisk) => let delay = None);
+        let is_full = self.context.space.room() != FreeSpace::Enough;
+        let reasons = [
+            (self.context.damage.withholds(), Reason::CorruptData),
+            (is_disk_stalled && !is_full, Reason::StalledDisk),
+            (self.leadership.stall.has_lasted(config, at.raft), Reason::StalledReplication),
+            (is_full, Reason::FullDisk),
+        ];
+        let reason = reasons.into_iter().find_map(|(holds, reason)| holds.then_some(reason)).or(delay);
+        reason.filter(|_| 1 < at.raft.configuration().voters.len() || at.raft.configuration().is_joint())
+    }
+
+    fn delay_reason(&mut self, at: Moment<'_>) -> Option<Reason> {
+        let (config, followers) = (&self.context.config, self.responders(at));
+        let delays = &self.leadership.delays;
+        let slowest_link = followers.iter().filter_map(|id| delays.latest(*id)).max().unwrap_or_default();
+        // A follower's write is forwarded and then replicated.
+        let longest_wait = slowest_link + slowest_link.max(at.disk_delay);
+        let has_unserved = followers.iter().any(|id| self.leadership.unserved.contains(*id));
+        if let Some((accepted, until)) = &mut self.leadership.accepted
+            && at.now < *until
+        {
+            *accepted = longest_wait.max(*accepted);
+        }
+        let is_slow = config.transfer_slow_leader && self.tolerated() < longest_wait;
+        mutant!(config.mutants, SlowLeaderStays, when is_slow => let is_slow = false);
+        if !is_slow && !has_unserved {
+            self.leadership.slowness = None;
+            return None;
+        }
+        let slowness = self.leadership.slowness.get_or_insert_with(|| {
+            self.leadership.delays.begin_period();
+            Slowness {
+                since: at.now,
+                disk_delay: at.disk_delay,
+                has_unserved,
+                sent_bytes: 0,
+                snapshot_news: self.transfers.news(),
+            }
+        });
+        slowness.has_unserved &= has_unserved;
+        slowness.disk_delay = at.disk_delay.min(slowness.disk_delay);
+        (slowness.since + SLOW_FOR <= at.now).then_some(match () {
+            () if slowness.has_unserved => Reason::UnservedFollower,
+            () if slowest_link < slowness.disk_delay => Reason::SlowDisk,
+            () => Reason::SlowLinks,
+        })
+    }
+
+    /// Whether this leader has sent so much that it may have filled its links itself.
+    pub(super) fn may_be_overloaded(&self, now: Duration) -> bool {
+        self.leadership.slowness.as_ref().is_some_and(|it| {
+            let light = LIGHT_BYTES_PER_SECOND * (now - it.since).as_secs();
+            light < it.sent_bytes || it.snapshot_news != self.transfers.news()
+        })
+    }
+
+    pub(super) fn tolerated(&self) -> Duration {
+        let (accepted, _) = self.leadership.accepted.unwrap_or_default();
+        // An operator accepts a slow leader, but not one under which requests time out.
+        let accepted = (WORSE_FACTOR * accepted).min(fitness::delay_max(&self.context) / 2);
+        TOLERATED_MIN.max(self.context.config.heartbeat_interval).max(accepted)
+    }
+}

@@ -1,0 +1,134 @@
+//! Detects followers that receive a leader's heartbeats, but store none of its entries.
+//!
+//! This can happen if a network card drops certain packets, or if one of the two connections to a peer hangs. Such a
+//! leader stays in contact with a quorum and is never deposed, so all writes stall. A large entry on a slow link has the same
+//! symptom, so the timeout grows with the amount of data in flight.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use evenkeel_raft::{Index, NodeId, Raft, ReplicationState, mutant};
+
+use crate::config::Config;
+
+/// If the links to all followers together carry less than this, they are treated as broken.
+const SLOWEST_BYTES_PER_SECOND: usize = 128 << 10;
+
+/// The progress of one term's replication. It counts ticks, because the process itself may have been paused.
+#[derive(Default)]
+pub(super) struct Stall {
+    committed: Index,
+    /// The ticks with uncommitted entries since the last commit.
+    ticks: u32,
+    /// Each follower's match index, and the value of `ticks` since which it has had that value.
+    matched: BTreeMap<NodeId, (Index, u32)>,
+    /// A counter of the progress of Raft snapshots, and the number of ticks in which one was being sent since it changed.
+    snapshot_silence: (u64, u32),
+}
+
+impl Stall {
+    pub(super) fn tick(&mut self, config: &Config, raft: &Raft, snapshot_news: u64) {
+        // This count continues when other followers store entries, and when a failed transfer is replaced.
+        if snapshot_news != self.snapshot_silence.0 {
+            self.snapshot_silence = (snapshot_news, 0);
+        } else if raft.progress().any(|(_, progress)| progress.state == ReplicationState::Snapshot) {
+            self.snapshot_silence.1 = self.snapshot_silence.1.saturating_add(1);
+        }
+        if raft.last_index() <= raft.committed() || raft.committed() != self.committed {
+            (self.committed, self.ticks) = (raft.committed(), 0);
+            return;
+        }
+        mutant!(config.mutants, TransferRestartsStallTimeout, when raft.transferring().is_some() => self.ticks = 0);
+        mutant!(config.mutants, MinorityRestartsStallTimeout,
+            differs raft.progress().any(|(id, it)| self.matched.get(&id).is_some_and(|last| last.0 != it.matched)) =>
+            self.ticks = 0);
+        if self.ticks == 0 {
+            self.matched.clear();
+        }
+        // The first tick does not count, because after an outage heartbeats get through before entries do.
+        self.ticks = self.ticks.saturating_add(1);
+        for (id, progress) in raft.progress() {
+            if self.matched.get(&id).is_none_or(|(matched, _)| *matched != progress.matched) {
+                self.matched.insert(id, (progress.matched, self.ticks));
+            }
+        }
+    }
+
+    /// For how long a Raft snapshot has made no progress.
+    pub(super) fn snapshot_silence(&self, config: &Config) -> Duration {
+        config.heartbeat_interval * self.snapshot_silence.1
+    }
+
+    /// Whether nothing has been committed for the timeout.
+    pub(super) fn has_lasted(&self, config: &Config, raft: &Raft) -> bool {
+        0 < self.ticks && timeout(config, raft) <= config.heartbeat_interval * (self.ticks - 1)
+    }
+
+    /// The next index that each follower needs, if the next commit waits for it and it has stored nothing during the timeout.
+    pub(super) fn wanted(&self, config: &Config, raft: &Raft) -> BTreeMap<NodeId, Index> {
+        let (tick, timeout) = (config.heartbeat_interval, timeout(config, raft));
+        let has_stalled = |id| self.matched.get(&id).is_some_and(|(_, since)| timeout <= tick * (self.ticks - since));
+        let stalled =
+            raft.progress().filter(|(id, it)| 0 < self.ticks && has_stalled(*id) && is_awaited(raft, it.matched));
+        let chunk_time = sending_time(config.snapshot_piece_bytes, 1);
+        let has_transfer_stalled = timeout + chunk_time <= self.snapshot_silence(config);
+        let wanted = stalled.filter_map(|(id, progress)| match progress.state {
+            ReplicationState::Probe => Some((id, progress.next.min(raft.last_index()))),
+            ReplicationState::Replicate => Some((id, progress.matched.next())),
+            ReplicationState::Snapshot => has_transfer_stalled.then_some((id, raft.first_index())),
+        });
+        wanted.collect()
+    }
+}
+
+fn timeout(config: &Config, raft: &Raft) -> Duration {
+    let next = raft.entry(raft.committed().next()).map_or(0, |entry| entry.payload.size_bytes());
+    let message = raft.uncommitted_bytes().min(next.max(config.limits.append_bytes));
+    config.limits.following_patience.max(2 * config.election_timeout) + sending_time(message, raft.progress().count())
+}
+
+/// The time needed to send one message to each of the other members at the slowest supported rate.
+fn sending_time(message_bytes: usize, others: usize) -> Duration {
+    Duration::from_secs((message_bytes * others).div_ceil(SLOWEST_BYTES_PER_SECOND) as u64)
+}
+
+/// Whether the next commit waits for a voter that has stored the log up to `matched`. Only entries of the leader's own term
+/// are committed by counting replicas.
+pub(super) fn is_awaited(raft: &Raft, matched: Index) -> bool {
+    matched <= raft.committed() || raft.term_at(matched) != Some(raft.soft_state().term)
+}
+
+#[cfg(test)]
+mod tests {
+    use evenkeel_raft::message::{Body, Message};
+    use evenkeel_raft::ready::{Input as RaftInput, Role};
+    use evenkeel_raft::{Config, Configuration, Entry, HardState, Payload, Restored, SnapshotMeta, Term};
+
+    use super::*;
+
+    #[test]
+    fn a_voter_is_awaited_until_it_has_an_entry_of_the_leaders_term() {
+        let configuration = Configuration { voters: (1..=3).map(NodeId).collect(), ..Configuration::default() };
+        let restored = Restored {
+            hard_state: HardState { term: Term(1), ..HardState::default() },
+            snapshot: SnapshotMeta { configuration, ..SnapshotMeta::default() },
+            entries: vec![Entry { term: Term(1), index: Index(1), payload: Payload::Empty }],
+            ..Restored::default()
+        };
+        let mut raft = Raft::new(Config { pre_vote: false, ..Config::new(NodeId(1), 7) }, restored);
+        raft.step(RaftInput::Campaign);
+        let write = raft.take_ready().and_then(|ready| ready.write).expect("it stores its vote");
+        raft.step(RaftInput::Persisted { write: write.seq });
+        let body = Body::VoteResponse { pre_vote: false, granted: true };
+        raft.step(RaftInput::Message { from: NodeId(2), message: Message { term: Term(2), body } });
+
+        assert_eq!((raft.soft_state().role, raft.committed(), raft.last_index()), (Role::Leader, Index(0), Index(2)));
+        assert_eq!([0, 1, 2].map(|matched| is_awaited(&raft, Index(matched))), [true, true, false]);
+    }
+
+    #[test]
+    fn a_large_entry_on_a_slow_link_is_waited_for() {
+        assert_eq!(sending_time(0, 2), Duration::ZERO);
+        assert_eq!(sending_time(1_536 << 10, 2), Duration::from_secs(24));
+    }
+}

@@ -1,0 +1,90 @@
+//! Asks the other voters how well they would serve, and interprets their reports.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use evenkeel_proto::peer::answer::Answer;
+use evenkeel_proto::peer::ask::Question;
+use evenkeel_proto::peer::{Versions, VersionsTold};
+use evenkeel_raft::{Index, NodeId};
+use futures_util::FutureExt;
+use futures_util::future::{join_all, select_ok};
+use tokio::task::JoinHandle;
+
+use super::rule::{Condition, FACTOR, Voter};
+use crate::config::Config;
+use crate::error::RequestError;
+use crate::member::Context;
+use crate::peers::rpcs::PeerRpcs;
+
+/// A request is repeated after each election timeout, up to this number in all, because the leader's links may lose messages.
+const ATTEMPTS: u32 = 5;
+
+/// The responses, by voter.
+pub(super) type Reports = BTreeMap<NodeId, VersionsTold>;
+
+/// One round of requests. Dropping it ends them.
+pub(super) struct Survey(JoinHandle<Reports>);
+
+impl Survey {
+    /// Asks `voters` for their conditions, and perhaps for their round-trip times.
+    pub(super) fn begin(
+        (context, peer_rpcs): (Arc<Context>, Arc<PeerRpcs>),
+        voters: BTreeSet<NodeId>,
+        round_trips: bool,
+        timeout: Duration,
+    ) -> Survey {
+        let question = Question::Versions(Versions { fitness: true, round_trips, ..Versions::default() });
+        Survey(tokio::spawn(async move {
+            let attempt = async |id, number| {
+                context.timer(context.config.election_timeout * number).await;
+                match peer_rpcs.ask_within(&context, id, question.clone(), timeout).await? {
+                    Answer::VersionsTold(told) => Ok((id, told)),
+                    _ => Err(RequestError::Timeout),
+                }
+            };
+            let asked = voters.into_iter().map(async |id| {
+                let attempts = select_ok((0..ATTEMPTS).map(|number| Box::pin(attempt(id, number))));
+                tokio::select! {
+                    biased;
+                    report = attempts => report.ok().map(|(report, _)| report),
+                    () = context.timer(timeout) => None,
+                }
+            });
+            join_all(asked).await.into_iter().flatten().collect()
+        }))
+    }
+
+    /// Returns the reports once all voters have responded or timed out.
+    pub(super) fn take_reports(&mut self) -> Option<Reports> {
+        (&mut self.0).now_or_never().map(Result::unwrap_or_default)
+    }
+}
+
+impl Drop for Survey {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+/// What a report shows. An earlier release reports neither its disk's delay nor its links.
+pub(super) fn voter(config: &Config, report: &VersionsTold) -> Voter {
+    let fitness = report.fitness.clone().unwrap_or_default();
+    let disk = Duration::from_micros(fitness.disk_delay_us);
+    let condition = match () {
+        () if config.limits.disk_patience / FACTOR <= disk && !report.is_synced => Condition::Stalled,
+        () if fitness.is_full => Condition::Stalled,
+        () if fitness.is_corrupt => Condition::Unfit,
+        () if !report.has_space => Condition::ShortOfSpace,
+        () => Condition::Sound,
+    };
+    let links = fitness.round_trips.iter().map(|it| (NodeId(it.peer), Duration::from_micros(it.duration_us)));
+    Voter { condition, disk, links: links.collect(), last_index: report.last_index }
+}
+
+/// Whether a follower that does not acknowledge the entry `wanted` has it, and waits for its disk. An earlier release that reports
+/// no log gets the benefit of the doubt.
+pub(super) fn waits_for_disk(report: &VersionsTold, wanted: Index) -> bool {
+    !report.is_synced && (report.last_index == 0 || wanted.0 <= report.last_index)
+}

@@ -1,0 +1,65 @@
+//! Finds the followers that respond to heartbeats, but whose proposals or entries do not get through.
+//!
+//! Either end of such a link may be at fault. If the previous leader could not serve a follower either, it therefore counts only
+//! after this leader has served it.
+
+use std::collections::BTreeMap;
+
+use evenkeel_raft::{Index, NodeId, Raft, ReplicationState};
+
+/// A follower's proposals count as lost once it has reported so many as pending, and none has arrived.
+const PENDING_PROPOSALS_MAX: u32 = 3;
+
+#[derive(Default)]
+pub(super) struct Unserved(BTreeMap<NodeId, Follower>);
+
+#[derive(Default)]
+struct Follower {
+    /// The last request that it has reported as pending, and how many it has reported since a proposal arrived.
+    pending: (u64, u32),
+    /// Its match index at the last tick.
+    matched: Index,
+    /// It lacks committed entries, and has stored none since the last tick.
+    is_starved: bool,
+    /// The previous leader could not serve it, and this one has yet to receive a proposal, and to bring it up to date.
+    is_inherited: (bool, bool),
+}
+
+impl Unserved {
+    pub(super) fn inherit(followers: impl Iterator<Item = NodeId>) -> Unserved {
+        Unserved(followers.map(|id| (id, Follower { is_inherited: (true, true), ..Follower::default() })).collect())
+    }
+
+    pub(super) fn tick(&mut self, raft: &Raft, has_snapshot_stalled: bool) {
+        self.0.retain(|id, _| raft.progress().any(|(follower, _)| follower == *id));
+        for (id, progress) in raft.progress() {
+            let follower = self.0.entry(id).or_default();
+            let is_still = std::mem::replace(&mut follower.matched, progress.matched) == progress.matched;
+            let is_behind = progress.matched < raft.committed();
+            follower.is_starved =
+                is_behind && is_still && (progress.state != ReplicationState::Snapshot || has_snapshot_stalled);
+            follower.is_inherited.1 &= progress.matched < raft.last_index();
+        }
+    }
+
+    pub(super) fn received_proposal(&mut self, from: NodeId) {
+        self.0.entry(from).and_modify(|follower| (follower.pending.1, follower.is_inherited.0) = (0, false));
+    }
+
+    pub(super) fn received_pending(&mut self, from: NodeId, request: u64) {
+        if let Some(follower) = self.0.get_mut(&from).filter(|follower| follower.pending.0 != request) {
+            follower.pending = (request, follower.pending.1.saturating_add(1));
+        }
+    }
+
+    pub(super) fn contains(&self, id: NodeId) -> bool {
+        self.0.get(&id).is_some_and(|it| {
+            PENDING_PROPOSALS_MAX <= it.pending.1 && !it.is_inherited.0 || it.is_starved && !it.is_inherited.1
+        })
+    }
+
+    /// The followers that a successor inherits.
+    pub(super) fn all(&self) -> impl Iterator<Item = NodeId> {
+        self.0.iter().filter(|(_, it)| PENDING_PROPOSALS_MAX <= it.pending.1 || it.is_starved).map(|(id, _)| *id)
+    }
+}
