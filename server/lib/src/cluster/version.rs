@@ -92,15 +92,16 @@ impl Versions {
         join_all(asked).await.into_iter().collect()
     }
 
-    /// Raises the data format, if every member supports the new one. A member that has never started need not respond.
+    /// Raises the data format, if every member supports the new one. A member need not respond if it has never started, or if
+    /// it was last seen with a release that has incarnations, which all support the formats so far.
     pub async fn raise_format(&self, to: u32) -> Result<(), Status> {
+        assert!(to <= format::IMPORTED, "release 0.4.0 lacks format {to}, so every member must respond");
         let others = self.shared.members().into_iter().filter(|member| member.id != self.context.ids.member);
         let objections = others.map(async |pb::Member { id, name, .. }| {
             match self.peer_rpcs.versions(&self.context, NodeId(id), true).await {
                 Ok(told) => (told.data_format < to).then(|| format!("{id:x} ({name}) runs an older build: upgrade it")),
-                Err(_) => {
-                    (!name.is_empty()).then(|| format!("{id:x} ({name}) does not answer: start it, or remove it"))
-                }
+                Err(_) if name.is_empty() || self.context.incarnation.is_recent(NodeId(id)) => None,
+                Err(_) => Some(format!("{id:x} ({name}) does not answer: start it, or remove it")),
             }
         });
         if let Some(why) = join_all(objections).await.into_iter().flatten().next() {

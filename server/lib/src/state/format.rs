@@ -38,6 +38,13 @@ pub fn entry(data_format: u32) -> pb::InternalRaftRequest {
     pb::InternalRaftRequest { data_format, cluster_version_set, ..Default::default() }
 }
 
+/// Whether `payload` is the entry that raises the data format to [`USERS`].
+pub fn adds_users(payload: &[u8]) -> bool {
+    /// No such entry is longer, so others need not be decoded.
+    const BYTES_MAX: usize = 256;
+    payload.len() <= BYTES_MAX && pb::InternalRaftRequest::decode(payload).is_ok_and(|it| it.data_format == USERS)
+}
+
 /// Marks `request` as one that etcd wrote. [`read`] restores its cluster version.
 pub fn imported(request: pb::InternalRaftRequest) -> pb::InternalRaftRequest {
     let pb::InternalRaftRequest { data_format, cluster_version_set, .. } = entry(IMPORTED);

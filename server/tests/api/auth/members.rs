@@ -11,19 +11,14 @@ use crate::support::rpc::Rpc;
 use crate::support::{READY, TIMEOUT, reference};
 
 #[tokio::test]
-async fn the_first_user_needs_every_member_and_later_ones_a_majority() {
+async fn the_first_user_needs_only_a_majority_if_the_others_have_run_a_recent_release() {
     let mut cluster = cluster(3, &[]);
     cluster.start();
     let client = Rpc::to(&cluster.nodes[0].endpoint);
     cluster.nodes[2].terminate();
-    let refused = client.call("Auth/RoleAdd", "name: 'first'").await.unwrap_err();
-    assert!(refused.contains("data format 2") && refused.contains("(n3) does not answer"), "{refused}");
-    cluster.nodes[2].start();
-    cluster.nodes[2].logged(READY);
     client.ok("Auth/RoleAdd", "name: 'first'").await;
+    cluster.nodes[2].start();
     cluster.nodes[2].logged("raised the data format");
-    cluster.nodes[2].terminate();
-    client.ok("Auth/RoleAdd", "name: 'second'").await;
 }
 
 #[tokio::test]

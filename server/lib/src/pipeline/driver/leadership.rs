@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_raft::ready::{Input as RaftInput, Role};
-use evenkeel_raft::{Data, Index, NodeId, Term, mutant};
+use evenkeel_raft::{Data, Index, NodeId, Payload, Term, mutant};
 use tokio::sync::oneshot;
 
 use super::Driver;
@@ -12,6 +12,7 @@ use super::handover::{Action, Moment, SLOW_FOR};
 use crate::error::RequestError;
 use crate::leader::transfer;
 use crate::pipeline::parking::Parked;
+use crate::state::format;
 
 /// A leader parks proposals at the limit of unapplied bytes. At this multiple of the limit, it also stops taking those that
 /// it has no room to park.
@@ -30,6 +31,18 @@ impl Driver {
             Some(Action::Transfer(to)) => self.transfer(Some(to), oneshot::channel().0),
             Some(Action::StepDown(to)) => self.raft.step(RaftInput::Resign { to }),
             None => {}
+        }
+    }
+
+    /// A new leader must not authorize anything as if there were no users, if it was absent when the first one was added.
+    pub(super) fn expect_logged_users(&self) {
+        let mut unapplied = (self.shared.applied_index().0..self.raft.last_index().0).map(|index| Index(index).next());
+        let adds_users = |index| {
+            let payload = self.raft.entry(index).map(|entry| &entry.payload);
+            matches!(payload, Some(Payload::Data(data)) if format::adds_users(data))
+        };
+        if !self.shared.published().may_have_users() && unapplied.any(adds_users) {
+            self.shared.published().expect_users();
         }
     }
 

@@ -69,6 +69,7 @@ impl Driver {
         self.consensus.publish_soft_state(soft_state);
         if leader_term_began {
             self.handover.begin(Some(soft_state.term));
+            self.expect_logged_users();
             self.leader_tasks.begin();
         } else if soft_state.role != Role::Leader {
             self.handover.begin(None);
