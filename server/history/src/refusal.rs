@@ -158,7 +158,8 @@ impl Refusal {
             Refusal::Force(objection) => objection.message(),
             Refusal::Copy(id, url) => format!(
                 "data directory {data_dir} is a copy of member {id:x}, which is running at {url}; two processes must not run \
-                 as one member. To look at the copy's data, start it with --force-new-cluster on these other URLs"
+                 as one member. To repair another member, move the copy aside and start that member with --initial-cluster-state \
+                 existing --replace. To look at the copy's data, start it with --force-new-cluster at URLs that no member has"
             ),
             Refusal::Abandoned => ABANDONED.into(),
             Refusal::Removed => REMOVED.into(),
@@ -185,7 +186,7 @@ impl ForceObjection {
         };
         format!(
             "--force-new-cluster is refused, and nothing was changed, because {cause}. {instead}. To go on with this member's \
-             data instead, stop the other members first, or add --force-new-cluster-unchecked"
+             data instead, stop the other members first, or add --force-new-cluster-unchecked, which stops them for good"
         )
     }
 }
