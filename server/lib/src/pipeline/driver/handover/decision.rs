@@ -35,9 +35,11 @@ impl Handover {
         mutant!(config.mutants, LeaderStaysForOneReceiver,
             when followers.iter().any(|id| is_reached(*id)) => let reaches_quorum = true);
         let space = self.context.space.room();
+        let is_full = space == FreeSpace::None;
+        mutant!(config.mutants, StalledLeaderCountsItself, when is_full => let is_full = false);
         let condition = match reason {
             Reason::StalledDisk => Condition::Stalled,
-            _ if space == FreeSpace::None => Condition::Stalled,
+            _ if is_full => Condition::Stalled,
             Reason::CorruptData => Condition::Unfit,
             Reason::StalledReplication if !reaches_quorum => Condition::Unfit,
             _ if space != FreeSpace::Enough => Condition::ShortOfSpace,

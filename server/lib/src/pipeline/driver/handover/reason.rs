@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use evenkeel_raft::mutant;
+use evenkeel_raft::{NodeId, mutant};
 
+use super::delays::Delays;
 use super::{Handover, Moment};
 use crate::leader::fitness;
 use crate::member::space::FreeSpace;
@@ -88,16 +89,20 @@ impl Handover {
     fn delay_reason(&mut self, at: Moment<'_>) -> Option<Reason> {
         let (config, followers) = (&self.context.config, self.responders(at));
         let delays = &self.leadership.delays;
-        let slowest_link = followers.iter().filter_map(|id| delays.latest(*id)).max().unwrap_or_default();
+        let slowest = |delay: fn(&Delays, NodeId) -> Option<Duration>| {
+            followers.iter().filter_map(|id| delay(delays, *id)).max().unwrap_or_default()
+        };
         // A follower's write is forwarded and then replicated.
-        let longest_wait = slowest_link + slowest_link.max(at.disk_delay);
+        let wait = |link: Duration| link + link.max(at.disk_delay);
+        let slowest_link = slowest(Delays::latest);
         let has_unserved = followers.iter().any(|id| self.leadership.unserved.contains(*id));
         if let Some((accepted, until)) = &mut self.leadership.accepted
             && at.now < *until
         {
-            *accepted = longest_wait.max(*accepted);
+            // The takeover itself can make a window look worse than the links are.
+            *accepted = wait(slowest(Delays::least));
         }
-        let is_slow = config.transfer_slow_leader && self.tolerated() < longest_wait;
+        let is_slow = config.transfer_slow_leader && self.tolerated() < wait(slowest_link);
         mutant!(config.mutants, SlowLeaderStays, when is_slow => let is_slow = false);
         if !is_slow && !has_unserved {
             self.leadership.slowness = None;
