@@ -62,7 +62,7 @@ macro_rules! after_known_bugs { ($($rest:tt)*) => { crate::row::mutant_table! {
         gate(260, "lease"), scenario("old-leader-wakes", "lease");
     RenewAfterRevoke = 29, "renew-after-revoke", known("etcd 20615"),
         "a delayed keep-alive does not check that the lease still exists",
-        gate(0, "lease"), scenario("keep-alive-against-expiry", "lease");
+        gate(33, "lease"), scenario("keep-alive-against-expiry", "lease");
     FutureWatch = 31, "future-watch", known("etcd 20221"),
         "a Raft snapshot lowers the start revision of a watch on a future revision",
         gate(390, "watch"), scenario("watchers-behind-a-snapshot", "watch");

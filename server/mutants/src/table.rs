@@ -317,7 +317,7 @@ after_known_bugs! {
         gate(236, "access");
     AlarmAllowsGrants = 84, "alarm-allows-grants", Own,
         "leases are granted although the NOSPACE alarm is active",
-        gate(551, "rejections");
+        gate(581, "rejections");
     BacklogTooEarly = 85, "backlog-too-early", Own,
         "writes are rejected with `too many requests` although the backlog is small",
         gate(32, "rejections");
@@ -533,13 +533,17 @@ after_known_bugs! {
     FounderWithEntriesMoves = 252, "founder-with-entries-moves", Own,
         "a founder follows the founders of another release to their incarnation although it has entries of its own";
     LaneTrustsPings = 253, "lane-trusts-pings", Own,
-        "a member keeps a connection on which a proxy answers pings, although the peer acknowledges nothing";
+        "a member keeps a connection on which a proxy answers pings, although the peer acknowledges nothing",
+        scenario("member-returns-behind-a-proxy", "availability");
     SlowLeaderStays = 254, "slow-leader-stays", Own,
-        "a leader with slow links or a slow disk keeps its leadership";
+        "a leader with slow links or a slow disk keeps its leadership",
+        scenario("slow-leader-hands-over", "it hands over once");
     SharedSlownessMovesLeader = 255, "shared-slowness-moves-leader", Own,
-        "a slow leader hands over to a voter that is as slow";
+        "a slow leader hands over to a voter that is as slow",
+        scenario("shared-slowness-moves-no-leader", "the leader stays");
     PauseCountsAsStall = 256, "pause-counts-as-stall", Own,
-        "while memory is short, a stream is ended as soon as it has paused for one review";
+        "while memory is short, a stream is ended as soon as it has paused for one review",
+        scenario("slow-readers", "protocol");
     CheckpointNameNotSynced = 185, "checkpoint-name-not-synced", Own,
         "a restart relies on a checkpoint whose directory entry may not be durable";
     RejoinExitsWhenFull = 186, "rejoin-exits-when-full", Own,
