@@ -155,7 +155,8 @@ section! {
         /// firewall does. Messages can still be dropped, but not duplicated, reordered or delayed by their type.
         /// With `proxied`, a proxy accepts each connection, answers its pings, and drains it after a while.
         transport: Option<Transport> = unset(),
-        /// Whether a slow leader transfers leadership to a much faster voter. The default is true.
+        /// Whether a slow leader transfers leadership to a much faster voter. The default is the value of `indirect_paths`, so
+        /// that a scenario which keeps a bad link in use also keeps its leader.
         transfer_slow_leader: Option<bool> = unset(),
         /// Size of a WAL segment.
         segment_bytes: Bytes = Some(Bytes(1 << 20)),

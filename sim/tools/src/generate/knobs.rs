@@ -180,6 +180,9 @@ pub(super) fn cluster(frame: &Frame, swarm: bool, choices: &mut Choices) -> Tabl
     // Raft must also survive the partial partitions that relaying would hide.
     if !frame.has(Family::Partial) && choices.chance("indirect_paths", 0.3) {
         table.set("indirect_paths", false);
+        if table.get("transfer_slow_leader").is_none() {
+            table.set("transfer_slow_leader", true);
+        }
     }
     if frame.has(Family::Partial) && choices.chance("mixed_relaying", 0.05) {
         table.set("direct_only", choices.range("direct_only", 1, frame.nodes));

@@ -71,7 +71,7 @@ pub struct SimHost {
     disk_errors: f64,
     node: NodeHandle,
     /// How its member exchanges messages.
-    pub(super) transport: Transport,
+    pub transport: Transport,
     /// Whether its links lose messages even without a fault.
     pub(super) has_lossy_links: bool,
     /// The part of the server's configuration that is the same for every start.

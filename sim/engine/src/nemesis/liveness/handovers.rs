@@ -9,6 +9,7 @@ use evenkeel::env::Clock;
 use evenkeel_check::availability::NAME;
 use evenkeel_check::excuses::Cause;
 use evenkeel_raft::NodeId;
+use evenkeel_scenario::cluster::Transport;
 
 use super::super::steps::Nemesis;
 use super::{POLL_INTERVAL, SERVED_WITHIN};
@@ -73,11 +74,12 @@ impl Nemesis {
         inspector(self.cluster.machine(number)).and_then(|member| count(&*member)).unwrap_or_default()
     }
 
-    /// What faults add to every round trip. Two connections may carry the two directions, or one may carry both.
+    /// What faults add to every round trip between two members.
     fn added_round_trip(&self, one: u64, other: u64) -> Duration {
         let delay = |from, to| self.cluster.net.least_delay(self.cluster.station(from), self.cluster.station(to));
         let is_direct = self.route(one, other).len() == 2 && self.route(other, one).len() == 2;
-        if is_direct { delay(one, other) + delay(other, one) } else { Duration::ZERO }
+        let delays = [delay(one, other), delay(other, one)];
+        if is_direct { least_round_trip(self.cluster.machine(one).transport, delays) } else { Duration::ZERO }
     }
 
     /// Generated runs give healthy links and disks at most a twelfth of the election timeout each.
@@ -89,8 +91,8 @@ impl Nemesis {
 
     /// Why a leader with faulty links may stay.
     pub(super) fn excuse_for_staying(&self, leader: u64, quorum: &[u64]) -> Option<Cause> {
-        let is_appointed =
-            self.cluster.machine(leader).observer.with(|seen| seen.appointed_for) == self.term_of(leader);
+        let machine = self.cluster.machine(leader);
+        let is_appointed = machine.observer.with(|seen| seen.appointed_for) == self.term_of(leader);
         let has_link = |is_so: fn(&SimNet, NodeId, NodeId) -> bool| {
             let (net, own) = (&self.cluster.net, self.cluster.station(leader));
             quorum
@@ -99,10 +101,29 @@ impl Nemesis {
                 .any(|other| is_so(net, own, other) || is_so(net, other, own))
         };
         let causes = [
-            (is_appointed, Cause::Appointment),
+            (is_appointed || !machine.config.transfer_slow_leader, Cause::Appointment),
             (has_link(SimNet::is_throttled), Cause::OwnLoad),
             (has_link(SimNet::loses_small_requests), Cause::SelectiveLoss),
         ];
         causes.into_iter().find_map(|(holds, cause)| holds.then_some(cause))
+    }
+}
+
+/// A connection has the delay of the link on which it was opened, in both directions. A member whose own connection fails uses its peer's.
+fn least_round_trip(transport: Transport, [there, back]: [Duration; 2]) -> Duration {
+    if transport == Transport::Messages { there + back } else { 2 * there.min(back) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn connections_can_avoid_a_delay_in_one_direction_but_not_in_both() {
+        let seconds =
+            |transport, delays: [u64; 2]| least_round_trip(transport, delays.map(Duration::from_secs)).as_secs();
+        assert_eq!(seconds(Transport::Messages, [1, 0]), 1);
+        assert_eq!(seconds(Transport::Connections, [1, 0]), 0);
+        assert_eq!(seconds(Transport::Connections, [1, 2]), 2);
     }
 }

@@ -44,7 +44,7 @@ pub fn base_config(number: u64, settings: &Settings) -> Config {
         check_quorum: settings.check_quorum,
         initial_election_tick_advance: settings.tick_advance,
         peer_indirect_paths: settings.has_indirect_paths(number),
-        transfer_slow_leader: settings.transfer_slow_leader.unwrap_or(true),
+        transfer_slow_leader: settings.transfer_slow_leader.unwrap_or(settings.indirect_paths),
         snapshot_count: settings.snapshot_count.min(settings.checkpoint_every),
         snapshot_catchup_entries: settings.snapshot_catchup,
         snapshot_transfer_rate: settings.snapshot_rate.0,
