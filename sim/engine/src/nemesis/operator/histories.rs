@@ -111,6 +111,15 @@ impl Histories {
         self.recoveries(source).any(|new| new != own)
     }
 
+    /// Whether a later restore of the file that `own` was restored from has been forced. The forced directory may have met a
+    /// member of `own` before it got its first entry, and that member then knows it as one of its own cluster.
+    pub fn has_forced_twin(&self, own: usize) -> bool {
+        let origin = &self.0[own].origin;
+        let is_later_twin = |source: usize| own < source && self.0[source].origin == *origin;
+        let mut forced = self.0.iter().filter(|it| it.origin == Origin::Forced && !it.is_rehearsal);
+        matches!(origin, Origin::Restored(_)) && forced.any(|it| it.parent.is_some_and(is_later_twin))
+    }
+
     fn is_in_use(&self, history: usize) -> bool {
         let history = &self.0[history];
         !history.is_rehearsal && (history.has_committed || history.origin == Origin::Forced)
@@ -171,5 +180,22 @@ impl History {
         require(self.keys.range(..=revision).eq(keys), || {
             format!("has other keys at revision {revision} than its history")
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_forced_start_of_a_later_restore_of_the_same_file_is_a_forced_twin() {
+        let mut histories = Histories::default();
+        let files = [Keys::new(), Keys::from([(2, b"a".to_vec())]), Keys::new(), Keys::new()];
+        let restores = files.map(|keys| histories.begin(Origin::Restored(keys), None, false));
+        let twins = |histories: &Histories| restores.map(|it| histories.has_forced_twin(it.history));
+        histories.begin(Origin::Forced, Some(restores[2]), true);
+        assert_eq!(twins(&histories), [false; 4]);
+        histories.begin(Origin::Forced, Some(restores[2]), false);
+        assert_eq!(twins(&histories), [true, false, false, false]);
     }
 }

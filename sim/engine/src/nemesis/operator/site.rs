@@ -316,7 +316,7 @@ impl<'a> Site<'a> {
             REMOVED => *was_replaced,
             ABANDONED => !state.machines[machine].directory.lineage.has_stored,
             NOT_A_MEMBER => *was_added || *was_replaced,
-            SUPERSEDED => histories.has_recovery(own) || histories.has_lost_race(own),
+            SUPERSEDED => histories.has_recovery(own) || histories.has_lost_race(own) || histories.has_forced_twin(own),
             LEADER_LACKS_ENTRIES => {
                 (own + 1..histories.0.len()).any(|later| histories.incarnation(later) == histories.incarnation(own))
             }
