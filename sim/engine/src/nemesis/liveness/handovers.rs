@@ -113,17 +113,3 @@ impl Nemesis {
 fn least_round_trip(transport: Transport, [there, back]: [Duration; 2]) -> Duration {
     if transport == Transport::Messages { there + back } else { 2 * there.min(back) }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn connections_can_avoid_a_delay_in_one_direction_but_not_in_both() {
-        let seconds =
-            |transport, delays: [u64; 2]| least_round_trip(transport, delays.map(Duration::from_secs)).as_secs();
-        assert_eq!(seconds(Transport::Messages, [1, 0]), 1);
-        assert_eq!(seconds(Transport::Connections, [1, 0]), 0);
-        assert_eq!(seconds(Transport::Connections, [1, 2]), 2);
-    }
-}

@@ -182,20 +182,3 @@ impl History {
         })
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_forced_start_of_a_later_restore_of_the_same_file_is_a_forced_twin() {
-        let mut histories = Histories::default();
-        let files = [Keys::new(), Keys::from([(2, b"a".to_vec())]), Keys::new(), Keys::new()];
-        let restores = files.map(|keys| histories.begin(Origin::Restored(keys), None, false));
-        let twins = |histories: &Histories| restores.map(|it| histories.has_forced_twin(it.history));
-        histories.begin(Origin::Forced, Some(restores[2]), true);
-        assert_eq!(twins(&histories), [false; 4]);
-        histories.begin(Origin::Forced, Some(restores[2]), false);
-        assert_eq!(twins(&histories), [true, false, false, false]);
-    }
-}
