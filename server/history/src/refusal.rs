@@ -186,7 +186,7 @@ impl ForceObjection {
         };
         format!(
             "--force-new-cluster is refused, and nothing was changed, because {cause}. {instead}. To go on with this member's \
-             data instead, stop the other members first, or add --force-new-cluster-unchecked, which stops them for good"
+             data instead, stop the other members first, or add --force-new-cluster-unchecked, which stops them permanently"
         )
     }
 }

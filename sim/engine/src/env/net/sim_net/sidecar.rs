@@ -1,7 +1,7 @@
 //! An HTTP/2 proxy beside a member, through which that member connects to its peers, as in a service mesh.
 //!
 //! It accepts every connection and answers pings itself, so neither says anything about the peer. It also drains each connection
-//! after a while. If the peer has been silent for long, the proxy's connection is lost for good without any notice, as when the
+//! after a while. If the peer has been silent for long, the proxy's connection is permanently lost without any notice, as when the
 //! peer has moved to another machine.
 
 use std::io;
