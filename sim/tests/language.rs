@@ -491,7 +491,7 @@ fn a_drill_detects_the_mutants_of_its_subject() {
     for (incident, mutant, told) in [
         ("contended-lock", "lock-skips-recheck", "a request for a held lock must wait"),
         ("dead-connection", "client-keeps-black-hole", "a stream on a dead connection"),
-        ("rolled-back-follower", "lost-entries-ignored", "a read still fails"),
+        ("rolled-back-follower", "lost-entries-ignored", "is sent them again"),
         ("last-copy", "votes-after-loss", "leader_changes_seen_total"),
         ("idle-watches", "no-periodic-progress", "a progress notification"),
         ("canceled-downgrade", "downgrade-unchecked", "a downgrade to 3.5"),

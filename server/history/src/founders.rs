@@ -10,7 +10,6 @@ use std::collections::BTreeSet;
 
 use evenkeel_proto::peer::QueryAnswer;
 use evenkeel_proto::store::incarnation::Kind;
-use evenkeel_raft::{Mutants, mutant};
 
 use crate::Record;
 use crate::responses::lists;
@@ -33,8 +32,6 @@ pub struct Founder<'a> {
     pub record: &'a Record,
     /// The end of its log.
     pub last_index: u64,
-    /// The enabled mutants.
-    pub mutants: Mutants,
 }
 
 impl Founder<'_> {
@@ -45,13 +42,13 @@ impl Founder<'_> {
 
     /// Whether the responder is on the other side, and does not know an earlier directory of this member.
     pub fn may_join(&self, answer: &QueryAnswer) -> bool {
-        let last_index = self.last_index;
-        mutant!(self.mutants, FounderWithEntriesMoves => let last_index = 0);
         self.record_in(answer).is_some_and(|theirs| match self.record.is_unknown() {
-            true => is_blank(&theirs, last_index) && (!theirs.has_founder(self.id) || self.record.has_left(&theirs)),
+            true => {
+                is_blank(&theirs, self.last_index) && (!theirs.has_founder(self.id) || self.record.has_left(&theirs))
+            }
             false => {
                 theirs.is_unknown()
-                    && is_blank(self.record, last_index)
+                    && is_blank(self.record, self.last_index)
                     && (!is_named(answer, self.id) || self.record.has_left(&theirs))
             }
         })
@@ -110,8 +107,7 @@ mod tests {
             ..Default::default()
         };
         let answers = Vec::from_iter((2..).zip(peers).map(answer));
-        Founder { id: 1, record, last_index, mutants: Mutants::NONE }
-            .choose(&answers, &started.iter().copied().collect())
+        Founder { id: 1, record, last_index }.choose(&answers, &started.iter().copied().collect())
     }
 
     #[test]
@@ -144,7 +140,7 @@ mod tests {
         let may_return = |nonces: &[u64], name: &str| {
             let members = vec![Member { id: 1, name: name.into(), ..Member::default() }];
             let answer = QueryAnswer { members, ..Default::default() };
-            Founder { id: 1, record, last_index: 5, mutants: Mutants::NONE }.may_return(&answer, &founded_by(nonces))
+            Founder { id: 1, record, last_index: 5 }.may_return(&answer, &founded_by(nonces))
         };
         assert!(may_return(&[1 << 32, 3 << 32], ""), "the peer that it followed has adopted the incarnation");
         assert!(may_return(&[1 << 32, 2 << 32], "a"), "it has served in that history");

@@ -55,7 +55,7 @@ pub struct Response<'a> {
 impl Member<'_> {
     /// The member as a founder that may have to change sides.
     pub fn founder(&self) -> Founder<'_> {
-        Founder { id: self.ids.member, record: self.record, last_index: self.end.index.0, mutants: self.mutants }
+        Founder { id: self.ids.member, record: self.record, last_index: self.end.index.0 }
     }
 
     /// The state of its directory.

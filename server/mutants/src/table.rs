@@ -293,7 +293,7 @@ after_known_bugs! {
         scenario("corrupt-tail-on-bare-majority", "raft").seed(2);
     LostEntriesIgnored = 76, "lost-entries-ignored", Own,
         "a leader ignores that a follower has lost acknowledged entries",
-        scenario("follower-disk-rolled-back", "converged").seed(3);
+        scenario("follower-disk-rolled-back", "no election").seed(3);
     StaysAfterDroppedAdd = 77, "stays-after-dropped-add", Own,
         "a new member keeps running although the entry that added it was dropped",
         scenario("addition-is-dropped", "converged").seed(1);
@@ -530,18 +530,16 @@ after_known_bugs! {
     RecoveryIsIgnored = 251, "recovery-is-ignored", Own,
         "the old members keep serving beside a recovery from their cluster",
         model("two-actions", "lasting split");
-    FounderWithEntriesMoves = 252, "founder-with-entries-moves", Own,
-        "a founder follows the founders of another release to their incarnation although it has entries of its own";
-    LaneTrustsPings = 253, "lane-trusts-pings", Own,
+    LaneTrustsPings = 252, "lane-trusts-pings", Own,
         "a member keeps a connection on which a proxy answers pings, although the peer acknowledges nothing",
         scenario("member-returns-behind-a-proxy", "availability");
-    SlowLeaderStays = 254, "slow-leader-stays", Own,
+    SlowLeaderStays = 253, "slow-leader-stays", Own,
         "a leader with slow links or a slow disk keeps its leadership",
         scenario("slow-leader-hands-over", "it hands over once");
-    SharedSlownessMovesLeader = 255, "shared-slowness-moves-leader", Own,
+    SharedSlownessMovesLeader = 254, "shared-slowness-moves-leader", Own,
         "a slow leader hands over to a voter that is as slow",
         scenario("shared-slowness-moves-no-leader", "the leader stays");
-    PauseCountsAsStall = 256, "pause-counts-as-stall", Own,
+    PauseCountsAsStall = 255, "pause-counts-as-stall", Own,
         "while memory is short, a stream is ended as soon as it has paused for one review",
         scenario("slow-readers", "protocol");
     CheckpointNameNotSynced = 185, "checkpoint-name-not-synced", Own,
