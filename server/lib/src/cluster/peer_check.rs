@@ -108,14 +108,14 @@ impl PeerCheck {
         self.heard.retain(|_, at| now < *at + interval);
         self.record_earlier_peers(context, shared);
         self.move_if_still_blank(context, raft);
+        self.updates.lock().expect("not poisoned").refresh(roster);
         // A new member is querying its peers already.
         if now < *self.next.get_or_insert(if first_start.is_done() { now } else { now + interval / 2 }) {
             return;
         }
         self.next = Some(now + interval);
         self.recorded.clear();
-        let mut updates = self.updates.lock().expect("not poisoned");
-        updates.refresh(roster);
+        let updates = self.updates.lock().expect("not poisoned");
         let (mut members, record) = (raft.configuration().members(), context.incarnation.record());
         let is_joining = members.is_empty();
         let is_leaderless = SILENT_ELECTIONS * config.election_ticks() <= raft.elapsed_since_leader_ticks();

@@ -111,8 +111,6 @@ async fn a_rehearsal_stops_nobody_when_a_member_is_given_its_url() {
     let (old, [spare]) = cluster.nodes.split_at_mut(3) else { unreachable!() };
     restore(spare, &file, &alone(spare));
     start(std::slice::from_mut(spare));
-    // A new member learns its peers' URLs in its first round of queries, and recognizes an update only after that.
-    tokio::time::sleep(std::time::Duration::from_secs(5)).await;
     let id = evenkeel::boot::member_id(std::slice::from_ref(&old[2].peer), "etcd-cluster");
     call(&old[0], "Cluster/MemberUpdate", &format!("ID: {id} peer_urls: '{}'", spare.peer)).await;
     old[..2].iter_mut().for_each(|node| drop(node.logged("cluster incarnation mismatch: a peer's data")));
