@@ -301,7 +301,9 @@ impl Handover {
             self.leadership.slowness = None;
         }
         let longest_wait = view.longest_wait();
-        if action.is_some() && reason == Reason::SlowLinks && self.may_be_own_fault(at.now, view) {
+        // Before a transfer that has failed, the links were found to be at fault.
+        let is_in_doubt = reason == Reason::SlowLinks && self.leadership.transferee.is_none();
+        if action.is_some() && is_in_doubt && self.may_be_own_fault(at.now, view) {
             let until = at.now + (DRAIN_FACTOR * longest_wait).min(self.context.request_timeout() * 3 / 4);
             self.leadership.phase = Phase::Draining { backlog: Some(at.raft.last_index()), until };
             return None;

@@ -13,6 +13,8 @@ use crate::member::space::FreeSpace;
 const TOLERATED_MIN: Duration = Duration::from_millis(100);
 /// Slowness must last this long.
 pub(in crate::pipeline::driver) const SLOW_FOR: Duration = Duration::from_secs(10);
+/// A disk must be slow for longer, because it has slow spells, and the followers can commit without it meanwhile.
+const SLOW_DISK_FOR: Duration = Duration::from_secs(15);
 /// So little traffic fills no link.
 const LIGHT_BYTES_PER_SECOND: u64 = 4 << 10;
 /// A leader that an operator has chosen stays until it is this many times slower than at first.
@@ -120,11 +122,12 @@ impl Handover {
         });
         slowness.has_unserved &= has_unserved;
         slowness.disk_delay = at.disk_delay.min(slowness.disk_delay);
-        (slowness.since + SLOW_FOR <= at.now).then_some(match () {
-            () if slowness.has_unserved => Reason::UnservedFollower,
-            () if slowest_link < slowness.disk_delay => Reason::SlowDisk,
-            () => Reason::SlowLinks,
-        })
+        let (reason, patience) = match () {
+            () if slowness.has_unserved => (Reason::UnservedFollower, SLOW_FOR),
+            () if slowest_link < slowness.disk_delay => (Reason::SlowDisk, SLOW_DISK_FOR),
+            () => (Reason::SlowLinks, SLOW_FOR),
+        };
+        (slowness.since + patience <= at.now).then_some(reason)
     }
 
     /// Whether this leader has sent so much that it may have filled its links itself.
