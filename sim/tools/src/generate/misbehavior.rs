@@ -32,6 +32,8 @@ pub(super) fn add(draft: &mut Draft, frame: &Frame, stalls: bool, choices: &mut 
     if stalls {
         let at = frame.from_ms + choices.unit("misbehave/stall/at") * STALL_MS / 8.0;
         steps.push(Table::step(at, Verb::Misbehave).with("how", "stall"));
+        // These clients only pause, while the stalled ones make memory short.
+        steps.push(Table::step(at, Verb::Misbehave).with("how", "unread"));
         draft.set_limit("bytes_in_flight", BUDGET_BYTES);
     }
     if !steps.is_empty() {

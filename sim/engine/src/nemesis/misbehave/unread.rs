@@ -18,9 +18,10 @@ const CALLS_MAX: u64 = 3;
 const OPEN_WINDOW: u32 = 1 << 30;
 /// The size of the SHA-256 hash that follows a backup's file.
 const BACKUP_HASH_BYTES: u64 = 32;
-/// The gRPC codes `OK`, `DeadlineExceeded` and `Unavailable`.
+/// The gRPC codes `OK`, `DeadlineExceeded`, `Unimplemented` and `Unavailable`.
 const OK: &str = "0";
 const DEADLINE_EXCEEDED: &str = "4";
+const UNIMPLEMENTED: &str = "12";
 const UNAVAILABLE: &str = "14";
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -98,6 +99,8 @@ impl Kind {
             OK if announced == Some(received) => Ok(()),
             OK => Err("although the result is incomplete"),
             DEADLINE_EXCEEDED if self == Kind::RangeWithDeadline => Ok(()),
+            // A cluster below version 3.7 refuses this call before it begins.
+            UNIMPLEMENTED if self == Kind::RangeStream && announced.is_none() => Ok(()),
             UNAVAILABLE if may_abort => Ok(()),
             _ => Err("which has no cause"),
         }
