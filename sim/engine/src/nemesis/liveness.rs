@@ -45,11 +45,14 @@ const RECOVERED_WITHIN: Duration = Duration::from_nanos(Liveness::PHASE_MAX.0 as
 /// The time in which each member of the quorum must complete one round of calls. It covers several request timeouts,
 /// and the hand-over of a leader whose disk or replication has stalled.
 const SERVED_WITHIN: Duration = RECOVERED_WITHIN;
-/// A round starts again after this long, as a client's call would. It is also the TTL of the second lock holder.
+/// A round starts again after this long, or on a member, when one call has taken this long. It is also the TTL of the second lock holder.
 const ROUND_MAX: Duration = Duration::from_secs(20);
 /// The time that the first holder's lease may take to expire, by the leader's clock.
 const EXPIRY_MAX: Duration = Duration::from_secs(8);
+/// That lease must outlast so many calls, each as slow as the last write. [`handovers`] judges whether they are too slow.
+const CALLS_UNDER_LEASE: u32 = 4;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const NO_RESPONSE: &str = "no response";
 
 /// A liveness check that has not begun yet.
 pub(super) struct Check {
@@ -341,12 +344,13 @@ impl Nemesis {
                     None => self.use_each_service(member.0, &mut service).await,
                 }
             });
-            let why = match self.connections[0].bounded(round, left.min(ROUND_MAX)).await {
+            let limit = if client.is_some() { left.min(ROUND_MAX) } else { left };
+            let why = match self.connections[0].bounded(round, limit).await {
                 Some(Ok(())) => return Ok(()),
                 Some(Err(why)) => why,
                 // A round that had little time says less than the one before it.
                 None if left < ROUND_MAX => break,
-                None => "no response".to_owned(),
+                None => NO_RESPONSE.to_owned(),
             };
             failure = Unserved { member, service, why };
             self.run_log.time().sleep(POLL_INTERVAL).await;
@@ -367,22 +371,29 @@ impl Nemesis {
             let put = Put { key: format!("{name}/{:x}", lease.0).into(), ..Put::default() };
             self.run_log.lock().oracles.note_unrecorded(&Request::Put(put));
             let request = v3lockpb::LockRequest { name: name.clone().into(), lease: lease.0 };
-            connection.lock(request).await.map_err(|status| status.message().to_owned())
+            let locked = connection.bounded(Box::pin(connection.lock(request)), ROUND_MAX).await.ok_or(NO_RESPONSE)?;
+            locked.map_err(|status| status.message().to_owned())
         };
         *service = Service::Read;
         self.call_member(number, Request::Range(Range::of(KeyRange::one(name.clone())))).await?;
         *service = Service::Write;
-        let (second, first) = (grant(ROUND_MAX.as_secs() as i64).await?, grant(1).await?);
+        let began = self.run_log.now();
+        let second = grant(ROUND_MAX.as_secs() as i64).await?;
+        let first = grant(1 + (CALLS_UNDER_LEASE * (self.run_log.now() - began)).as_secs() as i64).await?;
 
         *service = Service::Watch;
         let text = |error: evenkeel_client::Error| error.to_string();
-        let (requests, mut responses) = connection.watch().await.map_err(text)?;
+        let (requests, mut responses) =
+            connection.bounded(Box::pin(connection.watch()), ROUND_MAX).await.ok_or(NO_RESPONSE)?.map_err(text)?;
         let create = pb::WatchCreateRequest { key: format!("{name}/{:x}", first.0).into(), ..Default::default() };
         let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
         requests.send(&pb::WatchRequest { request_union }).map_err(text)?;
-        let mut next = async || match responses.message::<pb::WatchResponse>().await.map_err(text)? {
-            Some(response) if !response.canceled => Ok(response.events),
-            _ => Err("the watch has ended".to_owned()),
+        let mut next = async || {
+            let message = connection.bounded(Box::pin(responses.message::<pb::WatchResponse>()), ROUND_MAX).await;
+            match message.ok_or(NO_RESPONSE)?.map_err(text)? {
+                Some(response) if !response.canceled => Ok(response.events),
+                _ => Err("the watch has ended".to_owned()),
+            }
         };
         next().await?;
         *service = Service::FreeLock;
