@@ -45,6 +45,9 @@ pub mod headers;
 pub mod history;
 pub mod ids;
 pub mod lease;
+// The simulated operator's checker, which is internal to the simulator.
+#[doc(hidden)]
+pub mod lineage;
 pub mod linearizable;
 pub mod locks;
 pub mod model;

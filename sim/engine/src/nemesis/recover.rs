@@ -21,6 +21,7 @@ use evenkeel::offline::check::{Report, Verdict};
 use evenkeel::offline::salvage::{AUTH_IS_LOST, NOTHING_READABLE, Salvaged, salvage};
 use evenkeel::state::State;
 use evenkeel_check::backup::RestoredData;
+pub use evenkeel_check::lineage::require;
 use evenkeel_check::suite::RECOVERY;
 use evenkeel_check::{MemberId, Observation};
 use evenkeel_client::Client;
@@ -74,11 +75,6 @@ struct Rehearsal<'a> {
     side: &'a SideCluster<'a>,
     disk: SimDisk,
     member: NodeId,
-}
-
-/// Fails with the message of `otherwise` unless the condition holds.
-pub fn require(holds: bool, otherwise: impl FnOnce() -> String) -> Result<(), String> {
-    if holds { Ok(()) } else { Err(otherwise()) }
 }
 
 /// Runs the offline check on a disk.

@@ -12,13 +12,13 @@ use evenkeel::etcd_data::source::EtcdDirectory;
 use evenkeel::etcd_data::wal::{Encoder, FIRST_FILE};
 use evenkeel::offline::Directory as Offline;
 use evenkeel::restore::{Options, restore};
+use evenkeel_check::lineage::{Lineage, Origin};
 use evenkeel_client::MemberAddOptions;
 use evenkeel_scenario::Word;
 use evenkeel_scenario::verb::{Operate, OperatorAction};
 use evenkeel_storage::wal::WAL_DIR;
 use futures_util::future::join_all;
 
-use super::histories::{Lineage, Origin};
 use super::site::{Directory, ELECTION, Site, name, peer_url, station};
 use crate::env::disk::SimDisk;
 use crate::env::net::{Effect, Kinds, Rule};

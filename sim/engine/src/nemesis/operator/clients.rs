@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use evenkeel_check::lineage::History;
 use evenkeel_client::raw::Channel;
 use evenkeel_client::{Client, ConnectOptions, GetOptions};
 use futures_util::future::join_all;
 
-use super::histories::History;
 use super::site::{ELECTION, Site, client_url, name};
 
 const PAUSE: Duration = Duration::from_millis(400);

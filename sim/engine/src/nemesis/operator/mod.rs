@@ -13,7 +13,6 @@
 mod actions;
 mod clients;
 mod final_checks;
-mod histories;
 mod network;
 mod observer;
 mod site;

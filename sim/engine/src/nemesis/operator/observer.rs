@@ -3,9 +3,9 @@
 use std::sync::{Arc, Mutex};
 
 use evenkeel::env::{Event, Observer};
+use evenkeel_check::lineage::{Lineage, Origin};
 use evenkeel_raft::Role;
 
-use super::histories::Origin;
 use super::site::{State, report};
 use crate::nemesis::recover::require;
 use crate::observe::run_log::RunLog;
@@ -51,14 +51,14 @@ impl ProcessObserver {
                     require(histories.may_join(*lineage, new), || {
                         "takes entries from a leader of another history".into()
                     })?;
-                    (lineage.history, lineage.has_stored) = (new, false);
+                    histories.join(lineage, new);
                 }
             }
             Event::Placed { hard_state, entries, snapshot, .. } => {
                 lineage.has_stored |= !entries.is_empty() || snapshot.is_some();
                 let (own, vote) = (*lineage, hard_state.and_then(|state| Some((state.vote?, state.term))));
                 let mut candidates = machines.iter().filter(|it| vote.is_some() && it.candidacy() == vote);
-                let is_related = |other: super::histories::Lineage| {
+                let is_related = |other: Lineage| {
                     histories.may_join(own, other.history)
                         || histories.may_join(other, own.history)
                         || histories.incarnation(own.history) == histories.incarnation(other.history)

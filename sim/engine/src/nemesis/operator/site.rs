@@ -12,6 +12,7 @@ use evenkeel::integrity::contradiction::LEADER_LACKS_ENTRIES;
 use evenkeel::member::incarnation::{ABANDONED, SUPERSEDED};
 use evenkeel::offline::Directory as Offline;
 use evenkeel::{Inspect, Inspector, ServeError, Server};
+use evenkeel_check::lineage::{Histories, Lineage, Origin};
 use evenkeel_disk_model::{Crash, Keep};
 use evenkeel_raft::{NodeId, Role, Term};
 use evenkeel_sim_base::record::trace::Value;
@@ -20,7 +21,6 @@ use futures_util::FutureExt;
 use futures_util::future::join_all;
 use madsim::runtime::{Handle, NodeHandle};
 
-use super::histories::{Histories, Lineage, Origin};
 use super::network::ByUrl;
 use super::observer::ProcessObserver;
 use crate::cluster::Cluster;
@@ -357,6 +357,10 @@ impl<'a> Site<'a> {
             secrets: Arc::new(SimSecrets(draws.clone())),
             observer: Arc::new(ProcessObserver { machine, state: self.state.clone(), run_log }),
         };
+        for running in self.find(|it| it.process.is_some()) {
+            let [one, other] = [machine, running].map(|it| self.lineage(it).history);
+            self.state().histories.run_together(one, other);
+        }
         self.with(machine, |it| it.process = Some(Process::default()));
         let (config, state) = (self.with(machine, |it| it.config.clone()), self.state.clone());
         let started = self.node(machine).spawn(async move {

@@ -6,9 +6,12 @@
 //! Clients never write a key twice, so a history is a sequence of keys. It is linearizable if each response agrees with
 //! that sequence, and includes all that was returned before the request.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::nemesis::recover::require;
+/// Fails with the message of `otherwise` unless the condition holds.
+pub fn require(holds: bool, otherwise: impl FnOnce() -> String) -> Result<(), String> {
+    if holds { Ok(()) } else { Err(otherwise()) }
+}
 
 /// The key that each revision has written.
 pub type Keys = BTreeMap<i64, Vec<u8>>;
@@ -28,6 +31,8 @@ pub struct History {
     pub origin: Origin,
     /// The history whose data this one began with.
     parent: Option<usize>,
+    /// The other restores of the same file whose directories have run beside one of this history.
+    twins: BTreeSet<usize>,
     /// It runs only on the spare machine.
     pub is_rehearsal: bool,
     pub has_committed: bool,
@@ -111,13 +116,29 @@ impl Histories {
         self.recoveries(source).any(|new| new != own)
     }
 
-    /// Whether a later restore of the file that `own` was restored from has been forced. The forced directory may have met a
-    /// member of `own` before it got its first entry, and that member then knows it as one of its own cluster.
+    /// Records that directories of two histories run at the same time. If both were restored from the same file, each may take
+    /// the other for a member of its own cluster.
+    pub fn run_together(&mut self, one: usize, other: usize) {
+        let origin = &self.0[one].origin;
+        if one != other && matches!(origin, Origin::Restored(_)) && *origin == self.0[other].origin {
+            self.0[one].twins.insert(other);
+            self.0[other].twins.insert(one);
+        }
+    }
+
+    /// Moves a directory to its leader's history. Those that have met it still know it.
+    pub fn join(&mut self, directory: &mut Lineage, history: usize) {
+        for twin in self.0[directory.history].twins.clone() {
+            self.run_together(history, twin);
+        }
+        (directory.history, directory.has_stored) = (history, false);
+    }
+
+    /// Whether a later restore of the same file has run beside `own`, and has been forced since.
     pub fn has_forced_twin(&self, own: usize) -> bool {
-        let origin = &self.0[own].origin;
-        let is_later_twin = |source: usize| own < source && self.0[source].origin == *origin;
+        let is_later_twin = |source: usize| own < source && self.0[own].twins.contains(&source);
         let mut forced = self.0.iter().filter(|it| it.origin == Origin::Forced && !it.is_rehearsal);
-        matches!(origin, Origin::Restored(_)) && forced.any(|it| it.parent.is_some_and(is_later_twin))
+        forced.any(|it| it.parent.is_some_and(is_later_twin))
     }
 
     fn is_in_use(&self, history: usize) -> bool {
@@ -180,5 +201,66 @@ impl History {
         require(self.keys.range(..=revision).eq(keys), || {
             format!("has other keys at revision {revision} than its history")
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn restored(histories: &mut Histories, key: &str) -> Lineage {
+        histories.begin(Origin::Restored(Keys::from([(2, key.into())])), None, false)
+    }
+
+    #[test]
+    fn a_forced_twin_explains_a_stop_only_if_the_directories_have_met() {
+        for (key, meets, is_explained) in [("a", true, true), ("a", false, false), ("b", true, false)] {
+            let mut histories = Histories::default();
+            let own = restored(&mut histories, "a").history;
+            let (mut twin, leader) = (restored(&mut histories, key), restored(&mut histories, key));
+            if meets {
+                histories.run_together(twin.history, own);
+            }
+            histories.join(&mut twin, leader.history);
+            assert!(!histories.has_forced_twin(own));
+            histories.begin(Origin::Forced, Some(twin), false);
+            assert_eq!(histories.has_forced_twin(own), is_explained, "{key}, {meets}");
+        }
+    }
+
+    #[test]
+    fn a_directory_joins_only_a_history_of_its_origin_and_only_before_it_has_committed() {
+        let mut histories = Histories::default();
+        let [own, twin, other] = ["a", "a", "b"].map(|key| restored(&mut histories, key));
+        assert!(histories.may_join(own, twin.history));
+        assert!(!histories.may_join(own, other.history));
+        histories.0[own.history].reached(1, 7).unwrap();
+        assert!(!histories.may_join(Lineage { has_stored: true, ..own }, twin.history));
+        let forced = histories.begin(Origin::Forced, Some(twin), false);
+        assert!(!histories.may_join(forced, twin.history));
+    }
+
+    #[test]
+    fn a_rehearsal_explains_no_stop() {
+        let mut histories = Histories::default();
+        let old = histories.begin(Origin::Empty, None, false);
+        histories.begin(Origin::Forced, Some(old), true);
+        assert!(!histories.has_recovery(old.history));
+        histories.begin(Origin::Forced, Some(old), false);
+        assert!(histories.has_recovery(old.history));
+    }
+
+    #[test]
+    fn a_history_rejects_what_contradicts_it() {
+        let mut history = History::default();
+        for _ in 0..2 {
+            history.elected(1, 1).and(history.reached(1, 7)).and(history.written(2, b"a")).unwrap();
+            history.returned(2, 2).and(history.read(2, &Keys::from([(2, "a".into())]))).unwrap();
+        }
+        assert!(history.elected(1, 2).is_err());
+        assert!(history.reached(1, 8).is_err());
+        assert!(history.written(2, b"b").is_err());
+        assert!(history.returned(1, 2).is_err());
+        assert!(history.read(2, &Keys::new()).is_err());
     }
 }
