@@ -15,6 +15,7 @@ mod survey;
 mod unserved;
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,8 +43,9 @@ use crate::pipeline::Parts;
 
 /// The time between two attempts of a leader that fails.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
-/// After its own load has turned out to be the cause, a leader does not hold proposals back again for this long.
-const OVERLOAD_INTERVAL: Duration = Duration::from_secs(30);
+/// After its own load has seemed to be the cause, a leader does not hold proposals back again for some time, which
+/// doubles while the overload lasts. The first time is short, because a faulty link can look like load once.
+const OVERLOAD_INTERVALS: RangeInclusive<Duration> = Duration::from_secs(10)..=Duration::from_secs(60);
 /// It holds them back for at most this many times as long as a write takes.
 const DRAIN_FACTOR: u32 = 6;
 
@@ -88,6 +90,8 @@ struct Leadership {
     has_logged_staying: bool,
     /// Until then, slow links are put down to this leader's own load, unless that is light.
     overloaded_until: Duration,
+    /// The length of the last such period.
+    overload_interval: Duration,
     /// The reason of the last attempt, and when the next may begin unless it has a worse one.
     retry: Option<(Reason, Duration)>,
     /// The target of the last transfer, which has failed if this member still leads.
@@ -345,8 +349,11 @@ impl Handover {
             return None;
         }
         tracing::info!("staying as leader: its own load may be what makes its links slow");
-        self.leadership.overloaded_until = at.now + OVERLOAD_INTERVAL;
-        self.leadership.slowness = None;
+        let Leadership { overloaded_until, overload_interval, slowness, .. } = &mut self.leadership;
+        let (shortest, longest) = OVERLOAD_INTERVALS.into_inner();
+        let has_lasted = at.now < *overloaded_until + longest;
+        *overload_interval = if has_lasted { (2 * *overload_interval).clamp(shortest, longest) } else { shortest };
+        (*overloaded_until, *slowness) = (at.now + *overload_interval, None);
         None
     }
 

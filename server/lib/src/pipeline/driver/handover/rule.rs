@@ -115,7 +115,13 @@ impl View {
             false => one.condition < other.condition,
         };
         let is_best = |id: &NodeId| !services.values().any(|other| outdoes(other, &services[id]));
-        self.improvements().into_iter().filter(is_best).collect()
+        let best = BTreeSet::from_iter(self.improvements().into_iter().filter(is_best));
+        // A follower that the leader still serves may share its fault. A whole quorum does not.
+        let is_unserved = |id: NodeId| self.voters[&self.leader].links.get(&id) == Some(&NEVER);
+        match quorum::is_quorum(&self.configuration, is_unserved) && best.iter().any(|id| is_unserved(*id)) {
+            true => best.into_iter().filter(|id| is_unserved(*id)).collect(),
+            false => best,
+        }
     }
 
     /// Whether the voters that store entries would be a quorum under another leader.
