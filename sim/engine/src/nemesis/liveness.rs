@@ -8,7 +8,8 @@
 //! - The leader is outside the quorum, relaying is off, and the leader's link to this member is cut, or to one that it needs to commit.
 //! - An operator has chosen such a leader, and its links are faulty.
 //! - A link of such a leader lacks bandwidth, or drops small messages by their type.
-//! - Too little time has passed on the clock of such a leader, on which leases and its own timeouts count.
+//! - Too little time has passed on the clock of such a leader, or of one that has handed over for slowness. Leases and its own
+//!   timeouts count on that clock.
 //!
 //! [`balanced`] requires the same of clients that leave the choice of a member to the library. [`handovers`] then requires that
 //! a slow leader is replaced, and that leadership does not flap.
@@ -216,11 +217,14 @@ impl Nemesis {
             return (quorum.iter().any(is_hindered) || others.iter().any(is_misleading))
                 .then_some(Cause::DegradedMember);
         }
-        let leader = leader?;
-        if let Some(cause) = self.excuse_for_staying(leader, quorum).filter(|_| quorum.iter().any(is_hindered)) {
+        if let Some(leader) = leader
+            && let Some(cause) = self.excuse_for_staying(leader, quorum).filter(|_| quorum.iter().any(is_hindered))
+        {
             return Some(cause);
         }
-        (self.round_on_clock_of(leader).await < EXPIRY_MAX).then_some(Cause::ClockDrift)
+        let leaders = others.iter().filter(|it| leader == Some(**it) || 0 < self.slow_handovers(**it));
+        let rounds = join_all(leaders.map(|number| self.round_on_clock_of(*number))).await;
+        rounds.into_iter().any(|round| round < EXPIRY_MAX).then_some(Cause::ClockDrift)
     }
 
     /// Whether the quorum has no leader of its own, and one of its members votes only once all voters have responded.
