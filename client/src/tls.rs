@@ -76,6 +76,11 @@ impl TlsOptions {
         Self { domain_name: Some(name.into()), ..self }
     }
 
+    /// Reads the files now, and fails if they could not be used for a connection. This blocks the thread.
+    pub fn check(&self) -> io::Result<()> {
+        self.config().map(drop)
+    }
+
     pub(crate) async fn secure(&self, socket: Box<dyn Duplex>, host: &str) -> io::Result<Box<dyn Duplex>> {
         let name = self.domain_name.as_deref().unwrap_or(host).to_owned();
         let name = ServerName::try_from(name).map_err(io::Error::other)?;

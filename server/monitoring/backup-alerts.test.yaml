@@ -48,3 +48,12 @@ tests:
     promql_expr_test:
       - {expr: *firing, eval_time: 8m, exp_samples: []}
       - {expr: *firing, eval_time: 16m, exp_samples: [{labels: '{alertname="EvenkeelArchiveMixedEndpoints"}', value: 1}]}
+
+  - name: An unrelated timeline counts at once.
+    interval: 1m
+    input_series:
+      - {series: 'up{job="evenkeel-backup"}', values: 1x20}
+      - {series: 'evenkeel_archive_unrelated_timelines{job="evenkeel-backup"}', values: 0x4 1x10}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 3m, exp_samples: []}
+      - {expr: *firing, eval_time: 6m, exp_samples: [{labels: '{alertname="EvenkeelArchiveHasUnrelatedTimeline"}', value: 1}]}

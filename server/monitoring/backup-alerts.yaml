@@ -26,6 +26,13 @@ groups:
           summary: The backup agent may be archiving the wrong cluster.
           description: "The endpoints of {{ $labels.job }} belong to different clusters. Check --endpoints and the members' data directories."
 
+      - alert: EvenkeelArchiveHasUnrelatedTimeline
+        expr: evenkeel_archive_unrelated_timelines > 0
+        labels: {severity: critical}
+        annotations:
+          summary: The cluster does not continue the history in the archive.
+          description: "The cluster of {{ $labels.job }} may have lost its data. The agent's log names the timeline to restore or to expire."
+
       - alert: EvenkeelArchiveLosesObjects
         expr: increase(evenkeel_archive_losses_total[1h]) > 0
         labels: {severity: warning}

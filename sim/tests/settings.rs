@@ -66,7 +66,7 @@ const CLIENT: Fixed = &[
 const AGENT: Fixed = &[
     ("endpoints options", "The step sets them from the cluster"),
     ("retention", "It is an argument of the step, which the generator draws"),
-    ("mutants", "`sim mutants` varies them"),
+    ("expiring", "It names timelines of unrelated clusters, which `scripts/backup-test` covers"),
 ];
 
 /// Returns the value of each field. The fields of a nested struct have names such as `limits.inbox`.

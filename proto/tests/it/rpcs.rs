@@ -51,6 +51,7 @@ const RPCS: &str = "\
 /evenkeel.changes.Changes/Hash
 /evenkeel.changes.Changes/Read
 /evenkeel.changes.Changes/Snapshot>
+/evenkeel.changes.Identity/Get
 /evenkeel.peer.Peer/Ask
 /evenkeel.peer.Peer/Stream<
 /evenkeel.peer.Reverse/Receive>

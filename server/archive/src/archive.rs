@@ -5,15 +5,23 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::{StreamExt, stream};
+use evenkeel_raft::{Mutants, mutant};
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use prost::Message;
 
 use crate::env::{Cipher, Storage};
-use crate::error::{Error, Result};
-use crate::format::{self, HEADS, Head, Object, SNAPSHOTS, Segment, TimelineId, name_prefix};
+use crate::error::{Error, Problem, Result};
+use crate::format::{
+    self, Framer, HEADS, Head, Kind, Manifest, Object, SNAPSHOTS, Segment, TimelineId, Version, name_prefix,
+};
 
-/// No object but a snapshot file is larger. The rest of a larger one is not read, so its checksum fails.
-const OBJECT_BYTES_MAX: u64 = 1 << 30;
+/// Only snapshot files and segments are larger. The rest of a larger object is not read, so its checksum fails.
+const SMALL_OBJECT_BYTES_MAX: u64 = 16 << 20;
+/// An object counts as corrupt after so many failed reads, if another one could be read after each.
+const READ_ATTEMPTS: u32 = 5;
+/// So many other objects are tried, because those may be unreadable too.
+const OTHER_OBJECTS_MAX: usize = 3;
 const ALL_NAMES: Range<&str> = "".."\u{10ffff}";
 pub(crate) const ALL_INDEXES: Range<u64> = 0..u64::MAX;
 pub(crate) const MISSING: &str = "is missing";
@@ -25,6 +33,8 @@ pub struct Archive {
     pub storage: Arc<dyn Storage>,
     /// How it is encrypted.
     pub cipher: Arc<dyn Cipher>,
+    /// The enabled mutants.
+    pub mutants: Mutants,
 }
 
 /// The objects in a directory.
@@ -40,47 +50,115 @@ impl Archive {
         !self.cipher.recipients().is_empty()
     }
 
-    async fn put(&self, name: &str, bytes: Bytes) -> Result<()> {
+    /// Writes a message that holds no secrets.
+    pub(crate) async fn write(&self, name: &str, message: &impl Message) -> Result<()> {
+        let bytes = Framer::new(name, Version::Whole, false).push(&message.encode_to_vec(), true);
         self.storage.put(name, stream::iter([Ok(bytes)]).boxed()).await
     }
 
-    /// Writes a message that holds no secrets.
-    pub(crate) async fn write(&self, name: &str, message: &impl Message) -> Result<()> {
-        self.put(name, format::encode(name, &message.encode_to_vec(), false)).await
+    /// Writes a segment from its pieces, each with whether it is the last. Their encodings add up to one message.
+    pub(crate) async fn write_segment(
+        &self,
+        name: &str,
+        version: Version,
+        pieces: BoxStream<'_, Result<(Segment, bool)>>,
+    ) -> Result<()> {
+        let mut framer = Framer::new(name, version, self.is_encrypted());
+        let mut encryptor = self.is_encrypted().then(|| self.cipher.encryptor());
+        let encoded = pieces.map_ok(|(piece, is_last)| {
+            let plain = Bytes::from(piece.encode_to_vec());
+            drop(piece);
+            let bytes = encryptor.as_mut().map(|encryptor| encryptor.push(&plain, is_last)).unwrap_or(plain);
+            framer.push(&bytes, is_last)
+        });
+        self.storage.put(name, encoded.boxed()).await
     }
 
-    pub(crate) async fn write_segment(&self, name: &str, segment: Segment) -> Result<()> {
-        let mut bytes = Bytes::from(segment.encode_to_vec());
-        drop(segment);
-        if self.is_encrypted() {
-            bytes = self.cipher.encryptor().push(&bytes, true);
+    /// Reads a part of an object. Real storage reports corruption as an error, which only other objects tell from an outage.
+    pub(crate) async fn get(&self, name: &str, range: Range<u64>) -> Result<Bytes> {
+        let mut attempts = 0;
+        loop {
+            let error = match self.storage.get(name, range.clone()).await {
+                Ok(found) => return found.ok_or_else(|| Error::corrupt(name, MISSING)),
+                Err(error) => error,
+            };
+            mutant!(self.mutants, UnreadableObjectBlocks => return Err(error));
+            if !self.reads_other_than(name).await.unwrap_or(false) {
+                return Err(error.of_reading(name));
+            }
+            attempts += 1;
+            if attempts == READ_ATTEMPTS {
+                return Err(Error::corrupt(name, format!("cannot be read: {error}")));
+            }
         }
-        bytes = format::encode(name, &bytes, self.is_encrypted());
-        self.put(name, bytes).await
     }
 
-    /// Verifies the checksum of an object, which needs no key. Returns its message, and whether that is encrypted.
-    pub(crate) async fn check(&self, name: &str) -> Result<(Bytes, bool)> {
-        let bytes = self.storage.get(name, 0..OBJECT_BYTES_MAX).await?;
-        format::decode(name, &bytes.ok_or_else(|| Error::corrupt(name, MISSING))?)
+    /// Whether another object can be read, or there is none.
+    async fn reads_other_than(&self, name: &str) -> Result<bool> {
+        let mut has_failed = false;
+        for directory in [HEADS, SNAPSHOTS] {
+            let files = self.storage.list(directory, ALL_NAMES).await?.into_iter();
+            let others = files.map(|(file, _)| format!("{directory}/{file}")).filter(|other| other != name);
+            for other in others.take(OTHER_OBJECTS_MAX) {
+                if self.storage.get(&other, 0..1).await.is_ok() {
+                    return Ok(true);
+                }
+                has_failed = true;
+            }
+        }
+        Ok(!has_failed)
     }
 
+    /// Verifies the checksum of an object with at most `size` bytes, which needs no key. Returns its message, and whether that
+    /// is encrypted.
+    pub(crate) async fn check(&self, name: &str, size: u64) -> Result<(Bytes, bool)> {
+        format::decode(name, &self.get(name, 0..size.max(SMALL_OBJECT_BYTES_MAX)).await?)
+    }
+
+    /// Reads an object other than a segment.
     pub(crate) async fn read<M: Message + Default>(&self, name: &str) -> Result<M> {
-        let (mut bytes, is_encrypted) = self.check(name).await?;
+        self.read_up_to(name, SMALL_OBJECT_BYTES_MAX).await
+    }
+
+    pub(crate) async fn read_segment(&self, name: &str, size: u64) -> Result<Segment> {
+        let segment: Segment = self.read_up_to(name, size).await?;
+        segment.joined(self.mutants).ok_or_else(|| Error::corrupt(name, "has parts that do not fit together"))
+    }
+
+    async fn read_up_to<M: Message + Default>(&self, name: &str, size: u64) -> Result<M> {
+        let (mut bytes, is_encrypted) = self.check(name, size).await?;
         if is_encrypted {
-            let mut plain = Vec::new();
+            let mut plain = Vec::with_capacity(bytes.len());
             self.cipher.decrypt(name, &bytes, &mut plain)?;
             bytes = plain.into();
         }
         M::decode(bytes).map_err(|error| Error::corrupt(name, format!("is malformed: {error}")))
     }
 
-    /// Reads the heads of all timelines. A corrupt one is `None`.
-    pub(crate) async fn heads(&self) -> Result<BTreeMap<TimelineId, Option<Head>>> {
+    /// Reads the heads of all timelines.
+    pub(crate) async fn heads(&self) -> Result<BTreeMap<TimelineId, Checked<Head>>> {
         let mut heads = BTreeMap::new();
         for (file, _) in self.storage.list(HEADS, ALL_NAMES).await? {
             if let Some(id) = TimelineId::parse(&file) {
                 heads.insert(id, if_intact(self.read(&id.head()).await)?);
+            }
+        }
+        Ok(heads)
+    }
+
+    /// Like [`Archive::heads`], but takes a corrupt or missing one from the timeline's newest intact manifest, if that has one.
+    pub(crate) async fn recovered_heads(&self) -> Result<BTreeMap<TimelineId, Option<Head>>> {
+        let mut heads = BTreeMap::new();
+        for (id, head) in self.heads().await? {
+            heads.insert(id, head.inspect_err(|problem| tracing::error!("{problem}")).ok());
+        }
+        let mut attempts = BTreeMap::<TimelineId, usize>::new();
+        for object in self.snapshots().await?.sizes.into_keys().rev().filter(|it| it.kind == Kind::Manifest) {
+            let (head, attempts) =
+                (heads.entry(object.timeline).or_default(), attempts.entry(object.timeline).or_default());
+            if head.is_none() && *attempts < OTHER_OBJECTS_MAX {
+                *attempts += 1;
+                *head = if_intact(self.read::<Manifest>(&object.name()).await)?.ok().and_then(|manifest| manifest.head);
             }
         }
         Ok(heads)
@@ -110,7 +188,10 @@ impl Archive {
     }
 }
 
-/// Turns the error for a corrupt or missing object into `None`.
-pub(crate) fn if_intact<T>(result: Result<T>) -> Result<Option<T>> {
-    if matches!(result, Err(Error::Corrupt(_))) { Ok(None) } else { result.map(Some) }
+/// The contents of an object, or why it cannot be used.
+pub(crate) type Checked<T> = std::result::Result<T, Problem>;
+
+/// Separates a corrupt or missing object from other errors.
+pub(crate) fn if_intact<T>(result: Result<T>) -> Result<Checked<T>> {
+    if let Err(Error::Corrupt(problem)) = result { Ok(Err(problem)) } else { result.map(Ok) }
 }

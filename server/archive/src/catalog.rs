@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::archive::{ALL_INDEXES, Archive, MISSING};
+use crate::archive::{ALL_INDEXES, Archive, Checked, MISSING};
 use crate::error::{Problem, Result};
 use crate::format::{Head, Kind, Object, Point, TimelineId, name_prefix};
 
@@ -71,7 +71,9 @@ impl Catalog {
         let (mut heads, snapshots) = (archive.heads().await?, archive.snapshots().await?);
         let (mut timelines, mut foreign, mut ignored) = (Vec::new(), snapshots.foreign, Vec::new());
         for object in snapshots.sizes.keys() {
-            heads.entry(object.timeline).or_default();
+            heads
+                .entry(object.timeline)
+                .or_insert(Err(Problem { object: object.timeline.head(), what: MISSING.into() }));
             let manifest = Object { kind: Kind::Manifest, ..*object };
             if !snapshots.sizes.contains_key(&manifest) {
                 let what = "does not exist, so its snapshot file is ignored".into();
@@ -92,6 +94,18 @@ impl Catalog {
         ignored.extend(foreign.into_iter().map(|object| Problem { object, what: what.into() }));
         Ok(Catalog { timelines, ignored })
     }
+}
+
+/// The timelines that may be meant by `target`, or by the newest point, whether or not they can restore it. `timelines` are in
+/// the order of a [`Catalog`].
+pub fn candidates(timelines: &[Timeline], target: Option<Target>) -> Vec<&Timeline> {
+    let last_began = timelines.last().and_then(|last| last.objects.keys().next()).map(|object| object.end.time);
+    let fits = |timeline: &&Timeline| match target {
+        Some(target) => timeline.spans(target),
+        // Timelines that were written at the same time are of different clusters.
+        None => last_began <= timeline.written(),
+    };
+    timelines.iter().filter(fits).collect()
 }
 
 impl Timeline {
@@ -132,7 +146,7 @@ impl Timeline {
     }
 
     /// Segments and recorded gaps must cover everything from the oldest snapshot to the head.
-    pub(crate) fn find_missing(&mut self, head: Option<Head>) {
+    pub(crate) fn find_missing(&mut self, head: Checked<Head>) {
         let mut spans =
             Vec::from_iter(self.all(Kind::Changes).chain(self.all(Kind::Gap)).map(|it| (it.after, it.end.index)));
         spans.extend(head.iter().map(|head| (head.end.index, head.end.index)));
@@ -144,9 +158,12 @@ impl Timeline {
             }
             covered = covered.max(end);
         }
-        let Some(head) = head else {
-            let what = "is missing or corrupt, so a loss of the newest objects would not be noticed".into();
-            return self.problems.push((0, Problem { object: self.id.head(), what }));
+        let head = match head {
+            Ok(head) => head,
+            Err(Problem { object, what }) => {
+                let what = format!("{what}. A loss of the newest objects would not be noticed");
+                return self.problems.push((0, Problem { object, what }));
+            }
         };
         self.cluster_id = Some(head.cluster_id());
         if let Some(newest) = Object::parse(&head.manifest)
@@ -218,7 +235,7 @@ impl Timeline {
     }
 
     /// Whether `target` lies between the first object and the last one.
-    pub fn spans(&self, target: Target) -> bool {
+    fn spans(&self, target: Target) -> bool {
         let ends = || self.objects.keys().map(|object| object.end);
         ends().any(|end| !target.is_before(end))
             && ends().any(|end| target.is_reached(end) || target == Target::Time(end.time))

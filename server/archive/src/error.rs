@@ -3,6 +3,7 @@
 use std::fmt;
 
 use evenkeel_client::Code;
+use evenkeel_types::error::RequestError::{self, AuthFailed, PermissionDenied, UserEmpty, UserNotFound};
 
 /// The result of an operation on an archive.
 pub type Result<T> = std::result::Result<T, Error>;
@@ -38,6 +39,15 @@ impl Error {
         Error::Corrupt(Problem { object: object.to_owned(), what: what.into() })
     }
 
+    /// Adds the name of the object that could not be read.
+    pub(crate) fn of_reading(self, object: &str) -> Error {
+        match self {
+            Error::Unavailable(text) => Error::Unavailable(format!("cannot read {object}: {text}")),
+            Error::Refused(text) => Error::Refused(format!("cannot read {object}: {text}")),
+            other => other,
+        }
+    }
+
     /// The error for a temporary file.
     pub fn scratch(error: impl fmt::Display) -> Error {
         Error::Refused(format!(
@@ -49,16 +59,21 @@ impl Error {
 impl From<evenkeel_client::Error> for Error {
     fn from(error: evenkeel_client::Error) -> Error {
         let text = error.message();
-        let needs_root = ["user name", "permission denied", "authentication failed"].iter().any(|it| text.contains(it));
-        match error.code() {
-            Code::Unimplemented => {
+        match (error.code(), RequestError::from_text(text)) {
+            (Code::Unimplemented, _) => {
                 Error::Refused("this is etcd, a proxy, a peer port or a release before Evenkeel 0.4.0".into())
             }
-            Code::OutOfRange if text.contains("next change") => Error::Behind,
-            Code::Aborted if text.contains("another history") => Error::OtherHistory,
-            _ if needs_root => Error::Refused(format!("{text}; set --user or --cert to a user with the root role")),
+            (Code::OutOfRange, None) => Error::Behind,
+            (Code::Aborted, None) => Error::OtherHistory,
+            (_, Some(UserEmpty | UserNotFound | PermissionDenied | AuthFailed)) => {
+                Error::Refused(format!("{text}; set --user or --cert to a user with the root role"))
+            }
+            // The client library gives a failed handshake no code of its own. These are the words of rustls.
             _ if ["invalid peer certificate", "received fatal alert"].iter().any(|it| text.contains(it)) => {
                 Error::Refused(format!("{text}; check --cacert, --cert and --key"))
+            }
+            _ if text.contains("InvalidContentType") => {
+                Error::Refused(format!("{text}; this member does not use TLS, so write http:// in --endpoints"))
             }
             _ => Error::Unavailable(text.to_owned()),
         }

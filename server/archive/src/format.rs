@@ -1,4 +1,4 @@
-//! The archive's format, version 1.
+//! The archive's format.
 //!
 //! | Object | Contents |
 //! |---|---|
@@ -15,23 +15,34 @@
 //!
 //! Every object but a snapshot file consists of a magic string, the version, a flag for encryption, a protobuf message and a
 //! SHA-256. That also covers the object's name, so an object is valid only in its own place.
+//!
+//! A segment with the parts of one large change has version 2, which release 0.4.0 refuses. All other objects have version 1.
 
 use std::fmt;
 
 use bytes::Bytes;
+use evenkeel::member::incarnation::Record;
 use evenkeel_proto::changes::{Change, Position};
+use evenkeel_proto::mvccpb::KeyValue;
 use evenkeel_proto::store::Incarnation;
+use evenkeel_raft::{Mutants, mutant};
 use sha2::{Digest, Sha256};
 
 use crate::error::{Error, Result};
 
 const MAGIC: &[u8] = b"evenkeel-backup\n";
-const VERSION: u8 = 1;
 const HEADER_BYTES: usize = MAGIC.len() + 2;
 const CHECKSUM_BYTES: usize = 32;
 /// The directory with the head of each timeline.
 pub const HEADS: &str = "timelines";
 pub(crate) const SNAPSHOTS: &str = "snapshots";
+
+/// The version of an object.
+#[derive(Clone, Copy)]
+pub(crate) enum Version {
+    Whole = 1,
+    InParts = 2,
+}
 
 /// The ID of a timeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -174,9 +185,16 @@ pub struct Head {
     /// The retention that an agent has last used. An agent without one of its own must not shorten it.
     #[prost(uint64, tag = "5")]
     pub(crate) retention_millis: u64,
+    /// How many unrelated histories came to the archive before this one. A recovery has the number of its source.
+    #[prost(uint32, tag = "6")]
+    pub(crate) arrival: u32,
 }
 
 impl Head {
+    pub(crate) fn record(&self) -> Record {
+        self.incarnation.clone().unwrap_or_default().into()
+    }
+
     pub(crate) fn cluster_id(&self) -> u64 {
         self.incarnation.as_ref().map_or(0, |incarnation| incarnation.cluster_id)
     }
@@ -191,6 +209,9 @@ pub struct Manifest {
     pub(crate) sha256: Vec<u8>,
     #[prost(bool, tag = "3")]
     pub(crate) is_encrypted: bool,
+    /// The head at that time, for an agent that cannot read the current one. Release 0.4.0 has stored none.
+    #[prost(message, optional, tag = "4")]
+    pub(crate) head: Option<Head>,
 }
 
 impl Manifest {
@@ -219,28 +240,61 @@ impl Segment {
     pub(crate) fn point_of(&self, change: &Change) -> Point {
         Point::new(change.position, self.received.saturating_sub(change.age_ms))
     }
+
+    /// Joins the parts of a large change, if that is what the segment has. Returns `None` if they do not fit together.
+    pub(crate) fn joined(mut self, mutants: Mutants) -> Option<Segment> {
+        if self.changes.iter().all(|change| change.part.is_none()) {
+            return Some(self);
+        }
+        let count: usize = self.changes.iter().map(|change| change.versions.len()).sum();
+        let (mut versions, mut whole) = (vec![KeyValue::default(); count], None);
+        for mut change in self.changes.drain(..) {
+            let places = change.part.take().filter(|part| part.version_count == count as u64)?.places;
+            mutant!(mutants, ChangePartsMisordered, when !places.is_empty() => let places = Vec::from_iter(
+                (versions.iter().take_while(|it| !it.key.is_empty()).count() as u32..).take(places.len())));
+            for (place, version) in places.into_iter().zip(std::mem::take(&mut change.versions)) {
+                *versions.get_mut(place as usize).filter(|it| it.key.is_empty())? = version;
+            }
+            whole.get_or_insert(change);
+        }
+        self.changes.extend(whole.map(|change| Change { versions, ..change }));
+        Some(self)
+    }
 }
 
 fn checksum(name: &str, contents: &[u8]) -> [u8; CHECKSUM_BYTES] {
     Sha256::new().chain_update(name).chain_update(contents).finalize().into()
 }
 
-/// Adds the header and the checksum to a message.
-pub(crate) fn encode(name: &str, message: &[u8], is_encrypted: bool) -> Bytes {
-    let mut bytes = [MAGIC, &[VERSION, is_encrypted.into()], message, &[0; CHECKSUM_BYTES]].concat();
-    let (contents, sum) = bytes.split_at_mut(HEADER_BYTES + message.len());
-    sum.copy_from_slice(&checksum(name, contents));
-    bytes.into()
+/// Adds the header and the checksum to the pieces of a message.
+pub(crate) struct Framer {
+    header: Vec<u8>,
+    sha: Sha256,
 }
 
-/// The inverse of [`encode`].
+impl Framer {
+    pub fn new(name: &str, version: Version, is_encrypted: bool) -> Framer {
+        let header = [MAGIC, &[version as u8, is_encrypted.into()]].concat();
+        Framer { sha: Sha256::new().chain_update(name).chain_update(&header), header }
+    }
+
+    pub fn push(&mut self, piece: &[u8], is_last: bool) -> Bytes {
+        self.sha.update(piece);
+        let sum = if is_last { self.sha.finalize_reset().to_vec() } else { Vec::new() };
+        [&std::mem::take(&mut self.header), piece, &sum].concat().into()
+    }
+}
+
+/// Checks and removes what a [`Framer`] has added. Also returns whether the message is encrypted.
 pub(crate) fn decode(name: &str, bytes: &Bytes) -> Result<(Bytes, bool)> {
     let end = bytes.len().saturating_sub(CHECKSUM_BYTES);
     if end < HEADER_BYTES || !bytes.starts_with(MAGIC) || bytes[end..] != checksum(name, &bytes[..end]) {
         return Err(Error::corrupt(name, "has a wrong checksum: it is truncated, altered or from another place"));
     }
     match bytes[MAGIC.len()] {
-        VERSION => Ok((bytes.slice(HEADER_BYTES..end), bytes[MAGIC.len() + 1] != 0)),
+        version if version <= Version::InParts as u8 => {
+            Ok((bytes.slice(HEADER_BYTES..end), bytes[MAGIC.len() + 1] != 0))
+        }
         version => Err(Error::Refused(format!("{name} has format {version}; use a newer evenkeel-backup"))),
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
+use std::sync::Arc;
 
 use evenkeel::restore::RestoreError;
 use evenkeel::restore::forward::{RollForward, RolledForward};
@@ -10,6 +11,7 @@ use evenkeel_types::thresholds;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, stream};
 use sha2::{Digest, Sha256};
+use tokio::sync::Semaphore;
 
 use crate::archive::{Archive, MISSING};
 use crate::catalog::{Chain, Target, Timeline};
@@ -19,6 +21,8 @@ use crate::format::{Kind, Manifest, Object, Point, Segment};
 
 /// The number of segments, and of parts of a snapshot file, that are downloaded at once.
 const DOWNLOADS_MAX: (usize, usize) = (32, 4);
+/// The segments that are downloaded ahead have at most this size, unless there is only one.
+const AHEAD_BYTES_MAX: u32 = 24 << 20;
 
 /// Reads one timeline.
 pub struct Reader<'a> {
@@ -135,10 +139,10 @@ impl<'a> Reader<'a> {
             return Err(Error::corrupt(name, format!("has {size} bytes instead of {total}")));
         }
         let part_bytes = thresholds::DOWNLOADED_BYTES.get();
-        let get = |at: u64| self.archive.storage.get(name, at..total.min(at + part_bytes as u64));
+        let get = |at: u64| self.archive.get(name, at..total.min(at + part_bytes as u64));
         let mut parts = stream::iter((0..total).step_by(part_bytes)).map(get).buffered(DOWNLOADS_MAX.1);
         while let Some(part) = parts.next().await {
-            let part = part?.ok_or_else(|| Error::corrupt(name, MISSING))?;
+            let part = part?;
             sha.update(&part);
             to.write_all(&part).map_err(Error::scratch)?;
             self.host.progress("reading the snapshot", part.len() as u64, total);
@@ -153,15 +157,21 @@ impl<'a> Reader<'a> {
     fn segments(&self, objects: Vec<Object>) -> BoxStream<'a, (Object, Result<Segment>)> {
         let sized = Vec::from_iter(objects.into_iter().map(|object| (object, self.timeline.objects[&object])));
         let (archive, host, total) = (self.archive, self.host, sized.iter().map(|it| it.1).sum());
-        let read = move |(object, size): (Object, u64)| async move {
+        let room = Arc::new(Semaphore::new(AHEAD_BYTES_MAX as usize));
+        let admit = move |(object, size): (Object, u64)| {
+            let permit = room.clone().acquire_many_owned(size.min(AHEAD_BYTES_MAX.into()) as u32);
+            async move { (object, size, permit.await) }
+        };
+        let read = move |(object, size, permit): (Object, u64, _)| async move {
             let segment = match object.kind {
-                Kind::Changes => archive.read(&object.name()).await,
-                _ => archive.check(&object.name()).await.map(|_| Segment::default()),
+                Kind::Changes => archive.read_segment(&object.name(), size).await,
+                _ => archive.check(&object.name(), size).await.map(|_| Segment::default()),
             };
             host.progress("reading the changes", size, total);
-            (object, segment)
+            (object, segment, permit)
         };
-        stream::iter(sized).map(read).buffered(DOWNLOADS_MAX.0).boxed()
+        let downloads = stream::iter(sized).then(admit).map(read).buffered(DOWNLOADS_MAX.0);
+        downloads.map(|(object, segment, _permit)| (object, segment)).boxed()
     }
 
     /// Shows each archived change between two times once, in order, until `visit` returns false. Its second argument says

@@ -5,23 +5,38 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use evenkeel::member::incarnation::Record;
 use evenkeel::restore::forward::RolledForward;
 use evenkeel::state::lookup::NoValues;
 use evenkeel::state::to_wire;
+use evenkeel_client::Code;
 use evenkeel_client::raw::{Call, Channel};
 use evenkeel_mvcc::{Interval, RangeQuery, Row, ValueRef};
+use evenkeel_proto::changes::{Cursor, IdentityRequest, ReadResponse};
 use evenkeel_proto::etcdserverpb::request_op::Request;
 use evenkeel_proto::etcdserverpb::{self as pb, compare};
 use evenkeel_proto::mvccpb::KeyValue;
+use evenkeel_proto::store::Incarnation;
 use evenkeel_raft::{Mutants, mutant};
 use evenkeel_storage::Purpose;
+use evenkeel_types::error::RequestError;
 use evenkeel_types::thresholds;
+use prost::Message;
 
 use crate::env::Host;
 use crate::error::{Error, Result};
+use crate::history;
 
 /// A transaction has at most this many keys, and this many bytes unless it has only one key.
 const BATCH_MAX: (usize, usize) = (64, 512 << 10);
+/// The size that a page of live keys should have.
+const PAGE_BYTES: usize = 4 << 20;
+/// What a version counts towards the quota, in addition to its key and value.
+const VERSION_BYTES: u64 = 64;
+/// An undo leaves one part in this many of the quota to other clients.
+const QUOTA_RESERVE_DIVISOR: u64 = 100;
+/// The quota is checked again after this many transactions.
+const BATCHES_PER_QUOTA_CHECK: usize = 32;
 
 /// What happens to a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,6 +65,23 @@ pub struct Step {
     lease: i64,
 }
 
+/// How the live cluster is related to the one that had the earlier state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kinship {
+    /// It is that cluster, or was recovered from it.
+    Continues,
+    /// It has another history.
+    Unrelated,
+    /// It does not tell its incarnation, as etcd and proxies do not.
+    Unknown,
+}
+
+/// The bytes that these steps add to the store until its next compaction.
+pub fn added_bytes<'a>(steps: impl IntoIterator<Item = &'a Step>) -> u64 {
+    let written = steps.into_iter().filter(|step| step.action != Action::Skip);
+    written.map(|step| VERSION_BYTES + step.key.len() as u64 + u64::from(step.value.len)).sum()
+}
+
 /// An undo.
 pub struct Undo<'a> {
     /// The live cluster.
@@ -71,7 +103,76 @@ fn prefix_end(prefix: &[u8]) -> Bytes {
     last.map_or(vec![0], |last| [&prefix[..last], &[prefix[last] + 1]].concat()).into()
 }
 
+/// How many live keys fit into a page, if they are like the next earlier ones.
+fn keys_per_page(earlier: &[Row]) -> usize {
+    let (keys_max, mut bytes) = (thresholds::UNDO_PAGE_KEYS.get(), 0);
+    let exceeds = |row: &Row| {
+        bytes += row.key.len() + row.value.len as usize;
+        PAGE_BYTES < bytes
+    };
+    earlier.iter().take(keys_max).position(exceeds).map_or(keys_max, |count| count.max(1))
+}
+
 impl Undo<'_> {
+    /// Asks the live cluster for its incarnation.
+    pub async fn kinship(&self) -> Result<Kinship> {
+        let Some(earlier) = &self.earlier.incarnation else { return Ok(Kinship::Unknown) };
+        let is_unknown = |error: &evenkeel_client::Error| error.code() == Code::Unimplemented;
+        let call = Call::read("/evenkeel.changes.Identity/Get");
+        let incarnation = match self.channel.unary::<Incarnation>(&call, &IdentityRequest {}).await {
+            // Release 0.4.0 tells only root.
+            Err(error) if is_unknown(&error) => {
+                let call = Call::read("/evenkeel.changes.Changes/Read");
+                match self.channel.unary::<ReadResponse>(&call, &Cursor::default()).await {
+                    Err(error) if is_unknown(&error) || error.code() == Code::PermissionDenied => None,
+                    response => response?.incarnation,
+                }
+            }
+            incarnation => Some(incarnation?),
+        };
+        Ok(match incarnation.map(Record::from) {
+            Some(live) if !history::continues(&live, earlier) => Kinship::Unrelated,
+            Some(live) if !live.is_unknown() => Kinship::Continues,
+            _ => Kinship::Unknown,
+        })
+    }
+
+    /// Fails if the steps would exhaust the quota, which makes the cluster read-only. Deletions alone never do.
+    pub async fn require_room(&self, steps: &[Step]) -> Result<()> {
+        if steps.iter().all(|step| matches!(step.action, Action::Delete | Action::Skip)) {
+            return Ok(());
+        }
+        self.require_bytes(added_bytes(steps)).await
+    }
+
+    async fn require_bytes(&self, needed: u64) -> Result<()> {
+        let call = Call::read("/etcdserverpb.Maintenance/Status");
+        let status: pb::StatusResponse = match self.channel.unary(&call, &pb::StatusRequest {}).await {
+            // etcd tells only root.
+            Err(error) if error.code() == Code::PermissionDenied => return Ok(()),
+            status => status?,
+        };
+        if status.errors.iter().any(|alarm| alarm.contains(pb::AlarmType::Nospace.as_str_name())) {
+            return Err(Error::Refused(
+                "the cluster has a NOSPACE alarm. Compact it or raise --quota-backend-bytes, run `etcdctl alarm disarm`, and repeat the undo"
+                    .into(),
+            ));
+        }
+        let Ok(quota @ 1..) = u64::try_from(status.db_size_quota) else { return Ok(()) };
+        let room = (quota - quota / QUOTA_RESERVE_DIVISOR).saturating_sub(status.db_size_in_use as u64);
+        if needed <= room {
+            return Ok(());
+        }
+        let (revision, megabytes) = (status.header.unwrap_or_default().revision, |bytes| bytes as f64 / 1e6);
+        Err(Error::Refused(format!(
+            "the undo needs {:.1} MB, but the quota leaves only {:.1} MB, and a full quota makes the cluster read-only. Deleted \
+             values count until a compaction. Run `etcdctl compact {revision}`, and repeat the undo. If that is not enough, raise \
+             --quota-backend-bytes, or undo a part of the prefix at a time and compact in between",
+            megabytes(needed),
+            megabytes(room)
+        )))
+    }
+
     /// Compares the two states, and changes nothing. Also returns the ID of the cluster.
     pub async fn plan(&self, prefix: &[u8]) -> Result<(Vec<Step>, u64)> {
         let (mut key, range_end) = (Bytes::copy_from_slice(prefix), prefix_end(prefix));
@@ -79,16 +180,21 @@ impl Undo<'_> {
             self.earlier.state.store.range(&RangeQuery::all(Interval::from_wire(&key, &range_end)), &NoValues);
         let earlier = earlier.expect("the current revision is readable").rows;
         let (total, mut steps, mut leases) = (earlier.len() as u64, Vec::new(), BTreeMap::from([(0, true)]));
-        let mut earlier = earlier.into_iter().peekable();
+        let (mut earlier, mut page_keys) = (&earlier[..], 1);
         loop {
             // Each key has its own guard, so the pages need no common revision.
-            let limit = thresholds::UNDO_PAGE_KEYS.get() as i64;
+            let limit = page_keys.min(keys_per_page(earlier)) as i64;
             let request = pb::RangeRequest { key, range_end: range_end.clone(), limit, ..Default::default() };
             let page: pb::RangeResponse = self.channel.unary(&Call::read("/etcdserverpb.KV/Range"), &request).await?;
             let last = page.kvs.last().filter(|_| page.more).map(|kv| kv.key.clone());
+            let key_bytes = page.encoded_len() / page.kvs.len().max(1);
+            page_keys = (PAGE_BYTES / key_bytes.max(1)).clamp(1, 2 * limit as usize);
             let mut live = BTreeMap::from_iter(page.kvs.into_iter().map(|kv| (kv.key.clone(), kv)));
-            while let Some(row) = earlier.next_if(|row| last.as_ref().is_none_or(|last| row.key[..] <= last[..])) {
-                steps.extend(self.step(&row, live.remove(&row.key[..]), &mut leases).await?);
+            let rows;
+            (rows, earlier) = earlier
+                .split_at(earlier.partition_point(|row| last.as_ref().is_none_or(|last| row.key[..] <= last[..])));
+            for row in rows {
+                steps.extend(self.step(row, live.remove(&row.key[..]), &mut leases).await?);
                 self.host.progress("comparing the keys", 1, total);
             }
             for (key, kv) in live.into_iter().filter(|_| !self.only_deleted) {
@@ -148,6 +254,19 @@ impl Undo<'_> {
     /// Carries out the steps. `left` gets each key that stays as it is after all, with the reason.
     pub async fn apply(&self, steps: &[Step], left: &mut Vec<(Bytes, String)>) -> Result<()> {
         let steps = Vec::from_iter(steps.iter().filter(|step| step.action != Action::Skip));
+        let mut remaining = added_bytes(steps.iter().copied());
+        for some in steps.chunks(BATCHES_PER_QUOTA_CHECK * BATCH_MAX.0) {
+            // Other clients use the quota too.
+            if some.iter().any(|step| step.action != Action::Delete) {
+                self.require_bytes(remaining).await?;
+            }
+            self.write(some, steps.len(), left).await?;
+            remaining -= added_bytes(some.iter().copied());
+        }
+        Ok(())
+    }
+
+    async fn write(&self, steps: &[&Step], total: usize, left: &mut Vec<(Bytes, String)>) -> Result<()> {
         let mut batches = Vec::from_iter(steps.chunks(BATCH_MAX.0).rev());
         while let Some(batch) = batches.pop() {
             let bytes: usize = batch.iter().map(|step| 2 * step.key.len() + step.value.len as usize).sum();
@@ -157,7 +276,7 @@ impl Undo<'_> {
                 batches.extend(batch.chunks(batch.len().div_ceil(2)).rev());
                 continue;
             }
-            self.host.progress("writing the keys", batch.len() as u64, steps.len() as u64);
+            self.host.progress("writing the keys", batch.len() as u64, total as u64);
         }
         Ok(())
     }
@@ -186,15 +305,16 @@ impl Undo<'_> {
             txn.success.push(pb::RequestOp { request: Some(request) });
         }
         mutant!(self.mutants, UndoWithoutGuard => txn.compare.clear());
-        let concerns_keys =
-            |text: &str| ["too many operations", "too large", "larger than"].iter().any(|it| text.contains(it));
-        match self.channel.unary::<pb::TxnResponse>(&Call::write("/etcdserverpb.KV/Txn"), &txn).await {
-            Ok(response) => Ok((!response.succeeded).then(|| "it has changed since the preview".into())),
-            Err(error) if error.message().contains("lease not found") => {
-                Ok(Some("its lease has ended since the preview".into()))
-            }
-            Err(error) if concerns_keys(error.message()) => Ok(Some(error.message().into())),
-            Err(error) => Err(error.into()),
+        let error = match self.channel.unary::<pb::TxnResponse>(&Call::write("/etcdserverpb.KV/Txn"), &txn).await {
+            Ok(response) => return Ok((!response.succeeded).then(|| "it has changed since the preview".into())),
+            Err(error) => error,
+        };
+        match (error.code(), RequestError::from_text(error.message())) {
+            (_, Some(RequestError::LeaseNotFound)) => Ok(Some("its lease has ended since the preview".into())),
+            (_, Some(RequestError::TooManyOps | RequestError::RequestTooLarge)) => Ok(Some(error.message().into())),
+            // gRPC itself has refused the size.
+            (Code::ResourceExhausted, None) if !error.may_have_happened() => Ok(Some(error.message().into())),
+            _ => Err(error.into()),
         }
     }
 }

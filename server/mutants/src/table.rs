@@ -542,6 +542,10 @@ after_known_bugs! {
     PauseCountsAsStall = 255, "pause-counts-as-stall", Own,
         "while memory is short, a stream is ended as soon as it has paused for one review",
         scenario("slow-readers", "protocol");
+    ChangePartsMisordered = 256, "change-parts-misordered", Own,
+        "a change that is sent in parts is restored in the order of its keys";
+    UnreadableObjectBlocks = 257, "unreadable-object-blocks", Own,
+        "an object that cannot be read counts as an outage of the whole storage";
     CheckpointNameNotSynced = 185, "checkpoint-name-not-synced", Own,
         "a restart relies on a checkpoint whose directory entry may not be durable";
     RejoinExitsWhenFull = 186, "rejoin-exits-when-full", Own,

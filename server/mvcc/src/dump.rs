@@ -145,6 +145,24 @@ impl Store {
             .filter_map(|(at, key, history)| history.since(at).next().map(|stored| VersionRow::new(key, stored)))
     }
 
+    /// Returns the stored versions of one revision for each key from `first` on, in key order. Keys that have not changed since
+    /// before that revision may be skipped.
+    pub fn versions_of<'a>(
+        &'a self,
+        revision: Revision,
+        first: &[u8],
+    ) -> impl Iterator<Item = (&'a Key, impl Iterator<Item = VersionRow>)> {
+        let keys =
+            self.keys.scan::<[u8], _>(Some(first), core::ops::Bound::Unbounded, move |keys| revision.0 <= keys.newest);
+        keys.map(move |(key, history)| {
+            let versions = history.kept(At::start_of(revision.0), self.compacted);
+            (
+                key,
+                versions.take_while(move |it| it.at.main == revision.0).map(move |stored| VersionRow::new(key, stored)),
+            )
+        })
+    }
+
     /// The records of all leases.
     pub fn lease_records(&self) -> impl Iterator<Item = LeaseRecord> {
         self.leases().map(|(id, lease)| LeaseRecord {

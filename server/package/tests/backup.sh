@@ -22,7 +22,7 @@ test_backup_pod() {
     local s3=http://10.99.0.1:8333 public_key
     local variables=(AWS_ACCESS_KEY_ID=test "AWS_SECRET_ACCESS_KEY=$SRANDOM$SRANDOM" "AWS_ENDPOINT_URL=$s3")
     local tool=(env "${variables[@]}" "${programs:?}/evenkeel-backup") archive=(--from s3://backups/pod --identity backup.key)
-    claim "the backup agent's manifest is admitted to that namespace, and its pod archives to S3"
+    claim "the backup manifests are admitted to that namespace, and the agent's pod archives to S3"
     mkdir s3
     env "${variables[@]}" weed server -s3 -dir=s3 -ip=10.99.0.1 -master.raftHashicorp -master.volumeSizeLimitMB=100 &>s3.log &
     eventually curl -fsS -XPUT --aws-sigv4 aws:amz:us-east-1:s3 -u "test:${variables[1]#*=}" "$s3/backups"
@@ -31,6 +31,7 @@ test_backup_pod() {
     kubectl create secret generic evenkeel-backup --from-env-file backup.env >/dev/null
     sed -E 's/(evenkeel-[0-2])\.(evenkeel-members)/my-\1.my-\2.store.svc/g' "${sources:?}/backup.yaml" |
         kubectl apply --warnings-as-errors -f - -o json >deployment.json
+    kubectl create --dry-run=server --warnings-as-errors -f "${sources:?}/backup-job.yaml" >/dev/null
     kubectl get secret "$(jq -r '.spec.template.spec.containers[0].envFrom[0].secretRef.name' deployment.json)" -o json |
         jq '(.data | to_entries | map({name: .key, value: (.value | @base64d)})) as $variables | input.spec.template
             | .metadata.name = "agent" | .spec.containers[0] += {env: $variables, volumeMounts: []}' - deployment.json >agent.json

@@ -179,6 +179,10 @@ thresholds! {
     /// Bytes of a prepared import that are compared at once. They must be read before etcd reuses a page, which takes
     /// two of its commits.
     VERIFIED_BYTES "verified_bytes" = 1 << 20, least 1;
+    /// A member keeps a change with more versions only in its store, and sends it to the backup agent in parts.
+    KEPT_CHANGE_VERSIONS "kept_change_versions" = 1 << 18, least 1;
+    /// Keys that a member examines for one such part.
+    CHANGE_PART_KEYS "change_part_keys" = 16_384, least 1;
     /// Bytes of an archive's object that one request downloads.
     DOWNLOADED_BYTES "downloaded_bytes" = 8 << 20, least 1 << 10;
     /// Keys that an undo reads with one range request.

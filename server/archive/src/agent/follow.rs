@@ -2,12 +2,15 @@
 
 use std::time::Duration;
 
-use evenkeel_proto::changes::Cursor;
+use bytes::Bytes;
+use evenkeel_proto::changes::{Change, Cursor};
 use evenkeel_raft::mutant;
+use futures_util::StreamExt;
+use futures_util::stream::{self, BoxStream};
 
 use super::Session;
 use crate::error::{Error, Result};
-use crate::format::{Kind, Object, Point, Segment};
+use crate::format::{Kind, Object, Point, Segment, Version};
 
 /// After this many intervals the head is written, and a segment even if nothing has changed.
 const HEARTBEAT_INTERVALS: u32 = 10;
@@ -76,8 +79,13 @@ impl Session<'_> {
         }
         if step != Step::Idle || even_if_idle {
             let object = Object { timeline: self.timeline, end, after: start.index, kind: Kind::Changes };
-            let written = agent.archive.write_segment(&object.name(), segment).await;
-            mutant!(agent.settings.mutants, AgentSkipsFailedUpload, when written.is_err() => let written = Ok(()));
+            let is_whole = segment.changes.iter().all(|change| change.part.is_none());
+            let (version, pieces) = match is_whole {
+                true => (Version::Whole, stream::iter([Ok((segment, true))]).boxed()),
+                false => (Version::InParts, self.parts(segment)),
+            };
+            let written = agent.archive.write_segment(&object.name(), version, pieces).await;
+            mutant!(agent.archive.mutants, AgentSkipsFailedUpload, when written.is_err() => let written = Ok(()));
             written?;
             let mut progress = self.progress();
             (progress.head.end, progress.head.incarnation) = (end, response.incarnation);
@@ -89,6 +97,34 @@ impl Session<'_> {
             self.progress().exact_until = sent + (EXACT_INTERVALS * agent.settings.interval).as_millis() as u64;
         }
         Ok(step)
+    }
+
+    /// Continues a segment that has the first part of a change. Each part is read when the storage has taken the previous one.
+    fn parts(&self, first: Segment) -> BoxStream<'_, Result<(Segment, bool)>> {
+        let start = (Some(first), Bytes::new(), 0);
+        let parts =
+            stream::try_unfold(start, move |(first, next_key, count): (Option<Segment>, Bytes, u64)| async move {
+                let piece = match first {
+                    Some(first) => first,
+                    None if next_key.is_empty() => return Ok(None),
+                    None => {
+                        let response = self.agent.members.read(&Cursor { next_key, ..self.cursor() }).await?;
+                        Segment { changes: response.changes, ..Segment::default() }
+                    }
+                };
+                let [Change { part: Some(part), versions, .. }] = &piece.changes[..] else {
+                    return Err(Error::Unavailable(
+                        "a member of an earlier release cannot continue a large change".into(),
+                    ));
+                };
+                let (next_key, count) = (part.next_key.clone(), count + versions.len() as u64);
+                let is_last = next_key.is_empty();
+                if is_last && count != part.version_count {
+                    return Err(Error::Behind);
+                }
+                Ok(Some(((piece, is_last), (None, next_key, count))))
+            });
+        parts.boxed()
     }
 
     /// Moves the cursor to the cluster's current state.

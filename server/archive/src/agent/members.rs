@@ -17,14 +17,6 @@ const READ_TIMEOUT: Duration = Duration::from_secs(2);
 const DOUBLINGS_MAX: u32 = 4;
 const HASH_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// How many of the responding endpoints have the cursor's incarnation.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Agreement {
-    Full,
-    Partial,
-    Outvoted,
-}
-
 pub(super) struct Members {
     channels: Vec<(String, Channel)>,
     current: AtomicUsize,
@@ -63,9 +55,7 @@ impl Members {
                 }
                 Err(error) => {
                     let text = error.to_string();
-                    texts.push(
-                        text.strip_prefix("no member can be reached; ").map_or(format!("{url}: {text}"), String::from),
-                    );
+                    texts.push(if text.contains(url) { text } else { format!("{url}: {text}") });
                     errors.push(error);
                 }
             }
@@ -83,24 +73,12 @@ impl Members {
         })
     }
 
-    /// Moves to another member if more endpoints have its incarnation than the cursor's.
-    pub async fn follow_majority(&self, cursor: &Cursor) -> Agreement {
-        let (call, any) = (Call::read(READ).with_timeout(READ_TIMEOUT), Cursor::default());
+    /// Returns the incarnation of each endpoint that responds.
+    pub async fn incarnations(&self) -> Vec<Option<Record>> {
+        let call = Call::read(READ).with_timeout(READ_TIMEOUT * (1 << self.doublings.load(Relaxed)));
+        let any = Cursor::default();
         let responses = join_all(self.channels.iter().map(|it| it.1.unary::<ReadResponse>(&call, &any))).await;
-        let records =
-            Vec::from_iter(responses.into_iter().map(|response| response.ok()?.incarnation.map(Record::from)));
-        let count = |record: &Option<Record>| {
-            records.iter().flatten().filter(|it| record.iter().any(|own| own.agrees_with(it))).count()
-        };
-        let ours = count(&cursor.incarnation.clone().map(Record::from));
-        if let Some(place) = records.iter().position(|record| ours < count(record)) {
-            self.current.store(place, Relaxed);
-            Agreement::Outvoted
-        } else if ours < records.iter().flatten().count() {
-            Agreement::Partial
-        } else {
-            Agreement::Full
-        }
+        responses.into_iter().map(|response| response.ok()?.incarnation.map(Record::from)).collect()
     }
 
     pub async fn hash(&self, cursor: &Cursor) -> Result<HashResponse> {

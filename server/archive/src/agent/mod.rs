@@ -16,23 +16,25 @@ use std::time::Duration;
 use evenkeel::env::Clock;
 use evenkeel::member::incarnation::Record;
 use evenkeel_client::ConnectOptions;
-use evenkeel_proto::changes::Cursor;
-use evenkeel_raft::Mutants;
+use evenkeel_proto::changes::{Cursor, ReadResponse};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use prost::Message;
 use tokio::sync::Notify;
 
-use crate::archive::{Archive, if_intact};
+use crate::archive::Archive;
 use crate::error::{Error, Result};
 use crate::format::{Head, Kind, Object, Point, TimelineId};
-use members::{Agreement, Members};
+use crate::history;
+use members::Members;
 
 /// At most one failure is logged in this time.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 const DEFAULT_RETENTION: Duration = Duration::from_secs(3 * 24 * 3_600);
 /// The endpoints are compared after this many intervals.
 const COMPARISON_INTERVALS: u32 = 10;
+/// A start does not verify a larger last segment, which might not fit into the agent's memory.
+const CHECKED_BYTES_MAX: u64 = 64 << 20;
 /// The recipients of a head between a change of the keys and the next snapshot. They equal no agent's.
 const MIXED_RECIPIENTS: &str = "mixed";
 
@@ -53,14 +55,14 @@ pub struct Settings {
     pub hash_interval: Duration,
     /// How long a point stays restorable. The default is the archive's last one, or three days.
     pub retention: Option<Duration>,
-    /// Whether the timelines of other cluster IDs expire too.
+    /// Whether all timelines expire that the cluster was not recovered from.
     pub expires_other_clusters: bool,
+    /// Those of them that expire in any case.
+    pub expiring: Vec<TimelineId>,
     /// The size of a full segment. Members send at most 4 MiB.
     pub segment_bytes: u32,
     /// A random number.
     pub id: u32,
-    /// The enabled mutants.
-    pub mutants: Mutants,
 }
 
 /// What an agent has achieved since its start.
@@ -78,6 +80,8 @@ pub struct Status {
     pub failures: u64,
     /// Whether the endpoints belonged to different clusters when they were last compared.
     pub has_mixed_endpoints: bool,
+    /// The timelines that do not expire, because the cluster was not recovered from them.
+    pub unrelated_timelines: usize,
     next_log: Duration,
 }
 
@@ -95,6 +99,8 @@ pub struct Agent {
 struct Session<'a> {
     agent: &'a Agent,
     timeline: TimelineId,
+    /// The heads when the session began, including its own.
+    heads: Vec<Head>,
     progress: Mutex<Progress>,
     gap_recorded: Notify,
     snapshot_stored: Notify,
@@ -155,7 +161,7 @@ impl Agent {
                             ended = session.follow() => if !matches!(ended, Err(Error::OtherHistory)) { return ended },
                             () = session.keep_snapshots() => {}
                             () = session.keep_hashes() => {}
-                            () = session.until_outvoted() => {}
+                            () = session.until_displaced() => {}
                         }
                         tracing::warn!(timeline = %session.timeline, "the cluster has another history, so this timeline ends");
                     }
@@ -193,16 +199,49 @@ impl Agent {
         }
     }
 
+    /// Returns the current state of the cluster that the archive belongs to.
+    async fn choose_cluster(&self, heads: &[Head]) -> Result<ReadResponse> {
+        // Only this read says why no endpoint responds.
+        self.members.read(&Cursor::default()).await?;
+        let endpoints = self.members.incarnations().await;
+        self.note_agreement(&endpoints);
+        let Some(chosen) = history::choose(&endpoints, heads) else {
+            return Err(Error::Unavailable(
+                "no endpoint of the archive's cluster responds, and no other cluster has most of the endpoints; check --endpoints"
+                    .into(),
+            ));
+        };
+        match self.members.read(&Cursor { incarnation: Some(chosen.shared()), ..Cursor::default() }).await {
+            Err(Error::OtherHistory) => Err(Error::Unavailable("the archive's cluster has stopped responding".into())),
+            result => result,
+        }
+    }
+
+    /// Returns whether the responding endpoints belong to one cluster.
+    fn note_agreement(&self, endpoints: &[Option<Record>]) -> bool {
+        let records = || endpoints.iter().flatten();
+        let agree = records().all(|one| records().all(|other| one.agrees_with(other)));
+        let was_mixed = std::mem::replace(&mut self.lock_status().has_mixed_endpoints, !agree);
+        if !agree && !was_mixed {
+            tracing::error!(
+                "the endpoints belong to different clusters; check --endpoints and the members' data directories"
+            );
+        }
+        agree
+    }
+
     /// Finds or begins the timeline of the cluster's history.
     async fn resume(&self) -> Result<Session<'_>> {
-        let (heads, recipients) = (self.archive.heads().await?, self.archive.cipher.recipients());
+        let (heads, recipients) = (self.archive.recovered_heads().await?, self.archive.cipher.recipients());
         if recipients.is_empty() && heads.values().flatten().any(|head| !head.recipients.is_empty()) {
             return Err(Error::Refused("the archive is encrypted; set --encrypt-to, or use another location".into()));
         }
-        let now = self.members.read(&Cursor::default()).await?;
+        // No cluster continues an empty head, so none takes the place of a timeline whose head is unknown.
+        let mut claims = Vec::from_iter(heads.values().map(|head| head.clone().unwrap_or_default()));
+        let now = self.choose_cluster(&claims).await?;
         let (current, record) =
             (Point::new(now.current, self.time()), Record::from(now.incarnation.clone().unwrap_or_default()));
-        let is_ours = |head: &&Head| head.incarnation.clone().is_some_and(|theirs| record.agrees_with(&theirs.into()));
+        let is_ours = |head: &&Head| record.agrees_with(&head.record());
         let known = heads.iter().filter_map(|(id, head)| Some((head.as_ref().filter(is_ours)?.end.time, *id))).max();
         let mut timeline = known.map_or_else(|| TimelineId::of(&record.id().encode_to_vec()), |known| known.1);
         // Each round passes one existing timeline.
@@ -211,8 +250,8 @@ impl Agent {
             let successor = TimelineId::of(timeline.to_string().as_bytes());
             let head = heads.get(&timeline).cloned().flatten();
             let (end, is_corrupt) = self.end_of(timeline, head.as_ref()).await?;
-            let cursor =
-                Cursor { incarnation: now.incarnation.clone(), position: end.map(Point::position), max_bytes: 1 };
+            let (incarnation, position) = (now.incarnation.clone(), end.map(Point::position));
+            let cursor = Cursor { incarnation, position, max_bytes: 1, ..Cursor::default() };
             let is_continued = match self.members.read(&cursor).await {
                 Ok(_) | Err(Error::Behind) => !heads.contains_key(&successor),
                 Err(Error::OtherHistory) if end.is_some() => false,
@@ -223,19 +262,10 @@ impl Agent {
                 continue;
             }
             if end.is_none() {
-                for (other, _) in heads
-                    .iter()
-                    .filter(|(_, head)| head.as_ref().is_some_and(|it| it.cluster_id() != record.cluster_id()))
-                {
-                    tracing::warn!(
-                        "timeline {other} has another cluster ID. That is expected after a restore; otherwise check --endpoints \
-                         and --to. It expires only with --expire-other-clusters"
-                    );
-                }
                 self.archive.write(&Object { timeline, end: current, after: 0, kind: Kind::Gap }.name(), &()).await?;
             }
-            let mut head =
-                Head { incarnation: now.incarnation, end: end.unwrap_or(current), ..head.unwrap_or_default() };
+            let (incarnation, arrival) = (now.incarnation, history::arrival(&record, &claims));
+            let mut head = Head { incarnation, arrival, end: end.unwrap_or(current), ..head.unwrap_or_default() };
             let needs_snapshot = self.settings.snapshot_now || is_corrupt || head.recipients != recipients;
             let is_unchanged = !head.manifest.is_empty() && head.recipients == recipients;
             head.recipients =
@@ -251,6 +281,7 @@ impl Agent {
             }
             tracing::info!(%timeline, revision = head.end.revision, retention_seconds = head.retention_millis / 1_000, "{} a timeline", if end.is_some() { "resuming" } else { "beginning" });
             self.lock_status().restorable = None;
+            claims.push(head.clone());
             let progress = Mutex::new(Progress {
                 head,
                 base: None,
@@ -262,6 +293,7 @@ impl Agent {
             return Ok(Session {
                 agent: self,
                 timeline,
+                heads: claims,
                 progress,
                 gap_recorded: Notify::new(),
                 snapshot_stored: Notify::new(),
@@ -289,11 +321,16 @@ impl Agent {
         let (known, mut is_corrupt) = (head.map(|head| head.end), false);
         let mut objects = self.archive.changes(timeline, known.unwrap_or_default().index..u64::MAX).await?.sizes;
         objects.retain(|object, _| object.kind != Kind::Hash);
-        while let Some((object, _)) = objects.pop_last() {
-            if if_intact(self.archive.check(&object.name()).await)?.is_some() {
-                return Ok((Some(object.end), is_corrupt));
+        while let Some((object, size)) = objects.pop_last() {
+            let checked = if CHECKED_BYTES_MAX < size {
+                Ok(())
+            } else {
+                self.archive.check(&object.name(), size).await.map(drop)
+            };
+            match checked {
+                Err(Error::Corrupt(problem)) => tracing::error!("{problem}"),
+                checked => return checked.map(|()| (Some(object.end), is_corrupt)),
             }
-            tracing::error!("{} is corrupt", object.name());
             is_corrupt = true;
         }
         Ok((known, is_corrupt))
@@ -305,18 +342,15 @@ impl Session<'_> {
         self.progress.lock().expect("not poisoned")
     }
 
-    /// Returns if most endpoints have another history, as when the agent has found a member that was started alone by mistake.
-    async fn until_outvoted(&self) {
+    /// Returns when another cluster among the endpoints has a better claim to the archive.
+    async fn until_displaced(&self) {
         loop {
-            let agreement = self.agent.members.follow_majority(&self.cursor()).await;
-            self.agent.lock_status().has_mixed_endpoints = agreement != Agreement::Full;
-            *self.progress().has_always_agreed.get_or_insert(true) &= agreement == Agreement::Full;
-            match agreement {
-                Agreement::Full => {}
-                Agreement::Partial => tracing::error!(
-                    "the endpoints belong to different clusters; check --endpoints and the members' data directories"
-                ),
-                Agreement::Outvoted => return,
+            let endpoints = self.agent.members.incarnations().await;
+            let agree = self.agent.note_agreement(&endpoints);
+            *self.progress().has_always_agreed.get_or_insert(true) &= agree;
+            let own = self.progress().head.record();
+            if history::choose(&endpoints, &self.heads).is_some_and(|chosen| !chosen.agrees_with(&own)) {
+                return;
             }
             self.agent.clock.sleep(COMPARISON_INTERVALS * self.agent.settings.interval).await;
         }
@@ -324,6 +358,7 @@ impl Session<'_> {
 
     fn cursor(&self) -> Cursor {
         let (head, max_bytes) = (&self.progress().head, self.agent.settings.segment_bytes);
-        Cursor { incarnation: head.incarnation.clone(), position: Some(head.end.position()), max_bytes }
+        let (incarnation, position) = (head.incarnation.clone(), Some(head.end.position()));
+        Cursor { incarnation, position, max_bytes, accepts_parts: true, ..Cursor::default() }
     }
 }

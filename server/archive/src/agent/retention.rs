@@ -1,54 +1,47 @@
-//! Deletes what no point of the retention period needs.
+//! Deletes what [`expiry`](crate::expiry) and [`history`] have given up.
 //!
-//! The *base* is the newest snapshot from before that period. Everything from the base on stays. Other timelines are deleted
-//! only once this one has a base, so a cluster that comes back empty does not displace its own backup.
+//! Other timelines are deleted only once this one has a base, so that a recovered cluster does not displace its source at once.
 
-use std::time::Duration;
+use std::collections::BTreeMap;
 
-use evenkeel_raft::mutant;
 use evenkeel_types::thresholds;
 
 use super::Session;
 use crate::catalog::Timeline;
 use crate::error::Result;
-use crate::format::{Head, Kind, Object};
+use crate::expiry::{Period, Phase};
+use crate::format::{Head, Kind, Object, TimelineId};
+use crate::history;
 
 impl Session<'_> {
     pub(super) async fn apply_retention(&self) -> Result<()> {
-        let (archive, settings) = (&self.agent.archive, &self.agent.settings);
-        let retention = self.progress().head.retention_millis;
-        // The period ends at the newest snapshot, so it stands still while nothing can be stored.
-        let snapshots = archive.snapshots().await?.sizes;
+        let (agent, archive) = (self.agent, &self.agent.archive);
+        let (others, snapshots) = (self.expiring_timelines().await?, archive.snapshots().await?.sizes);
         let own = Timeline::of_snapshots(self.timeline, &snapshots);
-        let newest = own.all(Kind::Manifest).next_back().map_or(0, |manifest| manifest.end.time);
-        let cutoff = newest.min(self.agent.time()).saturating_sub(retention);
-        // A jump of the clock must not expire the archive, so a pause between two snapshots counts only up to a limit.
-        let (mut age, mut next) = (Duration::ZERO, newest);
-        let base = own.all(Kind::Manifest).rfind(|manifest| {
-            let pause = std::mem::replace(&mut next, manifest.end.time).saturating_sub(manifest.end.time);
-            age += Duration::from_millis(pause).min(2 * settings.snapshot_interval);
-            Duration::from_millis(retention) < age && manifest.end.time < cutoff
-        });
-        mutant!(settings.mutants, RetentionDropsBase, when base.is_some() =>
-            let base = own.all(Kind::Manifest).find(|manifest| cutoff <= manifest.end.time));
-        let Some(base) = base else { return Ok(()) };
+        let (retention, snapshot_interval) = (self.progress().head.retention_millis, agent.settings.snapshot_interval);
+        let period = Period { now: agent.time(), retention, snapshot_interval, mutants: archive.mutants };
+        let Some(base) = period.base(&own) else { return Ok(()) };
         if !self.is_complete(&own, &base).await? {
             return Ok(());
         }
         self.delete(&own, Some(base)).await?;
+
         // This may be the timeline of a stray member, and another one that of the real cluster, even if that is down now.
         if self.progress().has_always_agreed != Some(true) {
             return Ok(());
         }
-        for (id, head) in archive.heads().await? {
-            let Some(head) = head.filter(|head| id != self.timeline && head.end.time < cutoff) else { continue };
-            if head.cluster_id() != self.progress().head.cluster_id() && !settings.expires_other_clusters {
+        let cutoff = period.cutoff(&own);
+        for (id, head) in others {
+            let end = head.as_ref().map(|head| head.end).unwrap_or_default();
+            if cutoff <= end.time {
                 continue;
             }
             let mut other = Timeline::of_snapshots(id, &snapshots);
-            other.objects.extend(archive.changes(id, head.end.index..u64::MAX).await?.sizes);
+            other.objects.extend(archive.changes(id, end.index..u64::MAX).await?.sizes);
             if other.objects.keys().all(|object| object.end.time < cutoff) {
-                archive.write(&id.head(), &Head { manifest: String::new(), ..head }).await?;
+                if let Some(head) = head {
+                    archive.write(&id.head(), &Head { manifest: String::new(), ..head }).await?;
+                }
                 self.delete(&other, None).await?;
                 archive.storage.delete(vec![id.head()]).await?;
                 tracing::info!(timeline = %id, "deleted an expired timeline");
@@ -57,31 +50,47 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Deletes the objects before `base`, or all. The manifests go first, so that an interruption leaves nothing that looks lost.
+    /// Returns the other timelines that may expire, and reports the rest.
+    async fn expiring_timelines(&self) -> Result<BTreeMap<TimelineId, Option<Head>>> {
+        let (settings, own) = (&self.agent.settings, self.progress().head.record());
+        let others = self.agent.archive.recovered_heads().await?.into_iter().filter(|(id, _)| *id != self.timeline);
+        let (expiring, kept): (BTreeMap<_, _>, BTreeMap<_, _>) = others.partition(|(id, head)| {
+            let may_expire = |head: &Head| settings.expires_other_clusters || history::replaces(&own, &head.record());
+            settings.expiring.contains(id) || head.as_ref().is_some_and(may_expire)
+        });
+        if std::mem::replace(&mut self.agent.lock_status().unrelated_timelines, kept.len()) != kept.len() {
+            for id in kept.keys() {
+                tracing::warn!(
+                    "timeline {id} is kept, because the cluster is not known to be recovered from it. If the cluster has lost \
+                     its data, restore with --timeline {id}. If you no longer need that data, run the agent with --expire-timeline {id}"
+                );
+            }
+        }
+        Ok(expiring)
+    }
+
+    /// Deletes the objects before `base`, or all.
     async fn delete(&self, timeline: &Timeline, base: Option<Object>) -> Result<()> {
         let archive = &self.agent.archive;
-        let is_expired =
-            |object: &Object| object.kind <= Kind::Manifest && base.is_none_or(|base| object.end < base.end);
-        let expired = Vec::from_iter(timeline.objects.keys().copied().filter(is_expired));
-        if let Some(base) = base.filter(|_| !expired.is_empty()) {
+        let delete = |objects: Vec<Object>| archive.storage.delete(objects.iter().map(Object::name).collect());
+        let [manifests, files] = [Phase::Manifests, Phase::Files].map(|phase| phase.expired(&timeline.objects, base));
+        let mut ends = Vec::from_iter(manifests.iter().chain(&files).map(|object| object.end.index));
+        if let Some(base) = base {
+            assert!(base.kind == Kind::Manifest && timeline.objects.contains_key(&base), "a listed snapshot stays");
+            if ends.is_empty() {
+                return Ok(());
+            }
             tracing::info!(before_revision = base.end.revision, "deleting expired snapshots and changes");
         }
-        archive
-            .storage
-            .delete(expired.iter().filter(|it| it.kind == Kind::Manifest).map(Object::name).collect())
-            .await?;
-        let mut ends = Vec::from_iter(expired.iter().map(|object| object.end.index));
-        ends.extend(base.map_or(Some(u64::MAX), |base| (!expired.is_empty()).then_some(base.end.index)));
+        assert!(base.is_some() == (timeline.id == self.timeline), "only other timelines expire as a whole");
+        ends.push(base.map_or(u64::MAX, |base| base.end.index));
+        ends.sort_unstable();
         ends.dedup();
+        delete(manifests).await?;
         for end in ends.chunks(thresholds::SNAPSHOTS_PER_LISTING.get()).filter_map(<[u64]>::last) {
             let changes = archive.changes(timeline.id, 0..end.saturating_add(1)).await?.sizes;
-            let names = changes
-                .keys()
-                .filter(|object| base.is_none_or(|base| object.end < base.end))
-                .map(Object::name)
-                .collect();
-            archive.storage.delete(names).await?;
+            delete(Phase::Changes.expired(&changes, base)).await?;
         }
-        archive.storage.delete(expired.iter().filter(|it| it.kind != Kind::Manifest).map(Object::name).collect()).await
+        delete(files).await
     }
 }

@@ -12,7 +12,7 @@ use super::Session;
 use crate::archive::if_intact;
 use crate::catalog::Timeline;
 use crate::error::{Error, Result};
-use crate::format::{Kind, Manifest, Object, Point};
+use crate::format::{Head, Kind, Manifest, Object, Point};
 
 /// The archive is listed after at most this many intervals, which shows lost objects and another agent's snapshots.
 const SURVEY_INTERVALS: u32 = 60;
@@ -83,7 +83,7 @@ impl Session<'_> {
         let is_corrupt = newest.is_some() && end.is_none();
         newest.take_if(|_| end.is_none_or(|end| end.index < head.end.index));
         timeline.problems.clear();
-        timeline.find_missing(Some(head));
+        timeline.find_missing(Ok(head));
         let mut progress = self.progress();
         if is_corrupt || !timeline.problems.is_empty() {
             tracing::error!(
@@ -102,8 +102,9 @@ impl Session<'_> {
 
     /// Whether a manifest is intact, and its file has the right size.
     pub(super) async fn is_complete(&self, timeline: &Timeline, object: &Object) -> Result<bool> {
-        let manifest: Option<Manifest> = if_intact(self.agent.archive.read(&object.name()).await)?;
-        Ok(manifest.is_some_and(|manifest| timeline.objects.get(&manifest.file(object)) == Some(&manifest.bytes)))
+        let manifest = if_intact(self.agent.archive.read::<Manifest>(&object.name()).await)?;
+        let manifest = manifest.inspect_err(|problem| tracing::error!("{problem}"));
+        Ok(manifest.is_ok_and(|manifest| timeline.objects.get(&manifest.file(object)) == Some(&manifest.bytes)))
     }
 
     async fn store_snapshot(&self, failures: usize) -> Result<()> {
@@ -130,6 +131,8 @@ impl Session<'_> {
         });
         archive.storage.put(&file.name(), parts.boxed()).await?;
         manifest.sha256 = sha.finalize().to_vec();
+        let head = self.progress().head.clone();
+        manifest.head = Some(Head { manifest: object.name(), recipients: archive.cipher.recipients(), ..head });
         archive.write(&object.name(), &manifest).await?;
         let mut progress = self.progress();
         (progress.needs_snapshot, progress.head.recipients) = (false, archive.cipher.recipients());

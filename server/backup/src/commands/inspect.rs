@@ -87,7 +87,7 @@ impl Log {
         }
         let opened = self.source.open().await?;
         let (prefix, mut is_intact, mut is_empty) = (self.prefix.unwrap_or_default().into_encoded_bytes(), true, true);
-        let mut has_inexact = false;
+        let (mut has_inexact, mut has_gap) = (false, false);
         for timeline in &opened.timelines {
             let mut heading =
                 Some(format!("{:29}  {:>10}  CHANGE  KEY (timeline {})", "TIME", "REVISION", timeline.id));
@@ -115,7 +115,10 @@ impl Log {
             let mut reader = opened.reader(timeline);
             reader.log(period, &mut show).await?;
             opened.machine.end_progress();
-            timeline.gaps().filter(|gap| period.0 <= gap.end.time).for_each(|gap| eprintln!("{}", describe_gap(gap)));
+            for gap in timeline.gaps().filter(|gap| period.0 <= gap.end.time) {
+                eprintln!("{}", describe_gap(gap));
+                has_gap = true;
+            }
             if !reader.timeline.problems.is_empty() {
                 let newest = reader.newest_intact().await?;
                 warn_of_problems(&reader.timeline);
@@ -127,7 +130,12 @@ impl Log {
             eprintln!("* The agent was not reading at that time, so the change may be older.");
         }
         if is_empty {
-            eprintln!("The archive has no such changes. It covers only these ranges:\n{}", ranges(&opened.timelines));
+            let finding = if has_gap {
+                "Such changes can only be in a gap. The archive"
+            } else {
+                "The archive has no such changes. It"
+            };
+            eprintln!("{finding} covers only these ranges:\n{}", ranges(&opened.timelines));
         } else if let Some(end) = opened.timelines.last().and_then(Timeline::written).filter(|end| *end < period.1) {
             eprintln!("The archive ends at {}.", time::show(end));
         }

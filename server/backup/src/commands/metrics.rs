@@ -24,6 +24,11 @@ fn page(status: Status) -> String {
             u8::from(status.has_mixed_endpoints).to_string(),
             "1 if the endpoints belong to different clusters.",
         ),
+        (
+            "unrelated_timelines",
+            status.unrelated_timelines.to_string(),
+            "The timelines that are kept because the cluster was not recovered from them.",
+        ),
         ("snapshots_total", status.snapshots.to_string(), "The full snapshots that were stored."),
         ("losses_total", status.losses.to_string(), "The times that objects have disappeared from the storage."),
         ("gaps_total", status.gaps.to_string(), "The times that no member had the next change."),

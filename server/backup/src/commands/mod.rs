@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use evenkeel::restore::forward::RolledForward;
-use evenkeel_archive::catalog::{Catalog, Target, Timeline};
+use evenkeel_archive::catalog::{self, Catalog, Target, Timeline};
 use evenkeel_archive::env::Host;
 use evenkeel_archive::format::Point;
 use evenkeel_archive::reader::Reader;
@@ -85,7 +85,11 @@ fn describe_newest(timeline: &Timeline, newest: Option<Point>) -> String {
 
 impl Source {
     async fn open(&self) -> Result<Opened> {
-        let archive = Archive { storage: storage::open(&self.from)?, cipher: Arc::new(Keys::private(&self.identity)?) };
+        let archive = Archive {
+            storage: storage::open(&self.from)?,
+            cipher: Arc::new(Keys::private(&self.identity)?),
+            mutants: Default::default(),
+        };
         // The usual /tmp is often in memory.
         let directory = self.temp_dir.clone().or(std::env::var_os("TMPDIR").map(PathBuf::from));
         let directory = directory.or(Some("/var/tmp".into()).filter(|it: &PathBuf| it.is_dir()));
@@ -116,19 +120,12 @@ impl Opened {
 
     /// Chooses the only timeline that spans the target, whether or not it can restore it. The default is the last one.
     fn choose(&self, target: Option<Target>) -> Result<&Timeline> {
-        let last = self.timelines.last().expect("an archive has a timeline");
-        let first = |timeline: &Timeline| timeline.objects.keys().next().map(|object| object.end);
-        let fits = |timeline: &&Timeline| match target {
-            Some(target) => timeline.spans(target),
-            // Timelines that were written at the same time are of different clusters.
-            None => first(last).map(|point| point.time) <= timeline.written(),
-        };
-        match Vec::from_iter(self.timelines.iter().filter(fits))[..] {
-            [] => Ok(last),
+        match catalog::candidates(&self.timelines, target)[..] {
+            [] => Ok(self.timelines.last().expect("an archive has a timeline")),
             [only] => Ok(only),
-            _ => Err(Error::Refused(format!(
+            ref several => Err(Error::Refused(format!(
                 "several timelines fit; choose one with --timeline:\n{}",
-                inspect::ranges(self.timelines.iter().filter(fits))
+                inspect::ranges(several.iter().copied())
             ))),
         }
     }

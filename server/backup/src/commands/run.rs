@@ -5,9 +5,14 @@ use std::time::Duration;
 
 use evenkeel::env::real::clock::RealClock;
 use evenkeel_archive::agent::{Agent, Settings};
+use evenkeel_archive::format::TimelineId;
 use evenkeel_archive::{Archive, Error, Result};
 use evenkeel_cli::cli::connection::{Connection, Login};
 use evenkeel_cli::cli::signals::Signals;
+use evenkeel_client::ConnectOptions;
+use evenkeel_client::raw::{Call, Channel};
+use futures_util::FutureExt;
+use futures_util::future::select_ok;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
 
@@ -17,6 +22,7 @@ use crate::{storage, time};
 
 /// How long the agent may take to store the last changes after a signal.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const SEGMENT_BYTES: u32 = 4 << 20;
 
 #[derive(clap::Args)]
@@ -30,7 +36,10 @@ pub struct Run {
     /// How long a point stays restorable [default: what the archive was last given, or 3d]
     #[arg(long, value_name = "DURATION", value_parser = time::duration)]
     retention: Option<Duration>,
-    /// Let the timelines of other cluster IDs expire too, such as that from before a restore.
+    /// Let this timeline expire, although the cluster was not recovered from it. Repeat the flag for several timelines.
+    #[arg(long, value_name = "ID", value_parser = timeline_id)]
+    expire_timeline: Vec<TimelineId>,
+    /// Let all such timelines expire. If the cluster later loses its data, this also deletes the only copy.
     #[arg(long)]
     expire_other_clusters: bool,
     /// How often the changes are stored.
@@ -54,6 +63,34 @@ pub struct Run {
     login: Login,
 }
 
+fn timeline_id(text: &str) -> std::result::Result<TimelineId, &'static str> {
+    TimelineId::parse(text).ok_or("write the ID as `list` shows it")
+}
+
+/// Fails if no endpoint responds as it is written, but one does with TLS.
+async fn check_schemes(endpoints: &[String], options: &ConnectOptions, has_tls: bool) -> Result<()> {
+    let responds = async |url: String| {
+        let call = Call::read("/etcdserverpb.Maintenance/Status").with_timeout(PROBE_TIMEOUT);
+        match Channel::pinned(&url, options.clone()).unary::<()>(&call, &()).await.map_err(Error::from) {
+            Err(Error::Unavailable(_)) => Err(()),
+            _ => Ok(url),
+        }
+    };
+    let plain = endpoints
+        .iter()
+        .filter_map(|url| url.strip_prefix("http://").or((!has_tls && !url.contains("://")).then_some(url)));
+    let secure = Vec::from_iter(plain.map(|address| responds(format!("https://{address}")).boxed()));
+    if secure.is_empty() || select_ok(endpoints.iter().map(|url| responds(url.clone()).boxed())).await.is_ok() {
+        return Ok(());
+    }
+    match select_ok(secure).await {
+        Ok((url, _)) => {
+            Err(Error::Refused(format!("this member uses TLS; write {url} in --endpoints, and check --cacert")))
+        }
+        Err(()) => Ok(()),
+    }
+}
+
 impl Run {
     pub async fn run(self, mut signals: Signals) -> Result<()> {
         if self.retention.is_some_and(|retention| retention < self.snapshot_interval) {
@@ -68,11 +105,15 @@ impl Run {
             .with(Targets::new().with_target("evenkeel", tracing::Level::INFO))
             .init();
         storage::location::check_archive(&self.to)?;
-        let archive = Archive { storage: storage::open(&self.to)?, cipher: Arc::new(Keys::public(&self.encrypt_to)?) };
+        let archive = Archive {
+            storage: storage::open(&self.to)?,
+            cipher: Arc::new(Keys::public(&self.encrypt_to)?),
+            mutants: Default::default(),
+        };
         super::check_endpoints(&self.connection)?;
-        let identity = self.connection.identity().map_err(Error::Refused)?;
-        for file in identity.into_iter().flat_map(|it| [it.cert, it.key]).chain(self.connection.ca_file()) {
-            std::fs::File::open(&file).map_err(|error| Error::Refused(format!("cannot read {file}: {error}")))?;
+        let tls = self.connection.tls().map_err(Error::Refused)?;
+        if let Some(tls) = &tls {
+            tls.check().map_err(|error| Error::Refused(format!("{error}; check --cacert, --cert and --key")))?;
         }
         let settings = Settings {
             endpoints: self.connection.endpoints(),
@@ -83,10 +124,11 @@ impl Run {
             hash_interval: self.hash_interval,
             retention: self.retention,
             expires_other_clusters: self.expire_other_clusters,
+            expiring: self.expire_timeline,
             segment_bytes: SEGMENT_BYTES,
             id: getrandom::u32().map_err(|error| Error::Refused(error.to_string()))?,
-            mutants: Default::default(),
         };
+        check_schemes(&settings.endpoints, &settings.options, tls.is_some()).await?;
         let agent = Arc::new(Agent::new(archive, settings, Arc::new(RealClock::new())));
         if let Some(address) = &self.listen_metrics {
             metrics::listen(address, agent.clone()).await?;

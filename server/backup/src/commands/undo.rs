@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::io::IsTerminal;
 use std::time::Duration;
 
-use evenkeel_archive::undo::{self, Action, Step};
+use evenkeel_archive::undo::{self, Action, Kinship, Step};
 use evenkeel_archive::{Error, Result};
 use evenkeel_cli::cli::connection::{Connection, Login};
 use evenkeel_cli::cli::table::printable;
@@ -37,7 +37,7 @@ pub struct Undo {
     /// Do not ask.
     #[arg(long, short)]
     yes: bool,
-    /// Accept a cluster with another ID than that of the timeline, such as one that was restored.
+    /// Accept a cluster with another ID or another history than the timeline's.
     #[arg(long)]
     other_cluster: bool,
     #[command(flatten)]
@@ -111,6 +111,17 @@ impl Undo {
             detaches: self.detach_ended_leases,
             mutants: Default::default(),
         };
+        match undo.kinship().await? {
+            _ if self.other_cluster => {}
+            Kinship::Continues => {}
+            Kinship::Unknown => eprintln!(
+                "Warning: the cluster's incarnation is unknown, so only its ID is compared with the timeline's."
+            ),
+            Kinship::Unrelated => {
+                let problem = "this is not the timeline's cluster, and it was not recovered from that one";
+                return Err(Error::Refused(format!("{problem}; check --endpoints, or add --other-cluster")));
+            }
+        }
         let ((steps, cluster), archived) =
             (undo.plan(prefix).await?, earlier.incarnation.as_ref().map_or(0, |it| it.cluster_id()));
         if cluster != archived && !self.other_cluster {
@@ -132,6 +143,8 @@ impl Undo {
         }
         let again = format!("--timeline {} --revision {}", timeline.id, point.revision);
         print(&format!("This puts {prefix} back to {}. To repeat it, use {again}.", describe(point)));
+        print(&format!("It adds {:.1} MB to the store.", undo::added_bytes(&steps) as f64 / 1e6));
+        undo.require_room(&steps).await?;
         if self.dry_run {
             return Ok(());
         }

@@ -5,6 +5,7 @@ use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +15,8 @@ use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use tempfile::NamedTempFile;
 
+use super::location;
+
 /// The subdirectory for files that are being written, and the beginning of their names.
 const INCOMPLETE: (&str, &str) = ("incomplete", "evenkeel-backup-");
 /// Such a file was left by a crash if it has not changed for this long.
@@ -21,15 +24,43 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(15 * 60);
 /// A large file is synced in steps of this size, so that the sync of a segment does not wait long behind it.
 const SYNC_BYTES: usize = 32 << 20;
 
-pub struct Directory(pub PathBuf);
+pub struct Directory {
+    root: PathBuf,
+    /// The file system on which the archive was last seen.
+    device: Arc<Mutex<Option<u64>>>,
+}
+
+/// Refuses to create the archive again beneath the mount point of a disk that is no longer mounted.
+fn check_root(root: &Path, device: &Mutex<Option<u64>>) -> Result<()> {
+    let absolute = std::path::absolute(root).unwrap_or_default();
+    let current = absolute.ancestors().find_map(|it| it.metadata().ok()).map(|it| it.dev());
+    let mut known = device.lock().expect("not poisoned");
+    if location::is_archive(root) {
+        *known = current;
+        return Ok(());
+    }
+    if known.is_some() && *known != current {
+        return Err(Error::Refused(format!("the disk with {} is no longer mounted; mount it again", root.display())));
+    }
+    location::check_new_archive(root)
+}
 
 impl Directory {
+    pub fn new(root: &Path) -> Directory {
+        Directory { root: root.into(), device: Arc::default() }
+    }
+
+    async fn check_root(&self) -> Result<()> {
+        let (root, device) = (self.root.clone(), self.device.clone());
+        self.with("", move |_| Ok(check_root(&root, &device))).await?
+    }
+
     async fn with<T: Send + 'static>(
         &self,
         name: &str,
         work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
     ) -> Result<T> {
-        let path = self.0.join(name);
+        let path = self.root.join(name);
         let done = tokio::task::spawn_blocking(move || {
             work(&path).map_err(|error| match (error.kind(), format!("{}: {error}", path.display())) {
                 (ErrorKind::PermissionDenied | ErrorKind::NotADirectory | ErrorKind::ReadOnlyFilesystem, text) => {
@@ -84,6 +115,7 @@ fn begin_file(directory: &Path) -> io::Result<NamedTempFile> {
 #[tonic::async_trait]
 impl Storage for Directory {
     async fn put(&self, name: &str, mut parts: BoxStream<'_, Result<Bytes>>) -> Result<()> {
+        self.check_root().await?;
         let (mut file, mut written) = (self.with(INCOMPLETE.0, begin_file).await?, 0);
         while let Some(part) = parts.next().await.transpose()? {
             let syncs = written / SYNC_BYTES != (written + part.len()) / SYNC_BYTES;
@@ -94,6 +126,7 @@ impl Storage for Directory {
             };
             file = self.with(name, write).await?;
         }
+        self.check_root().await?;
         self.with(name, |path| {
             file.as_file().sync_data()?;
             create_durably(parent(path))?;
@@ -116,6 +149,10 @@ impl Storage for Directory {
     }
 
     async fn list(&self, directory: &str, range: Range<&str>) -> Result<Vec<(String, u64)>> {
+        // A disk that has gone must not look like an archive without objects.
+        if self.device.lock().expect("not poisoned").is_some() {
+            self.check_root().await?;
+        }
         let range = range.start.to_owned()..range.end.to_owned();
         self.with(directory, move |path| {
             let names = || -> io::Result<Vec<String>> {

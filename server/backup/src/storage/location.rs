@@ -27,7 +27,14 @@ fn mount_points(file: &str) -> Option<Vec<PathBuf>> {
 
 /// Checks the location of a new archive. An existing one is accepted, because a refusal would end its backups.
 pub fn check_archive(url: &str) -> Result<()> {
-    let Some(given) = local_path(url).filter(|it| !it.join(HEADS).exists()) else { return Ok(()) };
+    local_path(url).filter(|it| !is_archive(it)).map_or(Ok(()), check_new_archive)
+}
+
+pub(super) fn is_archive(path: &Path) -> bool {
+    path.join(HEADS).exists()
+}
+
+pub(super) fn check_new_archive(given: &Path) -> Result<()> {
     let (path, given) = (resolved(given), absolute(given).unwrap_or_default());
     if let Some(data) = path.ancestors().find(|it| it.join(MEMBER).join(SNAP_DIR).exists()) {
         return Err(Error::Refused(format!(

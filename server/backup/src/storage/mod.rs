@@ -1,6 +1,7 @@
 //! The places where an archive can be.
 
 mod directory;
+mod http;
 pub mod location;
 mod s3;
 
@@ -24,7 +25,7 @@ fn local_path(url: &str) -> Option<&Path> {
 /// Opens a directory or an S3 location. No error repeats a URL, which may hold credentials by mistake.
 pub fn open(url: &str) -> Result<Arc<dyn Storage>> {
     if let Some(path) = local_path(url) {
-        return Ok(Arc::new(directory::Directory(path.into())));
+        return Ok(Arc::new(directory::Directory::new(path)));
     }
     match url.split_once("://") {
         Some(("s3" | "S3", place)) if !place.contains(['@', '?']) => Ok(Arc::new(s3::Bucket::open(place)?)),

@@ -51,6 +51,13 @@ impl Connection {
             _ => Err("--cert and --key must be set together".into()),
         }
     }
+
+    /// The TLS settings, if any is given.
+    pub fn tls(&self) -> Result<Option<TlsOptions>, String> {
+        let tls = self.ca_file().map(|path| TlsOptions::new().ca_file(path));
+        let Some(identity) = self.identity()? else { return Ok(tls) };
+        Ok(Some(tls.unwrap_or_default().identity_files(identity.cert, identity.key)))
+    }
 }
 
 /// The credentials for a cluster with authentication.
@@ -72,12 +79,7 @@ impl Login {
 
     /// Returns the TLS settings and the credentials.
     pub fn options(&self, connection: &Connection) -> Result<ConnectOptions, String> {
-        let mut options = ConnectOptions::new();
-        let mut tls = connection.ca_file().map(|path| TlsOptions::new().ca_file(path));
-        if let Some(identity) = connection.identity()? {
-            tls = Some(tls.unwrap_or_default().identity_files(identity.cert, identity.key));
-        }
-        options = tls.into_iter().fold(options, ConnectOptions::with_tls);
+        let mut options = connection.tls()?.into_iter().fold(ConnectOptions::new(), ConnectOptions::with_tls);
         if let Some(user) = setting(&self.user, "USER") {
             let password = setting(&self.password, "PASSWORD");
             let login = password.as_deref().map(|password| (&*user, password)).or(user.split_once(':'));

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use evenkeel_http2::Headers;
 use evenkeel_proto::changes::changes_server::ChangesServer;
+use evenkeel_proto::changes::identity_server::IdentityServer;
 use evenkeel_proto::etcdserverpb::auth_server::AuthServer;
 use evenkeel_proto::etcdserverpb::cluster_server::ClusterServer;
 use evenkeel_proto::etcdserverpb::kv_server::KvServer;
@@ -70,6 +71,7 @@ impl Router for ClientRoutes {
             "etcdserverpb.Auth" => to!(AuthServer, auth),
             "grpc.health.v1.Health" => to!(HealthServer, health),
             "evenkeel.changes.Changes" => to!(ChangesServer, changes),
+            "evenkeel.changes.Identity" => to!(IdentityServer, changes),
             "evenkeel.top.Top" => to!(TopServer, top),
             "etcdserverpb.Watch" | "v3lockpb.Lock" | "v3electionpb.Election" => {
                 Route::Refused(generated::unknown_method(&path))

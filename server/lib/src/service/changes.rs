@@ -2,12 +2,16 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use evenkeel_auth::Caller;
-use evenkeel_mvcc::{EventKind, Row};
+use evenkeel_mvcc::{EventKind, Revision, Row, Store, ValueRef, VersionKind, VersionRow};
 use evenkeel_proto::changes::changes_server::Changes;
-use evenkeel_proto::changes::{Change, Cursor, HashResponse, ReadResponse, SnapshotResponse};
+use evenkeel_proto::changes::identity_server::Identity;
+use evenkeel_proto::changes::{Change, Cursor, HashResponse, IdentityRequest, Part, ReadResponse, SnapshotResponse};
 use evenkeel_proto::mvccpb::KeyValue;
+use evenkeel_proto::store::Incarnation;
 use evenkeel_storage::Purpose;
+use evenkeel_types::thresholds;
 use tonic::{Request, Response, Status};
 
 use super::Dependencies;
@@ -15,10 +19,12 @@ use super::backup::{Backups, Pieces};
 use super::middleware::rpc::{self, Gate, MESSAGE_COPIES, Method, ResponseStream, Source};
 use crate::consensus::Consensus;
 use crate::member::Context;
+use crate::member::budget::Reservation;
 use crate::member::incarnation::Record;
+use crate::state::changes::Next;
 use crate::state::shared::Shared;
 use crate::state::{changes, hash_kv, to_wire};
-use crate::transport::CallInfo;
+use crate::transport::{CallInfo, ResponseAllowance};
 
 const SERVICE: &str = "evenkeel.changes.Changes";
 /// A response ends at this size, unless it has only one change.
@@ -82,7 +88,7 @@ impl ChangesService {
         let locations = Vec::from_iter(events.filter(|it| it.kind == EventKind::Put).map(|it| location(&it.row)));
         drop(store);
         let values = self.shared.values().read(&locations, Purpose::PassOn).await;
-        let (mut values, now) = (values.into_iter(), self.context.now());
+        let mut values = values.into_iter();
         let mut version = |kind, row: &Row| match kind {
             EventKind::Delete => Some(KeyValue { key: to_wire::key(&row.key), ..KeyValue::default() }),
             EventKind::Put => Some(KeyValue {
@@ -95,20 +101,89 @@ impl ChangesService {
             }),
         };
         let convert = |change: &changes::Change| {
-            Some(Change {
-                position: Some(change.position),
-                age_ms: now.saturating_sub(change.at).as_millis() as u64,
-                versions: change
-                    .keys
-                    .iter()
-                    .flat_map(|keys| &keys.events)
-                    .map(|it| version(it.kind, &it.row))
-                    .collect::<Option<_>>()?,
-                other: change.other.as_deref().cloned(),
-            })
+            let events = change.keys.iter().flat_map(|keys| &keys.events);
+            let versions = events.map(|it| version(it.kind, &it.row)).collect::<Option<_>>()?;
+            Some(self.to_wire(change, versions))
         };
         let readable = Vec::from_iter(changes.iter().map_while(convert));
         if readable.is_empty() && !changes.is_empty() { Err(not_kept()) } else { Ok(readable) }
+    }
+
+    fn to_wire(&self, change: &changes::Change, versions: Vec<KeyValue>) -> Change {
+        let age_ms = self.context.since(change.at).as_millis() as u64;
+        Change {
+            position: Some(change.position),
+            age_ms,
+            versions,
+            other: change.other.as_deref().cloned(),
+            part: None,
+        }
+    }
+
+    /// Reads the cursor's part of a change from the store.
+    async fn part(
+        &self,
+        change: &changes::Change,
+        (cursor, bytes_max): (&Cursor, usize),
+        caller: &Caller,
+        allowance: &ResponseAllowance,
+    ) -> Result<(Vec<Change>, Reservation), Status> {
+        let (store, _hold) = self.shared.held_view_for(caller, cursor)?;
+        let revision = Revision(change.position.revision);
+        if !cursor.accepts_parts || revision < store.compacted() {
+            return Err(not_kept());
+        }
+        let (rows, next_key) = rows_of_part(&store, revision, &cursor.next_key, bytes_max);
+        drop(store);
+        let bytes = rows.iter().map(size_in_response).sum();
+        let memory = allowance.response(&self.context, bytes, MESSAGE_COPIES * bytes).await?;
+        let values = self.shared.values().read(&Vec::from_iter(rows.iter().map(location)), Purpose::PassOn).await;
+        let version = |(row, value): (&VersionRow, Option<Bytes>)| {
+            let key = to_wire::key(&row.key);
+            Some(match row.kind {
+                VersionKind::Tombstone => KeyValue { key, ..KeyValue::default() },
+                VersionKind::Put(_) => KeyValue {
+                    key,
+                    create_revision: row.create.0,
+                    mod_revision: row.main.0,
+                    version: row.version,
+                    value: value?,
+                    lease: row.lease.0,
+                },
+            })
+        };
+        let versions = rows.iter().zip(values.into_iter().map(Result::ok)).map(version).collect::<Option<_>>();
+        let places = rows.iter().map(|row| row.sub).collect();
+        let part = Some(Part { version_count: change.version_count as u64, places, next_key });
+        Ok((vec![Change { part, ..self.to_wire(change, versions.ok_or_else(not_kept)?) }], memory))
+    }
+}
+
+fn location(row: &VersionRow) -> ValueRef {
+    if let VersionKind::Put(at) = row.kind { at } else { ValueRef::EMPTY }
+}
+
+fn size_in_response(row: &VersionRow) -> usize {
+    size_of::<KeyValue>() + row.key.len() + location(row).len as usize
+}
+
+/// Returns the versions of `revision` for some keys from `first` on, and the next key unless that was the last.
+fn rows_of_part(store: &Store, revision: Revision, first: &[u8], bytes_max: usize) -> (Vec<VersionRow>, Bytes) {
+    let (mut rows, mut bytes) = (Vec::new(), 0);
+    for (examined, (key, versions)) in store.versions_of(revision, first).enumerate() {
+        if thresholds::CHANGE_PART_KEYS.get() <= examined || bytes_max < bytes {
+            return (rows, to_wire::key(key));
+        }
+        rows.extend(versions.inspect(|row| bytes += size_in_response(row)));
+    }
+    (rows, Bytes::new())
+}
+
+#[tonic::async_trait]
+impl Identity for ChangesService {
+    async fn get(&self, request: Request<IdentityRequest>) -> Result<Response<Incarnation>, Status> {
+        let method = Method::unary("evenkeel.changes.Identity", "Get");
+        rpc::unary(&self.gate, method, request, async |_| Ok(self.context.incarnation.record().shared())).await
     }
 }
 
@@ -121,12 +196,22 @@ impl Changes for ChangesService {
             let current = recent.current();
             let bytes_max =
                 if (1..RESPONSE_BYTES_MAX).contains(&cursor.max_bytes) { cursor.max_bytes } else { RESPONSE_BYTES_MAX };
-            let found = cursor
-                .position
-                .map_or(Some(Default::default()), |it| recent.after(it, bytes_max as usize, self.context.now()));
-            let (changes, bytes) = found.ok_or_else(not_kept)?;
-            let memory = allowance.response(&self.context, bytes, MESSAGE_COPIES * bytes).await?;
-            let changes = self.with_values(changes, &cursor, &caller).await?;
+            let bytes_max = recent.response_bytes(bytes_max as usize);
+            let next = match cursor.position {
+                Some(position) => recent.after(position, bytes_max, self.context.now()).ok_or_else(not_kept)?,
+                None => Next::Changes(Vec::new(), 0),
+            };
+            let (changes, memory) = match next {
+                Next::Parts(change) => self.part(&change, (&cursor, bytes_max), &caller, &allowance).await?,
+                // Another member has sent the earlier parts.
+                Next::Changes(changes, _) if !cursor.next_key.is_empty() => {
+                    self.part(changes.first().ok_or_else(not_kept)?, (&cursor, bytes_max), &caller, &allowance).await?
+                }
+                Next::Changes(changes, bytes) => {
+                    let memory = allowance.response(&self.context, bytes, MESSAGE_COPIES * bytes).await?;
+                    (self.with_values(changes, &cursor, &caller).await?, memory)
+                }
+            };
             let incarnation = Some(self.context.incarnation.record().shared());
             Ok((ReadResponse { incarnation, changes, current: Some(current) }, memory))
         });

@@ -2,6 +2,8 @@
 //!
 //! The buffer holds no values, pins nothing in the WAL, and drops its oldest changes whether or not they were read. A reader
 //! therefore cannot delay the member. A member that nobody reads keeps just enough for a reader whose own member has failed.
+//!
+//! Of a change that is too large for the buffer, it keeps only the number of versions. A reader gets those from the store, in parts.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -11,6 +13,7 @@ use evenkeel_mvcc::{Command, Event, RevisionEvents};
 use evenkeel_proto::changes::change::Other;
 use evenkeel_proto::changes::{Lease, Position};
 use evenkeel_raft::{Mutants, mutant};
+use evenkeel_types::thresholds;
 
 use super::State;
 use super::auth::stored;
@@ -32,13 +35,23 @@ pub struct Change {
     pub position: Position,
     /// When this member applied it.
     pub at: Duration,
-    /// The keys that it has changed.
+    /// The keys that it has changed, unless they are too large to keep.
     pub keys: Option<Arc<RevisionEvents>>,
+    /// The number of its versions.
+    pub version_count: usize,
     /// What else it has changed.
     pub other: Option<Arc<Other>>,
     memory: usize,
     /// The same with its values, or `None` if the change was too large to keep.
     bytes: Option<usize>,
+}
+
+/// What follows a position.
+pub enum Next {
+    /// Whole changes, and their size.
+    Changes(Vec<Change>, usize),
+    /// A change whose versions must be read from the store.
+    Parts(Change),
 }
 
 /// A member's recent changes.
@@ -98,17 +111,21 @@ impl RecentChanges {
         let other = effect.and_then(|effect| other(state, effect));
         mutant!(self.mutants, ChangesOmitRevocation, when matches!(other, Some(Other::Revoked(_))) => let other = None);
         let events = keys.as_ref().map_or(&[][..], |keys| &keys.events);
-        let memory = size_of::<Change>()
-            + other.as_ref().map_or(0, |other| size_of::<Other>() + other.encoded_len())
+        let keyless = size_of::<Change>() + other.as_ref().map_or(0, |other| size_of::<Other>() + other.encoded_len());
+        let memory = keyless
             + keys.as_ref().map_or(0, |keys| keys.events.capacity() * size_of::<Event>())
             + events.iter().map(|event| event.row.key.len()).sum::<usize>();
         let bytes = memory + events.iter().map(|event| event.row.value.len as usize).sum::<usize>();
-        let (mut buffer, position) = (self.lock(), position(state));
-        let limit = self.limit(&buffer, at);
+        let (mut buffer, position, version_count) = (self.lock(), position(state), events.len());
+        let (limit, other) = (self.limit(&buffer, at), other.map(Arc::new));
         // The deletion of a large range must not evict the changes just before it, which an operator may soon need.
-        let change = match memory <= limit / 2 && bytes <= self.memory_max / 2 {
-            true => Change { position, at, keys, other: other.map(Arc::new), memory, bytes: Some(bytes) },
-            false => Change { position, at, memory: size_of::<Change>(), ..Change::default() },
+        let fits = memory <= limit / 2 && bytes <= self.memory_max / 2;
+        let change = if fits && version_count <= thresholds::KEPT_CHANGE_VERSIONS.get() {
+            Change { position, at, keys, version_count, other, memory, bytes: Some(bytes) }
+        } else if 0 < version_count {
+            Change { position, at, version_count, other, memory: keyless, ..Change::default() }
+        } else {
+            Change { position, at, memory: size_of::<Change>(), ..Change::default() }
         };
         buffer.memory += change.memory;
         buffer.changes.push_back(change);
@@ -142,19 +159,26 @@ impl RecentChanges {
         }
     }
 
-    /// Returns about `bytes_max` of the changes after `position`, and their size. Returns `None` if the next one is not kept.
-    pub fn after(&self, position: Position, bytes_max: usize, now: Duration) -> Option<(Vec<Change>, usize)> {
+    /// The size at which a response ends, if its reader asks for `bytes`.
+    pub fn response_bytes(&self, bytes: usize) -> usize {
+        bytes.min(self.memory_max / 2)
+    }
+
+    /// Returns about `bytes_max` of the changes after `position`, or `None` if the next one is not kept.
+    pub fn after(&self, position: Position, bytes_max: usize, now: Duration) -> Option<Next> {
         let (mut buffer, mut found, mut total) = (self.lock(), Vec::new(), 0);
         buffer.has_reader_until = now + AGE_MAX;
         for change in buffer.changes.range(buffer.count_up_to(position)?..) {
-            if !found.is_empty() && change.bytes.is_none_or(|bytes| bytes_max.min(self.memory_max / 2) < total + bytes)
-            {
+            if !found.is_empty() && change.bytes.is_none_or(|bytes| bytes_max < total + bytes) {
                 break;
             }
-            total += change.bytes?;
+            let Some(bytes) = change.bytes else {
+                return (0 < change.version_count).then(|| Next::Parts(change.clone()));
+            };
+            total += bytes;
             found.push(change.clone());
         }
-        Some((found, total))
+        Some(Next::Changes(found, total))
     }
 
     pub(super) fn usage(&self) -> Usage {

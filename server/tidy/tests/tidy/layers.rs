@@ -50,8 +50,15 @@ const SERVER_LAYERS: Layers = &[
     &["error", "release"],
 ];
 
-const ARCHIVE_LAYERS: Layers =
-    &[&["lib"], &["agent", "reader", "undo"], &["catalog"], &["archive"], &["format", "env"], &["error"]];
+const ARCHIVE_LAYERS: Layers = &[
+    &["lib"],
+    &["agent", "reader", "undo"],
+    &["expiry", "history"],
+    &["catalog"],
+    &["archive"],
+    &["format", "env"],
+    &["error"],
+];
 
 const SIM_TOOLS_LAYERS: Layers =
     &[&["lib"], &["cli"], &["report"], &["search"], &["triage"], &["runner"], &["generate"]];

@@ -48,6 +48,6 @@ pub fn of_agent(below: Below<'_>) -> evenkeel_archive::agent::Settings {
         expires_other_clusters: below("expires_other_clusters", 4) != 1,
         segment_bytes: 4_096 << below("segment_bytes", 6),
         id: below("id", 1 << 32) as u32,
-        mutants: Default::default(),
+        expiring: Vec::new(),
     }
 }

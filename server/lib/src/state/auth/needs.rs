@@ -4,6 +4,7 @@
 //! ranges are used exactly as they appear in the request.
 
 use evenkeel_auth::{Keys, Operation};
+use evenkeel_proto::changes;
 use evenkeel_proto::store::membership_change::Change;
 use evenkeel_proto::{etcdserverpb as pb, health, top, v3electionpb, v3lockpb};
 use pb::request_op::Request as Op;
@@ -25,11 +26,11 @@ macro_rules! always {
 }
 
 always!(Open: pb::AuthenticateRequest, pb::AuthStatusRequest, health::HealthCheckRequest, health::HealthListRequest);
-always!(Named: pb::StatusRequest, pb::MemberListRequest, pb::LeaseGrantRequest);
+always!(Named: pb::StatusRequest, pb::MemberListRequest, pb::LeaseGrantRequest, changes::IdentityRequest);
 always!(ShowLeases: pb::LeaseLeasesRequest);
 always!(Admin:
     pb::CompactionRequest, pb::DefragmentRequest, pb::HashRequest, pb::HashKvRequest, pb::SnapshotRequest,
-    pb::MoveLeaderRequest, pb::DowngradeRequest, top::SampleRequest, evenkeel_proto::changes::Cursor,
+    pb::MoveLeaderRequest, pb::DowngradeRequest, top::SampleRequest, changes::Cursor,
     pb::MemberAddRequest, pb::MemberRemoveRequest, pb::MemberUpdateRequest, pb::MemberPromoteRequest, Change,
     pb::AuthEnableRequest, pb::AuthDisableRequest,
     pb::AuthUserAddRequest, pb::AuthUserListRequest, pb::AuthUserDeleteRequest, pb::AuthUserChangePasswordRequest,

@@ -30,6 +30,10 @@ pub struct Environment {
     pub faults_until: Duration,
     pub outage_until: Mutex<Duration>,
     pub objects: Mutex<BTreeMap<String, Bytes>>,
+    /// Every read of this object fails, until it is written again.
+    pub unreadable: Mutex<Option<String>>,
+    /// While the faults last, an upload takes this long for each of its parts.
+    pub part_delay: Duration,
     pub is_encrypted: bool,
     /// From each of these times on, the wall clock is ahead by this many jumps.
     pub jumps: Vec<(Duration, u32)>,
@@ -46,6 +50,10 @@ impl Environment {
 
     pub fn objects(&self) -> MutexGuard<'_, BTreeMap<String, Bytes>> {
         self.objects.lock().expect("one thread")
+    }
+
+    pub fn unreadable(&self) -> MutexGuard<'_, Option<String>> {
+        self.unreadable.lock().expect("one thread")
     }
 
     /// Carries a request or a response.
@@ -69,14 +77,24 @@ impl Environment {
 #[tonic::async_trait]
 impl Storage for Environment {
     async fn put(&self, name: &str, parts: BoxStream<'_, Result<Bytes>>) -> Result<()> {
-        let parts: Vec<Bytes> = parts.try_collect().await?;
+        let slowly = async |part| {
+            if !self.part_delay.is_zero() && self.time.now() < self.faults_until {
+                self.time.sleep(self.part_delay).await;
+            }
+            Ok(part)
+        };
+        let parts: Vec<Bytes> = parts.and_then(slowly).try_collect().await?;
         self.travel().await?;
+        self.unreadable().take_if(|unreadable| unreadable == name);
         self.objects().insert(name.to_owned(), parts.concat().into());
         self.travel().await
     }
 
     async fn get(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>> {
         self.travel().await?;
+        if self.unreadable().as_deref() == Some(name) && self.objects().contains_key(name) {
+            return Err(Error::Unavailable("the disk with this object has failed".into()));
+        }
         Ok(self
             .objects()
             .get(name)

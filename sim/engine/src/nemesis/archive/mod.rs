@@ -34,6 +34,8 @@ use env::Environment;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// While the faults last, an agent crashes after one in this many polls.
 const CRASH_ODDS: u64 = 30;
+/// The longest time that slow storage takes for a part of an upload.
+const PART_DELAY_MILLIS_MAX: u64 = 400;
 /// How long after its own faults an agent waits for those of the cluster to end.
 const HEAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long an agent may take to catch up with a healthy cluster.
@@ -50,6 +52,8 @@ struct Trial<'a> {
     retention: Duration,
     began: Duration,
     agents: u32,
+    /// Whether an object becomes unreadable when an agent crashes.
+    has_bad_disk: bool,
     states: Arc<Mutex<States>>,
     /// The points that the agents have reported as restorable.
     reported: Mutex<BTreeSet<(TimelineId, Point)>>,
@@ -65,16 +69,26 @@ impl Nemesis {
             faults_until: began + step.hold.to_std(),
             outage_until: Mutex::default(),
             objects: Mutex::default(),
+            unreadable: Mutex::default(),
+            part_delay: Duration::ZERO,
             is_encrypted: self.chance("archive", 0.5),
             jumps: Vec::new(),
         };
         if self.chance("archive clock", 0.3) {
             env.jumps = clock::draw_jumps(&env);
         }
+        if self.chance("slow storage", 0.25) {
+            env.part_delay = Duration::from_millis(env.below(PART_DELAY_MILLIS_MAX));
+        }
+        let has_bad_disk = self.chance("unreadable objects", 0.3);
         let (agents, env) = (1 + env.below(2) as u32, Arc::new(env));
-        let (archive, retention) = (Archive { storage: env.clone(), cipher: env.clone() }, step.retention.to_std());
-        let trial = Trial { nemesis: self, env, archive, retention, began, agents, states, reported: Mutex::default() };
+        let mutants = self.cluster.machine(1).config.mutants;
+        let (archive, retention) =
+            (Archive { storage: env.clone(), cipher: env.clone(), mutants }, step.retention.to_std());
+        let reported = Mutex::default();
+        let trial = Trial { nemesis: self, env, archive, retention, began, agents, has_bad_disk, states, reported };
         let agents = join_all((0..agents).map(|_| trial.run_agent())).await;
+        trial.env.unreadable().take();
         let verdict = match agents.into_iter().find_map(Result::err) {
             None => trial.check(id).await,
             Some(error) => Err(error),
@@ -99,7 +113,6 @@ impl Trial<'_> {
             options: cluster.client_options(Some(ROOT)),
             snapshot_interval: if env.jumps.is_empty() { drawn.snapshot_interval } else { SNAPSHOT_INTERVAL },
             retention: Some(self.retention),
-            mutants: cluster.machine(1).config.mutants,
             ..drawn
         };
         Agent::new(self.archive.clone(), settings, env.clone())
@@ -119,7 +132,7 @@ impl Trial<'_> {
                 }
                 let (status, now) = (agent.status(), env.time.now());
                 // After a rollback, another agent may have deleted this one's timeline.
-                if 0 < status.losses && !nemesis.run_log.was_rolled_back_since(self.began) {
+                if 0 < status.losses && !self.has_bad_disk && !nemesis.run_log.was_rolled_back_since(self.began) {
                     return Err("an agent reports lost objects, but the storage has lost none".into());
                 }
                 self.reported.lock().expect("one thread").extend(status.restorable);
@@ -143,8 +156,17 @@ impl Trial<'_> {
                 }
             }
             drop(running);
+            if self.has_bad_disk && env.unreadable().is_none() {
+                *env.unreadable() = self.read_at_start();
+            }
             env.time.sleep(Duration::from_millis(env.below(500))).await;
         }
+    }
+
+    /// Picks one of the objects that a starting agent reads: a head, the last segment or the last manifest.
+    fn read_at_start(&self) -> Option<String> {
+        let suffix = self.env.pick(&["", ".changes", ".manifest"])?;
+        self.env.objects().keys().rfind(|name| name.ends_with(suffix)).cloned()
     }
 
     /// Counts an agent that has caught up, or that need not.
@@ -285,7 +307,7 @@ impl Trial<'_> {
         if is_wrong { Err(format!("the restore of {target:?} ends at {point:?}").into()) } else { Ok(Some(restored)) }
     }
 
-    /// Deletes, truncates, alters or replaces an object. `verify` must name it if it still exists, and no restore may be wrong.
+    /// Deletes, truncates, alters or replaces an object, or makes it unreadable. `verify` must name it if it still exists, and no restore may be wrong.
     async fn corrupt_one(&self, timeline: &Timeline) -> Verdict {
         let is_used =
             |it: &&Object| timeline.objects.contains_key(&Object { kind: it.kind.max(Kind::Manifest), ..**it });
@@ -296,9 +318,13 @@ impl Trial<'_> {
         let original = self.env.objects().remove(&name).unwrap_or_default();
         let (mut altered, place) = (original.to_vec(), self.env.below(original.len() as u64) as usize);
         altered[place] ^= 1;
-        let replacement =
-            self.env.pick(&[Some(altered), Some(original[..place].to_vec()), Some(foreign), None]).flatten();
-        let must_be_named = replacement.as_ref().is_some_and(|bytes| *bytes != original);
+        let is_unreadable = self.env.below(3) == 1;
+        *self.env.unreadable() = is_unreadable.then(|| name.clone());
+        let replacement = match is_unreadable {
+            true => Some(original.to_vec()),
+            false => self.env.pick(&[Some(altered), Some(original[..place].to_vec()), Some(foreign), None]).flatten(),
+        };
+        let must_be_named = is_unreadable || replacement.as_ref().is_some_and(|bytes| *bytes != original);
         self.env.objects().extend(replacement.map(|bytes| (name.clone(), bytes.into())));
         for timeline in Catalog::load(&self.archive).await?.timelines.iter().filter(|it| it.id == timeline.id) {
             if must_be_named && !self.verify(timeline).await?.iter().any(|problem| problem.contains(&name)) {
