@@ -546,6 +546,9 @@ after_known_bugs! {
         "a change that is sent in parts is restored in the order of its keys";
     UnreadableObjectBlocks = 257, "unreadable-object-blocks", Own,
         "an object that cannot be read counts as an outage of the whole storage";
+    DisputedMemberForwards = 258, "disputed-member-forwards", Own,
+        "a member forwards calls to a leader whose data differ from its own, although no majority has confirmed either",
+        scenario("corrupt-leader-without-a-majority", "linearizable");
     CheckpointNameNotSynced = 185, "checkpoint-name-not-synced", Own,
         "a restart relies on a checkpoint whose directory entry may not be durable";
     RejoinExitsWhenFull = 186, "rejoin-exits-when-full", Own,

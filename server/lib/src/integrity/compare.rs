@@ -95,6 +95,7 @@ impl Integrity {
             }
             drop(hold.take());
             let poll = self.poll(|_| false).await;
+            self.note_dispute(&poll);
             if poll.verdict() == Verdict::Outvoted {
                 let old_values = self.shared.values().hold();
                 if self.replace_state(&poll).await {
@@ -213,7 +214,17 @@ impl Integrity {
         }
     }
 
+    fn note_dispute(&self, poll: &Poll) {
+        mutant!(self.context.config.mutants, DisputedMemberForwards, when poll.verdict() == Verdict::Disputed => return);
+        match poll.verdict() {
+            Verdict::Outvoted => self.context.damage.set_disputed(false),
+            Verdict::Disputed | Verdict::Split => self.context.damage.set_disputed(true),
+            Verdict::Agreed | Verdict::Undecided => {}
+        }
+    }
+
     fn differs(&self, poll: &Poll) {
+        self.note_dispute(poll);
         if !self.context.damage.differs() {
             self.differed.send_replace(poll.at);
             self.context.damage.set_differs(true);

@@ -19,6 +19,8 @@ pub struct Corruption {
 struct Known {
     values: Values,
     differs: bool,
+    /// No majority has confirmed the other side either, so the leader may be the corrupt member.
+    is_disputed: bool,
     /// The leader lacks entries that this member has committed.
     is_contradicted: bool,
 }
@@ -75,7 +77,18 @@ impl Corruption {
 
     /// Records whether this member's state differs from that of the other members.
     pub fn set_differs(&self, differs: bool) {
-        self.change(|known| known.differs = differs);
+        self.change(|known| (known.differs, known.is_disputed) = (differs, differs && known.is_disputed));
+    }
+
+    /// Records whether the members that differ from this one are too few for a majority.
+    pub(crate) fn set_disputed(&self, is_disputed: bool) {
+        self.change(|known| known.is_disputed = is_disputed);
+    }
+
+    /// Whether the leader's data may be wrong, or of another history.
+    pub(crate) fn distrusts_leader(&self) -> bool {
+        let known = self.known.borrow();
+        known.is_disputed || known.is_contradicted
     }
 
     /// Whether the leader lacks entries that this member has committed.

@@ -128,8 +128,8 @@ pub(in crate::service) async fn to_leader<T>(relay: &Arc<Relay>, request: &Reque
     if !is_needed(relay) || request.metadata().contains_key(FORWARDED) {
         return None;
     }
-    // That leader has another history, which this member's clients must not see.
-    if relay.context.damage.is_contradicted() {
+    // This member's clients must not see such a leader's data.
+    if relay.context.damage.distrusts_leader() {
         return None;
     }
     check_if_caught_up(relay);
