@@ -266,7 +266,7 @@ async fn recover(
         false => (force_check::Left::default(), Index(1) < survey.last().index),
     };
     let has_peers = !config.force_new_cluster && wal::has_other_voters(&before.configuration, ids.member);
-    let (mut wal, mut recovered, missing) = open_wal(config, env, survey, &found, has_peers).await?;
+    let (mut wal, mut recovered, missing) = open_wal(config, env, ids, survey, &found, has_peers).await?;
     failpoint!(env, "boot.wal_read");
     if repairs_incarnation
         && let Err(error) = files::write(&**disk, &incarnation).await
@@ -335,6 +335,7 @@ fn cluster_after(state: &State, entries: &[(Entry, ValueLocation)]) -> Cluster {
 async fn open_wal(
     config: &Config,
     env: &Env,
+    ids: Ids,
     survey: Survey,
     found: &checkpoint::Loaded,
     has_peers: bool,
@@ -372,12 +373,34 @@ async fn open_wal(
             _ => tracing::error!(problem, "the last write of the WAL is corrupt; nothing is lost. Check the disk"),
         }
     }
-    let (wal, mut recovered) = survey.open().await.map_err(|e| bad_wal(config, e))?;
+    let (wal, mut recovered) = Box::pin(open_when_there_is_room(config, env, survey, found.start, ids))
+        .await
+        .map_err(|e| bad_wal(config, e))?;
     if let Some(Repair { file, offset, bytes }) = recovered.repaired.take().filter(|_| !has_loss) {
         tracing::warn!(file, offset, bytes, "removed a torn, unacknowledged write at the end of the log");
     }
     let missing = wal.missing_entries().filter(|_| has_peers);
     Ok((wal, recovered, missing))
+}
+
+/// Opening may add a record for which the last segment has no room. The member then waits for space, as a running one does.
+async fn open_when_there_is_room(
+    config: &Config,
+    env: &Env,
+    mut survey: Survey,
+    start: LogStart,
+    ids: Ids,
+) -> Result<(Wal, Recovered), WalError> {
+    loop {
+        match survey.open().await {
+            Err(error @ WalError::NoRoom { .. }) => {
+                tracing::error!(%error, "the disk is full, so this member cannot start yet")
+            }
+            opened => return opened,
+        }
+        env.clock.sleep(FULL_DISK_PAUSE).await;
+        survey = Wal::survey(Arc::clone(&env.disk), options(config, ids), start).await?;
+    }
 }
 
 async fn refuse_older_copy(config: &Config, env: &Env) -> Result<(), ServeError> {
