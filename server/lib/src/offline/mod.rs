@@ -169,7 +169,10 @@ impl Directory {
     /// discarded. Unless `force` is set, it fails when the entries may exist elsewhere: on other members, or on a disk
     /// that is not mounted. It also fails then if it would undo a change to users, roles or authentication.
     pub async fn accept_loss(self, force: bool) -> Result<Option<Accepted>, String> {
-        let is_complete = |survey: &Survey| survey.loss().is_none() && survey.missing_entries().is_none();
+        // A WAL that ends before the checkpoint keeps only a member without peers from starting, as a forced one is.
+        let is_outdated = |survey: &Survey| force && self.checkpoint.follows_wal && survey.is_superseded();
+        let is_complete =
+            |survey: &Survey| survey.loss().is_none() && survey.missing_entries().is_none() && !is_outdated(survey);
         match &self.wal {
             Ok(survey) if is_complete(survey) && self.refusal().is_none() && self.blocking_entry().await.is_none() => {
                 return self.contradiction.map_or(Ok(None), |why| Err(why.to_owned()));
