@@ -349,7 +349,7 @@ pub struct Ask {
     /// The request ID, which the response repeats.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    #[prost(oneof = "ask::Question", tags = "2, 3, 10, 12, 13, 14, 15, 16, 17")]
+    #[prost(oneof = "ask::Question", tags = "2, 3, 10, 12, 13, 14, 15, 16, 17, 18")]
     pub question: ::core::option::Option<ask::Question>,
 }
 /// Nested message and enum types in `Ask`.
@@ -378,6 +378,9 @@ pub mod ask {
         Appointment(super::Appointment),
         #[prost(message, tag = "17")]
         PendingProposal(super::PendingProposal),
+        /// Only tests the link. The response is an empty VersionsTold.
+        #[prost(bytes, tag = "18")]
+        Padding(::prost::bytes::Bytes),
     }
 }
 /// The sender, which leads in this term, is about to make the receiver its successor.
@@ -432,6 +435,9 @@ pub struct Versions {
     /// The Fitness must have the member's mean round-trip times to the voters other than the sender.
     #[prost(bool, tag = "5")]
     pub round_trips: bool,
+    /// A follower that the sender cannot serve, or 0. A link of that one counts as timing out unless it carries a large request.
+    #[prost(uint64, tag = "6")]
+    pub unserved: u64,
 }
 /// How well a member would serve as the leader.
 #[allow(clippy::all)]
@@ -449,6 +455,9 @@ pub struct Fitness {
     /// Its WAL has no space for another entry.
     #[prost(bool, tag = "4")]
     pub is_full: bool,
+    /// How long ago its process started.
+    #[prost(uint64, tag = "5")]
+    pub uptime_ms: u64,
 }
 /// Nested message and enum types in `Fitness`.
 pub mod fitness {

@@ -19,21 +19,40 @@ const SERIES: usize = 3;
 const REQUESTS_MAX: usize = 24;
 /// A request is lost after this many times the first one's round trip, plus a heartbeat interval.
 const LOST_FACTOR: u32 = 4;
+/// A large request exceeds a jumbo frame.
+const LARGE_BYTES: usize = 10 << 10;
 
 /// A link with a longer round trip is not measured, and is no better than a broken one.
 pub fn delay_max(context: &Context) -> Duration {
     context.request_timeout() / 2
 }
 
-/// Measures the links to `voters`, which takes at most about twice [`delay_max`].
-pub async fn measure(context: &Context, consensus: &Consensus, rpcs: &PeerRpcs, voters: Vec<u64>) -> Fitness {
-    let measured = join_all(voters.into_iter().map(|peer| mean_round_trip(context, rpcs, peer))).await;
+/// Measures the links to `voters`, which takes at most about twice [`delay_max`]. Those of the member `unserved` must carry large requests too.
+pub async fn measure(
+    context: &Context,
+    consensus: &Consensus,
+    rpcs: &PeerRpcs,
+    (voters, unserved): (Vec<u64>, u64),
+) -> Fitness {
+    let is_in_doubt = |peer| [peer, context.ids.member].contains(&unserved);
+    let link = async |peer| match is_in_doubt(peer) && !carries_large_requests(context, rpcs, peer).await {
+        true => Some(RoundTrip { peer, duration_us: context.request_timeout().as_micros() as u64 }),
+        false => mean_round_trip(context, rpcs, peer).await,
+    };
+    let measured = join_all(voters.into_iter().map(link)).await;
     Fitness {
         disk_delay_us: consensus.disk_delay().as_micros() as u64,
         is_corrupt: context.damage.withholds(),
         is_full: context.space.room() == FreeSpace::None,
         round_trips: measured.into_iter().flatten().collect(),
+        uptime_ms: context.since(context.started).as_millis() as u64,
     }
+}
+
+async fn carries_large_requests(context: &Context, rpcs: &PeerRpcs, peer: u64) -> bool {
+    let question = Question::Padding(vec![0; LARGE_BYTES].into());
+    let ask = |()| Box::pin(rpcs.ask_within(context, NodeId(peer), question.clone(), delay_max(context)));
+    select_ok([(); SERIES].map(ask)).await.is_ok()
 }
 
 /// A lost request counts with the request timeout, as it does in the leader's own measurement.

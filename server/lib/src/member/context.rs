@@ -35,6 +35,8 @@ pub struct Context {
     pub metrics: Metrics,
     /// The lifecycle phase: starting, ready, draining or stopped.
     pub lifecycle: Lifecycle,
+    /// The monotonic time of the member's start.
+    pub(crate) started: Duration,
     /// Whether the disk has free space.
     pub space: Space,
     /// Known corruption of this member's data.
@@ -63,6 +65,7 @@ impl Context {
             ids,
             incarnation: Incarnation::new(incarnation),
             config,
+            started: env.clock.monotonic(),
             env,
             metrics,
             lifecycle: Lifecycle::default(),

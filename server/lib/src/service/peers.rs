@@ -107,12 +107,12 @@ impl PeerService {
                     // The leader measures its own links.
                     let others =
                         members.map(|member| member.id).filter(|id| ![from.0, self.context.ids.member].contains(id));
-                    let voters = others.collect();
-                    told.fitness =
-                        Some(fitness::measure(&self.context, &self.consensus, &self.peer_rpcs, voters).await);
+                    let links = (others.collect(), asked.unserved);
+                    told.fitness = Some(fitness::measure(&self.context, &self.consensus, &self.peer_rpcs, links).await);
                 }
                 Said::VersionsTold(told)
             }
+            Question::Padding(_) => Said::VersionsTold(Default::default()),
             Question::LinkProbe(_) | Question::Appointment(_) | Question::PendingProposal(_) => {
                 unreachable!("the Raft driver handles the requests without a response")
             }

@@ -38,7 +38,7 @@ use crate::member::Context;
 use crate::member::space::FreeSpace;
 use crate::peers::contacts::Contacts;
 use crate::peers::rpcs::{self, PeerRpcs};
-use crate::peers::snapshot::send::{STALL_MAX, Transfers};
+use crate::peers::snapshot::send::Transfers;
 use crate::pipeline::Parts;
 
 /// The time between two attempts of a leader that fails.
@@ -85,6 +85,7 @@ struct Leadership {
     stall: Stall,
     delays: Delays,
     unserved: Unserved,
+    surveys: usize,
     reports: Reports,
     slowness: Option<Slowness>,
     has_logged_staying: bool,
@@ -191,7 +192,7 @@ impl Handover {
             return None;
         }
         self.leadership.stall.tick(&self.context.config, at.raft, self.transfers.news());
-        let has_snapshot_stalled = STALL_MAX <= self.leadership.stall.snapshot_silence(&self.context.config);
+        let has_snapshot_stalled = self.leadership.stall.has_snapshot_stalled(&self.context.config, at.raft);
         self.leadership.unserved.tick(at.raft, has_snapshot_stalled);
         let is_member = |id: &NodeId| at.raft.progress().any(|(follower, _)| follower == *id);
         self.leadership.delays.tick(at.now, self.context.request_timeout(), is_member);
@@ -266,7 +267,12 @@ impl Handover {
             false if may_repeat => context.config.election_timeout,
             false => context.request_timeout(),
         };
-        let survey = Survey::begin((context.clone(), self.peer_rpcs.clone()), voters, reason.is_delay(), timeout);
+        // The voters try to reach one unserved follower. Later surveys name the others, because it may be at fault itself.
+        let unserved = Vec::from_iter(voters.iter().filter(|id| self.leadership.unserved.contains(**id)));
+        let unserved = self.leadership.surveys.checked_rem(unserved.len()).map_or(0, |place| unserved[place].0);
+        self.leadership.surveys += 1;
+        let links = (reason.is_delay(), unserved);
+        let survey = Survey::begin((context.clone(), self.peer_rpcs.clone()), voters, links, timeout);
         self.leadership.phase = Phase::Surveying { reason, survey, may_repeat };
     }
 
@@ -318,7 +324,7 @@ impl Handover {
     /// Whether this leader's own load may explain why another would do better. Load delays heartbeats, but loses none.
     fn may_be_own_fault(&self, now: Duration, mut view: View) -> bool {
         let links = &mut view.voters.get_mut(&view.leader).expect("the leader is a voter").links;
-        links.iter_mut().for_each(|(id, delay)| *delay = self.leadership.delays.least_loss(*id));
+        links.iter_mut().for_each(|(id, delay)| *delay = self.leadership.delays.typical_loss(*id));
         self.may_be_overloaded(now) && view.successors().is_empty()
     }
 
@@ -335,7 +341,7 @@ impl Handover {
     fn drain(&mut self, at: Moment<'_>, mut backlog: Option<Index>, until: Duration) -> Option<Action> {
         let followers = self.responders(at);
         let stored = at.raft.progress().filter(|(id, _)| followers.contains(id)).map(|(_, it)| it.matched).min();
-        if backlog.is_none() && !followers.iter().any(|id| self.leadership.delays.awaits_recheck(*id)) {
+        if backlog.is_none() && !followers.iter().any(|id| self.leadership.delays.awaits_recheck(*id, at.now)) {
             let action = self.action(at, Reason::SlowLinks, &self.view(at, Reason::SlowLinks, false));
             if let Some(action) = action {
                 self.announce(Reason::SlowLinks, &action);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use evenkeel_raft::{NodeId, mutant, quorum};
 
-use super::reason::Reason;
+use super::reason::{Reason, SLOW_FOR};
 use super::rule::{Condition, NEVER, View, Voter};
 use super::{Action, Handover, Leadership, Moment, stall, survey};
 use crate::leader::{fitness, transfer};
@@ -46,7 +46,14 @@ impl Handover {
             _ => Condition::Sound,
         };
         let is_unserved = |id| reason == Reason::UnservedFollower && self.is_unserved(id);
-        let link = |id: &NodeId| if is_unserved(*id) { Some(NEVER) } else { delays.least(*id) };
+        // The heartbeats that a follower has missed while it was down say nothing about its link.
+        let uptime = |id| reports.get(&id)?.fitness.as_ref().map(|it| Duration::from_millis(it.uptime_ms));
+        let has_restarted = |id| reason.is_delay() && uptime(id).is_some_and(|uptime| uptime < SLOW_FOR / 2);
+        let link = |id: &NodeId| match () {
+            () if is_unserved(*id) => Some(NEVER),
+            () if has_restarted(*id) => Some(Duration::ZERO),
+            () => delays.typical(*id),
+        };
         let responders = self.responders(at);
         let links = responders.iter().filter_map(|id| Some((*id, link(id)?))).collect();
         let disk = self.leadership.slowness.as_ref().map_or(Duration::ZERO, |it| it.disk_delay);

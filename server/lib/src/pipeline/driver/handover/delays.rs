@@ -1,9 +1,10 @@
 //! Measures the delay of a leader's links from the messages that it exchanges anyway.
 //!
 //! A link's delay is the mean round-trip time of the heartbeats in a window, plus a share of the request timeout for those that were
-//! lost. That is how long a request takes on average. The best window of a period counts, so that a hiccup does not.
+//! lost. That is how long a request takes on average. The median window of a period counts, so that neither a hiccup
+//! nor one lucky window does.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use evenkeel_raft::NodeId;
@@ -12,6 +13,8 @@ use evenkeel_raft::message::Round;
 use super::rule::FACTOR;
 
 const WINDOW: Duration = Duration::from_secs(2);
+/// A long period has the delay of its last windows.
+const WINDOWS_MAX: usize = 8;
 
 /// The delays of one term's links.
 #[derive(Default)]
@@ -53,20 +56,38 @@ struct Link {
     /// When the last response arrived.
     responded: Option<Duration>,
     window: Window,
-    /// The delay in the last window with a round trip, and the least one since [`Delays::begin_period`].
-    latest: Option<Delay>,
-    least: Option<Delay>,
-    /// The next round trip may replace that of `least`.
-    is_rechecked: bool,
+    /// The delays in the windows with a round trip since [`Delays::begin_period`] and in the one before, the newest first.
+    delays: VecDeque<Delay>,
+    recheck: Recheck,
+}
+
+/// One round trip without load, which may replace that of the period.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Recheck {
+    #[default]
+    None,
+    Awaited,
+    Shorter(Duration),
 }
 
 impl Link {
     fn end_window(&mut self, request_timeout: Duration) {
         let Window { heartbeats, lost, round_trips: (count @ 1.., sum) } = self.window else { return };
         let loss = request_timeout * lost.max(0).unsigned_abs() / heartbeats.max(1);
-        let delay = Delay { round_trip: sum / count, loss };
-        self.least = self.least.into_iter().chain([delay]).min_by_key(|it| it.total());
-        (self.latest, self.window) = (Some(delay), Window::default());
+        self.delays.truncate(WINDOWS_MAX - 1);
+        self.delays.push_front(Delay { round_trip: sum / count, loss });
+        self.window = Window::default();
+    }
+
+    fn typical(&self) -> Option<Delay> {
+        let mut delays = Vec::from(self.delays.clone());
+        delays.sort_unstable_by_key(|it| it.total());
+        let median = *delays.get(delays.len().checked_sub(1)? / 2)?;
+        Some(if let Recheck::Shorter(round_trip) = self.recheck { Delay { round_trip, ..median } } else { median })
+    }
+
+    fn is_much_shorter(&self, round_trip: Duration) -> bool {
+        self.typical().is_some_and(|typical| FACTOR * round_trip < typical.round_trip)
     }
 }
 
@@ -98,10 +119,8 @@ impl Delays {
         let (due, responses) = (std::mem::take(&mut link.uncounted.0), std::mem::take(&mut link.responses));
         link.window.heartbeats = link.window.heartbeats.saturating_add(due);
         link.window.lost = link.window.lost.saturating_add_unsigned(due).saturating_sub_unsigned(responses);
-        let is_rechecked = std::mem::take(&mut link.is_rechecked);
-        if let Some(least) = link.least.as_mut().filter(|least| is_rechecked && FACTOR * round_trip < least.round_trip)
-        {
-            least.round_trip = round_trip;
+        if link.recheck == Recheck::Awaited {
+            link.recheck = if link.is_much_shorter(round_trip) { Recheck::Shorter(round_trip) } else { Recheck::None };
         }
     }
 
@@ -111,29 +130,37 @@ impl Delays {
     }
 
     pub(super) fn latest(&self, to: NodeId) -> Option<Duration> {
-        self.links.get(&to)?.latest.map(Delay::total)
+        self.links.get(&to)?.delays.front().map(|delay| delay.total())
     }
 
-    pub(super) fn least(&self, to: NodeId) -> Option<Duration> {
-        self.links.get(&to)?.least.map(Delay::total)
+    /// The delay of the period.
+    pub(super) fn typical(&self, to: NodeId) -> Option<Duration> {
+        self.links.get(&to)?.typical().map(Delay::total)
     }
 
     /// The part of that which is due to lost heartbeats.
-    pub(super) fn least_loss(&self, to: NodeId) -> Duration {
-        self.links.get(&to).and_then(|link| link.least).map_or(Duration::ZERO, |delay| delay.loss)
+    pub(super) fn typical_loss(&self, to: NodeId) -> Duration {
+        self.links.get(&to).and_then(Link::typical).map_or(Duration::ZERO, |delay| delay.loss)
     }
 
     pub(super) fn begin_period(&mut self) {
-        self.links.values_mut().for_each(|link| link.least = link.latest);
+        for link in self.links.values_mut() {
+            link.delays.truncate(1);
+            link.recheck = Recheck::None;
+        }
     }
 
     /// Lets the next heartbeat's round trip count for the whole period, if it is several times shorter.
     pub(super) fn recheck(&mut self) {
-        self.links.values_mut().for_each(|link| (link.sent, link.is_rechecked) = (None, link.least.is_some()));
+        self.links.values_mut().for_each(|link| (link.sent, link.recheck) = (None, Recheck::Awaited));
     }
 
-    pub(super) fn awaits_recheck(&self, follower: NodeId) -> bool {
-        self.links.get(&follower).is_some_and(|link| link.is_rechecked)
+    /// Whether that round trip may still turn out to be so short.
+    pub(super) fn awaits_recheck(&self, follower: NodeId, now: Duration) -> bool {
+        let link = self.links.get(&follower).filter(|link| link.recheck == Recheck::Awaited);
+        link.is_some_and(|link| {
+            link.is_much_shorter(link.sent.map_or(Duration::ZERO, |(_, at)| now.saturating_sub(at)))
+        })
     }
 }
 
@@ -143,8 +170,8 @@ mod tests {
 
     const FOLLOWER: NodeId = NodeId(2);
 
-    /// The least delay in milliseconds after 10 s of heartbeats. `response` gives each one's round trip, unless it is lost.
-    fn least(response: impl Fn(u64) -> Option<u64>) -> u128 {
+    /// The typical delay in milliseconds after 10 s of heartbeats. `response` gives each one's round trip, unless it is lost.
+    fn typical(response: impl Fn(u64) -> Option<u64>) -> u128 {
         let (mut delays, ms) = (Delays::default(), Duration::from_millis);
         for round in 0..=100 {
             delays.tick(ms(100 * round), ms(7_000), |_| true);
@@ -153,13 +180,14 @@ mod tests {
                 delays.received_response(FOLLOWER, Round(round), ms(100 * round + round_trip));
             }
         }
-        delays.least(FOLLOWER).unwrap().as_millis()
+        delays.typical(FOLLOWER).unwrap().as_millis()
     }
 
     #[test]
     fn lasting_loss_and_jitter_count_but_a_hiccup_does_not() {
-        assert_eq!(least(|round| Some(if round % 2 == 0 { 90 } else { 10 })), 50);
-        assert!((700..750).contains(&least(|round| (round % 10 != 3).then_some(10))));
-        assert_eq!(least(|round| (!(30..50).contains(&round)).then_some(10)), 10);
+        assert_eq!(typical(|round| Some(if round % 2 == 0 { 90 } else { 10 })), 50);
+        assert!((700..750).contains(&typical(|round| (round % 10 != 3).then_some(10))));
+        assert!(typical(|round| (round < 25 || round % 2 == 0).then_some(10)) > 3_000, "one good window hides no loss");
+        assert_eq!(typical(|round| (!(30..50).contains(&round)).then_some(10)), 10);
     }
 }

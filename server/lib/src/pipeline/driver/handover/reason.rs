@@ -102,7 +102,7 @@ impl Handover {
             && at.now < *until
         {
             // The takeover itself can make a window look worse than the links are.
-            *accepted = wait(slowest(Delays::least));
+            *accepted = wait(slowest(Delays::typical));
         }
         let is_slow = config.transfer_slow_leader && self.tolerated() < wait(slowest_link);
         mutant!(config.mutants, SlowLeaderStays, when is_slow => let is_slow = false);

@@ -62,7 +62,8 @@ struct Service {
 impl View {
     fn service(&self, leader: NodeId) -> Service {
         let own = &self.voters[&leader];
-        let measured = |id: &NodeId| own.links.get(id).or_else(|| self.voters[id].links.get(&leader)).copied();
+        // Either end may miss a fault, or have a slow clock.
+        let measured = |id: &NodeId| own.links.get(id).max(self.voters[id].links.get(&leader)).copied();
         let link = |id: &NodeId| if *id == leader { Duration::ZERO } else { measured(id).unwrap_or(NEVER) };
         let stored = |id: NodeId| self.voters.get(&id).map_or(NEVER, |it| link(&id).saturating_add(it.disk));
         let is_committed = |time: &Duration| quorum::is_quorum(&self.configuration, |id| stored(id) <= *time);
@@ -117,8 +118,10 @@ impl View {
         let is_best = |id: &NodeId| !services.values().any(|other| outdoes(other, &services[id]));
         let best = BTreeSet::from_iter(self.improvements().into_iter().filter(is_best));
         // A follower that the leader still serves may share its fault. A whole quorum does not.
-        let is_unserved = |id: NodeId| self.voters[&self.leader].links.get(&id) == Some(&NEVER);
-        match quorum::is_quorum(&self.configuration, is_unserved) && best.iter().any(|id| is_unserved(*id)) {
+        let links = &self.voters[&self.leader].links;
+        let is_unserved = |id: NodeId| links.get(&id) == Some(&NEVER);
+        let is_beyond_fault = |id| is_unserved(id) || id != self.leader && !links.contains_key(&id);
+        match quorum::is_quorum(&self.configuration, is_beyond_fault) && best.iter().any(|id| is_unserved(*id)) {
             true => best.into_iter().filter(|id| is_unserved(*id)).collect(),
             false => best,
         }

@@ -54,9 +54,10 @@ impl Stall {
         }
     }
 
-    /// For how long a Raft snapshot has made no progress.
-    pub(super) fn snapshot_silence(&self, config: &Config) -> Duration {
-        config.heartbeat_interval * self.snapshot_silence.1
+    /// Whether Raft snapshots have made no progress for the timeout.
+    pub(super) fn has_snapshot_stalled(&self, config: &Config, raft: &Raft) -> bool {
+        let chunk_time = sending_time(config.snapshot_piece_bytes, 1);
+        timeout(config, raft) + chunk_time <= config.heartbeat_interval * self.snapshot_silence.1
     }
 
     /// Whether nothing has been committed for the timeout.
@@ -70,8 +71,7 @@ impl Stall {
         let has_stalled = |id| self.matched.get(&id).is_some_and(|(_, since)| timeout <= tick * (self.ticks - since));
         let stalled =
             raft.progress().filter(|(id, it)| 0 < self.ticks && has_stalled(*id) && is_awaited(raft, it.matched));
-        let chunk_time = sending_time(config.snapshot_piece_bytes, 1);
-        let has_transfer_stalled = timeout + chunk_time <= self.snapshot_silence(config);
+        let has_transfer_stalled = self.has_snapshot_stalled(config, raft);
         let wanted = stalled.filter_map(|(id, progress)| match progress.state {
             ReplicationState::Probe => Some((id, progress.next.min(raft.last_index()))),
             ReplicationState::Replicate => Some((id, progress.matched.next())),

@@ -32,10 +32,10 @@ impl Survey {
     pub(super) fn begin(
         (context, peer_rpcs): (Arc<Context>, Arc<PeerRpcs>),
         voters: BTreeSet<NodeId>,
-        round_trips: bool,
+        (round_trips, unserved): (bool, u64),
         timeout: Duration,
     ) -> Survey {
-        let question = Question::Versions(Versions { fitness: true, round_trips, ..Versions::default() });
+        let question = Question::Versions(Versions { fitness: true, round_trips, unserved, ..Versions::default() });
         Survey(tokio::spawn(async move {
             let attempt = async |id, number| {
                 context.timer(context.config.election_timeout * number).await;

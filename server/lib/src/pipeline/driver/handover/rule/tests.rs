@@ -59,6 +59,15 @@ fn an_unserved_quorum_provides_the_successor() {
 }
 
 #[test]
+fn a_link_is_as_slow_as_either_end_finds_it() {
+    let mut view = cluster(3, |_, other| if other == 3 { 600 } else { 1 });
+    voter(&mut view, 3).links.insert(NodeId(2), ms(1));
+    assert!(successors(&view).is_empty());
+    voter(&mut view, 2).links.insert(NodeId(3), ms(1));
+    assert_eq!(successors(&view), [2]);
+}
+
+#[test]
 fn a_slow_disk_moves_leadership_unless_the_quorum_shares_it() {
     let mut view = cluster(3, |_, _| 1);
     voter(&mut view, 1).disk = ms(500);
