@@ -31,6 +31,8 @@ pub const NAME: &str = "ledger";
 struct MemberLog {
     /// The log in memory.
     placed: Tail<Term>,
+    /// The entries whose writes were pending when a Raft snapshot replaced the log in memory.
+    pending: BTreeSet<(u64, Term)>,
     /// The log on the disk.
     durable: Tail<Term>,
     /// The term of the last entry that was discarded from the start of `durable`.
@@ -205,6 +207,9 @@ impl Durability {
     /// Records that a Raft snapshot replaced the member's log in memory.
     pub fn snapshot_installed(&mut self, member: MemberId, index: Index) {
         let log = self.log(member);
+        log.pending = log.pending.split_off(&(log.snapshot + 1, Term(0)));
+        log.pending
+            .extend((log.agreed + 1..=log.placed.last()).filter_map(|index| Some((index, log.placed.get(index)?))));
         log.placed.restart(index.0);
         log.agreed = log.agreed.min(index.0);
         log.agree();
@@ -376,7 +381,10 @@ impl Durability {
             log.restart_durable(end, end_term);
             log.agreed = end;
         }
-        if log.durable.get(end).is_some_and(|durable| durable != end_term) && log.placed.get(end) == Some(end_term) {
+        let was_pending =
+            std::mem::take(&mut log.pending).contains(&(end, end_term)) && log.durable.get(end) < Some(end_term);
+        let was_written = was_pending || log.placed.get(end) == Some(end_term);
+        if log.durable.get(end).is_some_and(|durable| durable != end_term) && was_written {
             // A write that replaced durable entries survived the crash, although it was never reported as synced.
             let _ = log.durable.put(end, end_term);
         }

@@ -281,3 +281,11 @@ fn an_acknowledgement_needs_a_durable_term() {
     check(stored().chain([accept(2, 1, 1)]), "");
     check(stored().chain([accept(2, 1, 2)]), "sends a message in t2, but its durable term is t1");
 }
+
+#[test]
+fn a_write_that_a_snapshot_has_overtaken_may_survive_a_crash() {
+    let installed = Observation::SnapshotInstalled { member: MemberId(2), index: Index(6), term: Term(4) };
+    let log = [hard(2, 5, None), append(2, 1, 3), entry(2, 1, 3), append(2, 1, 4), installed];
+    check(log.clone().into_iter().chain([boot(2, 5, 1, 4)]), "");
+    check(log.into_iter().chain([boot(2, 5, 1, 5)]), "but an entry of t3 was durable at that index");
+}

@@ -380,7 +380,7 @@ impl Nemesis {
         let names = self.cluster.names();
         names.removal_requested(number);
         let id = names.id(number);
-        self.remove_id(number, id, insist).await?;
+        self.remove_id(number, id, insist).await.inspect_err(|_| names.removal_in_doubt(number, id))?;
         // An earlier `replace` step may have given the machine a new member meanwhile.
         if names.id(number) != id {
             return Box::pin(self.remove(number, insist)).await;

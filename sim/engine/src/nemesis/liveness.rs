@@ -5,11 +5,12 @@
 //! Each member of the quorum is judged separately. If it has one of these excuses, the quorum is disconnected from all others,
 //! and must then serve alone:
 //!
-//! - The leader is outside the quorum, relaying is off, and the leader's link to this member is cut, or to one that it needs to commit.
+//! - The leader is outside the quorum, relaying is off, and the leader's link to this member is broken, or to one that it needs to commit.
 //! - An operator has chosen such a leader, and its links are faulty.
 //! - A link of such a leader lacks bandwidth, or drops small messages by their type.
-//! - Too little time has passed on the clock of such a leader, or of one that has handed over for slowness. Leases and its own
-//!   timeouts count on that clock.
+//! - Too little time has passed on the clock of such a leader, on which leases and its own timeouts count.
+//!
+//! The last two also hold for such a leader that has stepped down too late for its successor to serve a round.
 //!
 //! [`balanced`] requires the same of clients that leave the choice of a member to the library. [`handovers`] then requires that
 //! a slow leader is replaced, and that leadership does not flap.
@@ -217,14 +218,14 @@ impl Nemesis {
             return (quorum.iter().any(is_hindered) || others.iter().any(is_misleading))
                 .then_some(Cause::DegradedMember);
         }
-        if let Some(leader) = leader
-            && let Some(cause) = self.excuse_for_staying(leader, quorum).filter(|_| quorum.iter().any(is_hindered))
-        {
+        let stepped_down = |number: u64| self.cluster.machine(number).observer.with(|seen| seen.stepped_down);
+        let has_just_led = |number: &u64| stepped_down(*number).is_some_and(|at| self.run_log.now() < at + ROUND_MAX);
+        let leader = leader.or(others.iter().copied().find(has_just_led))?;
+        let hinders = quorum.iter().any(|number| self.has_degraded_route(leader, *number));
+        if let Some(cause) = self.excuse_for_staying(leader, quorum).filter(|_| hinders) {
             return Some(cause);
         }
-        let leaders = others.iter().filter(|it| leader == Some(**it) || 0 < self.slow_handovers(**it));
-        let rounds = join_all(leaders.map(|number| self.round_on_clock_of(*number))).await;
-        rounds.into_iter().any(|round| round < EXPIRY_MAX).then_some(Cause::ClockDrift)
+        (self.round_on_clock_of(leader).await < EXPIRY_MAX).then_some(Cause::ClockDrift)
     }
 
     /// Whether the quorum has no leader of its own, and one of its members votes only once all voters have responded.
@@ -248,10 +249,16 @@ impl Nemesis {
         })
     }
 
-    /// Whether the link between two members is cut, while relaying is off for one of them.
-    fn lacks_relay(&self, one: u64, other: u64) -> bool {
+    /// Whether the link between the leader and a member is cut, or so bad that the member loses its leader, while relaying is off
+    /// for one of them.
+    fn lacks_relay(&self, leader: u64, number: u64) -> bool {
         let is_cut = |from, to| self.cluster.net.is_cut(self.cluster.station(from), self.cluster.station(to));
-        (is_cut(one, other) || is_cut(other, one)) && [one, other].into_iter().any(|it| self.is_relaying_off(it))
+        let (known, found) =
+            self.cluster.machine(number).observer.with(|seen| (seen.standing.leader, seen.found_leader));
+        let loses_leader = known.is_none() || self.run_log.now() < found + 2 * ROUND_MAX;
+        let is_broken =
+            is_cut(leader, number) || is_cut(number, leader) || loses_leader && self.has_degraded_route(leader, number);
+        is_broken && [leader, number].into_iter().any(|it| self.is_relaying_off(it))
     }
 
     /// Whether any member's flag keeps relaying off, or this one does not know that all have agreed. The agreement is not stored.
@@ -383,7 +390,8 @@ impl Nemesis {
         *service = Service::Write;
         let began = self.run_log.now();
         let second = grant(ROUND_MAX.as_secs() as i64).await?;
-        let first = grant(1 + (CALLS_UNDER_LEASE * (self.run_log.now() - began)).as_secs() as i64).await?;
+        let needed = (CALLS_UNDER_LEASE * (self.run_log.now() - began)).min(ROUND_MAX / 2);
+        let first = grant(1 + needed.as_secs() as i64).await?;
 
         *service = Service::Watch;
         let text = |error: evenkeel_client::Error| error.to_string();

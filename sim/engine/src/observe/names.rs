@@ -55,6 +55,8 @@ struct Membership {
     ids: BTreeMap<u64, Vec<u64>>,
     /// The machines that are members, as far as the scenario's steps know.
     present: BTreeSet<u64>,
+    /// The machines whose removal the operator has given up on, by member ID. It may still be committed.
+    removals_in_doubt: BTreeMap<u64, u64>,
     /// The machines whose removal a step has requested.
     removal_requested: BTreeSet<u64>,
     /// The machines that are learners in the newest configuration that any member has applied.
@@ -168,12 +170,19 @@ impl Names {
 
     /// Records that the machine's removal was requested, whatever the outcome.
     pub fn removal_requested(&self, number: u64) {
-        self.membership().removal_requested.insert(number);
+        let mut membership = self.membership();
+        membership.removal_requested.insert(number);
+        membership.removals_in_doubt.retain(|_, machine| *machine != number);
     }
 
     /// Returns whether the machine's removal was ever requested.
     pub fn was_removal_requested(&self, number: u64) -> bool {
         self.membership().removal_requested.contains(&number)
+    }
+
+    /// Records that the machine leaves the cluster if a later configuration lacks the member `id`.
+    pub fn removal_in_doubt(&self, number: u64, id: u64) {
+        self.membership().removals_in_doubt.insert(id, number);
     }
 
     /// Records that the machine has left the cluster.
@@ -236,6 +245,11 @@ impl Names {
             let before = (membership.settled, std::mem::replace(&mut membership.configuration, configuration));
             membership.earlier.extend([before]);
             (membership.settled, membership.learners) = (index, learners);
+            let Membership { present, removals_in_doubt, configuration, .. } = &mut *membership;
+            let members = configuration.members();
+            for (_, number) in removals_in_doubt.extract_if(.., |id, _| !members.iter().any(|it| it.0 == *id)) {
+                present.remove(&number);
+            }
         }
     }
 

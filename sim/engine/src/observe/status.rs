@@ -25,6 +25,10 @@ pub struct Status {
     pub committed: u64,
     /// The term that it would lead after the last `transfer` step to it.
     pub appointed_for: u64,
+    /// When it has last found a leader after it knew none.
+    pub found_leader: std::time::Duration,
+    /// When it has last stepped down.
+    pub stepped_down: Option<std::time::Duration>,
     /// The index of the entry that it last appended. Only simulated members report it.
     pub last_appended: u64,
     /// Applied index.
@@ -161,9 +165,14 @@ impl StatusReporter {
         if before.term < standing.term {
             self.run_log.observe(Observation::Term { member, term: Term(standing.term.0) });
         }
+        let now = self.run_log.now();
+        if before.leader.is_none() && standing.leader.is_some() {
+            self.change(|seen| seen.found_leader = now);
+        }
         let (led, leads) = (before.role == Role::Leader, standing.role == Role::Leader);
         if led && (!leads || before.term != standing.term) {
             self.run_log.observe(Observation::SteppedDown { member });
+            self.change(|seen| seen.stepped_down = Some(now));
             self.run_log.happened("step_down", Some(member.0));
         }
         if leads && (!led || before.term != standing.term) {

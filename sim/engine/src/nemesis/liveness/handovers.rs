@@ -69,7 +69,7 @@ impl Nemesis {
         }
     }
 
-    pub(super) fn slow_handovers(&self, number: u64) -> u64 {
+    fn slow_handovers(&self, number: u64) -> u64 {
         let count = |member: &_| Scrape::of(member).sum("evenkeel_leader_handovers_total{reason=\"slow_");
         inspector(self.cluster.machine(number)).and_then(|member| count(&*member)).unwrap_or_default()
     }
