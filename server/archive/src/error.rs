@@ -48,6 +48,11 @@ impl Error {
         }
     }
 
+    /// Whether either side has rejected the other's certificate. The client library has no code for that, so these are rustls's words.
+    pub fn is_about_certificate(error: &evenkeel_client::Error) -> bool {
+        ["invalid peer certificate", "received fatal alert"].iter().any(|it| error.message().contains(it))
+    }
+
     /// The error for a temporary file.
     pub fn scratch(error: impl fmt::Display) -> Error {
         Error::Refused(format!(
@@ -68,8 +73,9 @@ impl From<evenkeel_client::Error> for Error {
             (_, Some(UserEmpty | UserNotFound | PermissionDenied | AuthFailed)) => {
                 Error::Refused(format!("{text}; set --user or --cert to a user with the root role"))
             }
-            // The client library gives a failed handshake no code of its own. These are the words of rustls.
-            _ if ["invalid peer certificate", "received fatal alert"].iter().any(|it| text.contains(it)) => {
+            // The client library has rejected an endpoint.
+            (Code::InvalidArgument, None) => Error::Refused(text.to_owned()),
+            _ if Error::is_about_certificate(&error) => {
                 Error::Refused(format!("{text}; check --cacert, --cert and --key"))
             }
             _ if text.contains("InvalidContentType") => {

@@ -67,18 +67,18 @@ fn timeline_id(text: &str) -> std::result::Result<TimelineId, &'static str> {
     TimelineId::parse(text).ok_or("write the ID as `list` shows it")
 }
 
-/// Fails if no endpoint responds as it is written, but one does with TLS.
-async fn check_schemes(endpoints: &[String], options: &ConnectOptions, has_tls: bool) -> Result<()> {
+/// Without TLS flags: fails if no endpoint responds as it is written, but one does with TLS.
+async fn check_schemes(endpoints: &[String], options: &ConnectOptions) -> Result<()> {
     let responds = async |url: String| {
         let call = Call::read("/etcdserverpb.Maintenance/Status").with_timeout(PROBE_TIMEOUT);
-        match Channel::pinned(&url, options.clone()).unary::<()>(&call, &()).await.map_err(Error::from) {
-            Err(Error::Unavailable(_)) => Err(()),
-            _ => Ok(url),
+        match Channel::pinned(&url, options.clone()).unary::<()>(&call, &()).await {
+            Ok(()) => Ok(url),
+            Err(error) if Error::is_about_certificate(&error) => Ok(url),
+            Err(_) => Err(()),
         }
     };
-    let plain = endpoints
-        .iter()
-        .filter_map(|url| url.strip_prefix("http://").or((!has_tls && !url.contains("://")).then_some(url)));
+    let plain =
+        endpoints.iter().map(|url| url.trim_start_matches("http://")).filter(|address| !address.contains("://"));
     let secure = Vec::from_iter(plain.map(|address| responds(format!("https://{address}")).boxed()));
     if secure.is_empty() || select_ok(endpoints.iter().map(|url| responds(url.clone()).boxed())).await.is_ok() {
         return Ok(());
@@ -128,7 +128,9 @@ impl Run {
             segment_bytes: SEGMENT_BYTES,
             id: getrandom::u32().map_err(|error| Error::Refused(error.to_string()))?,
         };
-        check_schemes(&settings.endpoints, &settings.options, tls.is_some()).await?;
+        if tls.is_none() {
+            check_schemes(&settings.endpoints, &settings.options).await?;
+        }
         let agent = Arc::new(Agent::new(archive, settings, Arc::new(RealClock::new())));
         if let Some(address) = &self.listen_metrics {
             metrics::listen(address, agent.clone()).await?;
