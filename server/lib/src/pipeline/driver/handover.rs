@@ -43,6 +43,8 @@ use crate::pipeline::Parts;
 
 /// The time between two attempts of a leader that fails.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// A failed transfer is forgotten after this long without an attempt. On a lossy link, the reasons come and go.
+const EPISODE_GAP: Duration = Duration::from_secs(60);
 /// After its own load has seemed to be the cause, a leader does not hold proposals back again for some time, which
 /// doubles while the overload lasts. The first time is short, because a faulty link can look like load once.
 const OVERLOAD_INTERVALS: RangeInclusive<Duration> = Duration::from_secs(10)..=Duration::from_secs(60);
@@ -197,7 +199,8 @@ impl Handover {
         let is_member = |id: &NodeId| at.raft.progress().any(|(follower, _)| follower == *id);
         self.leadership.delays.tick(at.now, self.context.request_timeout(), is_member);
         let reason = self.reason(at);
-        self.leadership.transferee.take_if(|_| reason.is_none());
+        let is_over = reason.is_none() && self.leadership.retry.is_none_or(|(_, next)| next + EPISODE_GAP <= at.now);
+        self.leadership.transferee.take_if(|_| is_over);
         let reason = reason.filter(|_| at.raft.transferring().is_none());
         match (std::mem::take(&mut self.leadership.phase), reason) {
             (Phase::Watching | Phase::Surveying { .. }, None) => {}

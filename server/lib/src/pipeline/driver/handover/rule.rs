@@ -108,23 +108,28 @@ impl View {
     /// The best of those. One that another voter would outdo is no successor, because it would hand over again.
     pub(super) fn successors(&self) -> BTreeSet<NodeId> {
         mutant!(self.mutants, SharedSlownessMovesLeader => return self.improvements());
-        let services = BTreeMap::from_iter(self.voters.keys().map(|id| (*id, self.service(*id))));
+        let candidates = self.beyond_fault(self.improvements());
         // A leader that fails does not wait for the voters to measure their links.
-        let knows_links = services[&self.leader].condition == Condition::Sound;
+        let knows_links = self.voters[&self.leader].condition == Condition::Sound;
         let outdoes = |one: &Service, other: &Service| match knows_links {
             true => self.is_better(one, other),
             false => one.condition < other.condition,
         };
-        let is_best = |id: &NodeId| !services.values().any(|other| outdoes(other, &services[id]));
-        let best = BTreeSet::from_iter(self.improvements().into_iter().filter(is_best));
-        // A follower that the leader still serves may share its fault. A whole quorum does not.
+        let rivals = self.beyond_fault(self.voters.keys().copied().collect());
+        let rivals = Vec::from_iter(rivals.into_iter().map(|id| self.service(id)));
+        let is_best = |id: &NodeId| !rivals.iter().any(|rival| outdoes(rival, &self.service(*id)));
+        candidates.into_iter().filter(is_best).collect()
+    }
+
+    /// Keeps only the unserved voters, if the leader serves no voter of some quorum. The others may share its fault.
+    fn beyond_fault(&self, mut voters: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         let links = &self.voters[&self.leader].links;
-        let is_unserved = |id: NodeId| links.get(&id) == Some(&NEVER);
-        let is_beyond_fault = |id| is_unserved(id) || id != self.leader && !links.contains_key(&id);
-        match quorum::is_quorum(&self.configuration, is_beyond_fault) && best.iter().any(|id| is_unserved(*id)) {
-            true => best.into_iter().filter(|id| is_unserved(*id)).collect(),
-            false => best,
+        let is_unserved = |id: &NodeId| links.get(id) == Some(&NEVER);
+        let is_unreached = |id| is_unserved(&id) || id != self.leader && !links.contains_key(&id);
+        if quorum::is_quorum(&self.configuration, is_unreached) && self.improvements().iter().any(is_unserved) {
+            voters.retain(is_unserved);
         }
+        voters
     }
 
     /// Whether the voters that store entries would be a quorum under another leader.

@@ -53,7 +53,7 @@ fn a_leader_hands_over_only_if_another_voter_is_several_times_faster() {
 fn an_unserved_quorum_provides_the_successor() {
     let mut view = cluster(5, |_, _| 1);
     voter(&mut view, 1).links.extend([3, 4].map(|id| (NodeId(id), NEVER)));
-    assert!(successors(&view).contains(&2));
+    assert_eq!(successors(&view), [2, 5]);
     voter(&mut view, 1).links.insert(NodeId(5), NEVER);
     assert_eq!(successors(&view), [3, 4, 5]);
 }
