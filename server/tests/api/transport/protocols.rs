@@ -33,7 +33,12 @@ fn a_long_queue_of_stalled_uploads_does_not_block_a_large_put() {
         for (script, socket) in scripts.iter().cycle().zip(&sockets) {
             scope.spawn(move || script.send(socket));
         }
-        until("the uploads wait", || 60 <= metric(&cluster, "evenkeel_limit_reached_total"));
+        // An upload that arrives after the put would be newer, and go first.
+        until("all uploads have arrived", || {
+            let waiting = metric(&cluster, "evenkeel_limit_reached_total");
+            std::thread::sleep(Duration::from_secs(1));
+            60 <= waiting && waiting == metric(&cluster, "evenkeel_limit_reached_total")
+        });
         let began = Instant::now();
         // It is larger than they are, so fair queuing alone would serve it last, after a minute.
         assert_eq!(Client::to(&cluster).call("KV/Put", &[], &put(MIB + MIB * 2 / 5)).status(), "200 0");
