@@ -73,8 +73,6 @@ impl From<evenkeel_client::Error> for Error {
             (_, Some(UserEmpty | UserNotFound | PermissionDenied | AuthFailed)) => {
                 Error::Refused(format!("{text}; set --user or --cert to a user with the root role"))
             }
-            // The client library has rejected an endpoint.
-            (Code::InvalidArgument, None) => Error::Refused(text.to_owned()),
             _ if Error::is_about_certificate(&error) => {
                 Error::Refused(format!("{text}; check --cacert, --cert and --key"))
             }

@@ -22,7 +22,7 @@ use crate::{storage, time};
 
 /// How long the agent may take to store the last changes after a signal.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
-const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 const SEGMENT_BYTES: u32 = 4 << 20;
 
 #[derive(clap::Args)]
@@ -114,6 +114,11 @@ impl Run {
         let tls = self.connection.tls().map_err(Error::Refused)?;
         if let Some(tls) = &tls {
             tls.check().map_err(|error| Error::Refused(format!("{error}; check --cacert, --cert and --key")))?;
+            if self.connection.endpoints().iter().all(|url| url.starts_with("http://") || url.starts_with("unix://")) {
+                return Err(Error::Refused(
+                    "these --endpoints would not use the TLS flags; write https://, or remove the flags".into(),
+                ));
+            }
         }
         let settings = Settings {
             endpoints: self.connection.endpoints(),
