@@ -130,6 +130,6 @@ fn every_setting_of_the_proxy_the_client_and_the_backup_agent_is_drawn_or_has_a_
 
 #[test]
 fn a_setting_without_a_reason_and_a_reason_without_a_setting_are_reported() {
-    let problems = unexplained(drawn(settings::of_agent), &[("endpoints options mutants interval", "")]);
+    let problems = unexplained(drawn(settings::of_agent), &[("endpoints options expiring interval", "")]);
     assert_eq!(problems, ["draw retention, or state why not", "remove the reason for interval"]);
 }

@@ -6,7 +6,7 @@
 //! and must then serve alone:
 //!
 //! - The leader is outside the quorum, relaying is off, and the leader's link to this member is broken, or to one that it needs to commit.
-//! - An operator has chosen such a leader, and its links are faulty.
+//! - An operator has chosen such a leader, and it commits although its links are faulty.
 //! - A link of such a leader lacks bandwidth, or drops small messages by their type.
 //! - Too little time has passed on the clock of such a leader, on which leases and its own timeouts count.
 //!
@@ -222,7 +222,7 @@ impl Nemesis {
         let has_just_led = |number: &u64| stepped_down(*number).is_some_and(|at| self.run_log.now() < at + ROUND_MAX);
         let leader = leader.or(others.iter().copied().find(has_just_led))?;
         let hinders = quorum.iter().any(|number| self.has_degraded_route(leader, *number));
-        if let Some(cause) = self.excuse_for_staying(leader, quorum).filter(|_| hinders) {
+        if hinders && let Some(cause) = self.excuse_for_staying(leader, quorum, self.commits(leader).await) {
             return Some(cause);
         }
         (self.round_on_clock_of(leader).await < EXPIRY_MAX).then_some(Cause::ClockDrift)

@@ -51,7 +51,7 @@ impl Nemesis {
             if let Some(((leader, _, since), (.., now))) = slow.zip(now)
                 && since + HANDOVER_MAX <= now
             {
-                if self.run_log.judges("handover: slow leader", self.excuse_for_staying(leader, quorum)) {
+                if self.run_log.judges("handover: slow leader", self.excuse_for_staying(leader, quorum, true)) {
                     let message =
                         format!("n{leader} has led for {HANDOVER_MAX:?}, although the others would be far faster");
                     self.run_log.report(NAME, message);
@@ -89,8 +89,8 @@ impl Nemesis {
         config.transfer_slow_leader && quorum.iter().all(|member| limit <= self.added_round_trip(leader, *member))
     }
 
-    /// Why a leader with faulty links may stay.
-    pub(super) fn excuse_for_staying(&self, leader: u64, quorum: &[u64]) -> Option<Cause> {
+    /// Why a leader with faulty links may stay. An operator's choice counts only for one that `commits`.
+    pub(super) fn excuse_for_staying(&self, leader: u64, quorum: &[u64], commits: bool) -> Option<Cause> {
         let machine = self.cluster.machine(leader);
         let is_appointed = machine.observer.with(|seen| seen.appointed_for) == self.term_of(leader);
         let has_link = |is_so: fn(&SimNet, NodeId, NodeId) -> bool| {
@@ -101,7 +101,7 @@ impl Nemesis {
                 .any(|other| is_so(net, own, other) || is_so(net, other, own))
         };
         let causes = [
-            (is_appointed || !machine.config.transfer_slow_leader, Cause::Appointment),
+            (commits && (is_appointed || !machine.config.transfer_slow_leader), Cause::Appointment),
             (has_link(SimNet::is_throttled), Cause::OwnLoad),
             (has_link(SimNet::loses_small_requests), Cause::SelectiveLoss),
         ];
