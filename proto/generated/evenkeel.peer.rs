@@ -402,6 +402,8 @@ pub struct Appointment {
 pub struct PendingProposal {
     #[prost(uint64, tag = "1")]
     pub request_id: u64,
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
 }
 /// Only the leader of this term may handle the request. A later leader, even if it is the same member, cannot know
 /// whether the change has already been made.

@@ -190,10 +190,13 @@ impl Waiters {
         }
     }
 
-    /// The oldest request that was given to the leader of `term`, and still has no result.
-    pub fn oldest_proposed(&self, term: Term) -> Option<u64> {
-        let is_pending = |waiter: &&Waiter| waiter.proposed.as_ref().is_some_and(|proposed| proposed.term == term);
-        self.open().iter().filter(is_pending).map(|waiter| waiter.id).min()
+    /// The oldest request that was given to the leader of `term`, and still has no result. Its size is 0 if it is unknown.
+    pub fn oldest_proposed(&self, term: Term) -> Option<(u64, usize)> {
+        let pending = |waiter: &Waiter| {
+            let proposed = waiter.proposed.as_ref().filter(|proposed| proposed.term == term)?;
+            Some((waiter.id, proposed.again.as_ref().map_or(0, |data| data.len())))
+        };
+        self.open().iter().filter_map(pending).min()
     }
 
     /// Called after an entry of `term` is applied. Returns the pending proposals of earlier terms, each only once.

@@ -112,7 +112,7 @@ pub(super) struct Handover {
     /// The last announcement that this member is about to lead.
     appointment: Option<Appointment>,
     /// As a follower: the oldest pending proposal, and when to look at it again.
-    pending: (Option<u64>, Duration),
+    pending: (Option<(u64, usize)>, Duration),
 }
 
 impl Handover {
@@ -164,13 +164,13 @@ impl Handover {
         match message.body {
             _ if message.term != self.leadership.term => {}
             Body::HeartbeatResponse { round } => self.leadership.delays.received_response(from, round, now),
-            Body::Propose { .. } => self.leadership.unserved.received_proposal(from),
+            Body::Propose { ref data } => self.leadership.unserved.received_proposal(from, data.len() as u64),
             _ => {}
         }
     }
 
-    pub(super) fn received_pending(&mut self, from: NodeId, PendingProposal { request_id }: PendingProposal) {
-        self.leadership.unserved.received_pending(from, request_id);
+    pub(super) fn received_pending(&mut self, from: NodeId, pending: PendingProposal) {
+        self.leadership.unserved.received_pending(from, pending);
     }
 
     /// Whether proposals must wait.
@@ -238,8 +238,12 @@ impl Handover {
         let state = at.raft.soft_state();
         let Some(leader) = state.leader.filter(|_| self.pending.1 <= at.now) else { return };
         let oldest = self.consensus.waiters().oldest_proposed(state.term);
-        if let Some(request_id) = oldest.filter(|_| oldest == self.pending.0) {
-            rpcs::notify(&self.context, leader, Question::PendingProposal(PendingProposal { request_id }));
+        if let Some((request_id, bytes)) = oldest.filter(|_| oldest == self.pending.0) {
+            rpcs::notify(
+                &self.context,
+                leader,
+                Question::PendingProposal(PendingProposal { request_id, bytes: bytes as u64 }),
+            );
         }
         self.pending = (oldest, at.now + self.context.config.election_timeout);
     }

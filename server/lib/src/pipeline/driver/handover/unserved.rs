@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use evenkeel_proto::peer::PendingProposal;
 use evenkeel_raft::{Index, NodeId, Raft, ReplicationState};
 
 /// A follower's proposals count as lost once it has reported so many as pending, and none has arrived.
@@ -17,6 +18,8 @@ pub(super) struct Unserved(BTreeMap<NodeId, Follower>);
 struct Follower {
     /// The last request that it has reported as pending, and how many it has reported since a proposal arrived.
     pending: (u64, u32),
+    /// The size of the smallest of those. A much smaller proposal proves nothing, because a link may lose only large messages.
+    pending_bytes: u64,
     /// Its match index at the last tick.
     matched: Index,
     /// It lacks committed entries, and has stored none since the last tick.
@@ -42,13 +45,16 @@ impl Unserved {
         }
     }
 
-    pub(super) fn received_proposal(&mut self, from: NodeId) {
-        self.0.entry(from).and_modify(|follower| (follower.pending.1, follower.is_inherited.0) = (0, false));
+    pub(super) fn received_proposal(&mut self, from: NodeId, bytes: u64) {
+        if let Some(follower) = self.0.get_mut(&from).filter(|follower| follower.pending_bytes / 2 <= bytes) {
+            (follower.pending.1, follower.pending_bytes, follower.is_inherited.0) = (0, 0, false);
+        }
     }
 
-    pub(super) fn received_pending(&mut self, from: NodeId, request: u64) {
-        if let Some(follower) = self.0.get_mut(&from).filter(|follower| follower.pending.0 != request) {
-            follower.pending = (request, follower.pending.1.saturating_add(1));
+    pub(super) fn received_pending(&mut self, from: NodeId, PendingProposal { request_id, bytes }: PendingProposal) {
+        if let Some(follower) = self.0.get_mut(&from).filter(|follower| follower.pending.0 != request_id) {
+            follower.pending_bytes = if follower.pending.1 == 0 { bytes } else { bytes.min(follower.pending_bytes) };
+            follower.pending = (request_id, follower.pending.1.saturating_add(1));
         }
     }
 
@@ -61,5 +67,23 @@ impl Unserved {
     /// The followers that a successor inherits.
     pub(super) fn all(&self) -> impl Iterator<Item = NodeId> {
         self.0.iter().filter(|(_, it)| PENDING_PROPOSALS_MAX <= it.pending.1 || it.is_starved).map(|(id, _)| *id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_proposal_of_a_similar_size_shows_that_a_follower_is_served() {
+        let id = NodeId(2);
+        let mut unserved = Unserved([(id, Follower::default())].into());
+        for request_id in 1..=PENDING_PROPOSALS_MAX.into() {
+            unserved.received_pending(id, PendingProposal { request_id, bytes: 2_000 });
+            unserved.received_proposal(id, 100);
+        }
+        assert!(unserved.contains(id));
+        unserved.received_proposal(id, 1_500);
+        assert!(!unserved.contains(id));
     }
 }
