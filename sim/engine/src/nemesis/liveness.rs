@@ -7,7 +7,7 @@
 //!
 //! - The leader is outside the quorum, relaying is off, and the leader's link to this member is broken, or to one that it needs to commit.
 //! - An operator has chosen such a leader, and it commits although its links are faulty.
-//! - A link of such a leader lacks bandwidth, or drops small messages by their type.
+//! - A link of such a leader lacks bandwidth, or drops some kinds of small messages.
 //! - Too little time has passed on the clock of such a leader, on which leases and its own timeouts count.
 //!
 //! The last two also hold for such a leader that has stepped down too late for its successor to serve a round.

@@ -10,6 +10,9 @@ use super::router::Delivery;
 use super::rule::{Effect, KINDS, Kinds, Quality, Rule, RuleId};
 use crate::env::rng::Draws;
 
+/// The size of a voter's report to its leader. Every real network carries 576 bytes.
+const SMALL_REQUEST_BYTES: usize = 300;
+
 /// The maximum number of messages in flight on one link.
 const UNDER_WAY_MAX: usize = 4096;
 
@@ -175,9 +178,8 @@ impl Link {
         let small = [MessageKind::Heartbeat, MessageKind::Read, MessageKind::Ask];
         let is_selective =
             |kinds: Kinds| (1..small.len()).contains(&small.iter().filter(|it| kinds.contains(**it)).count());
-        self.rules
-            .iter()
-            .any(|(_, rule)| matches!(rule.effect, Effect::Cut | Effect::Drop(_)) && is_selective(rule.kinds))
+        let drops = |rule: &Rule| matches!(rule.effect, Effect::Cut | Effect::Drop(_)) && is_selective(rule.kinds);
+        self.drops_size(SMALL_REQUEST_BYTES) || self.rules.iter().any(|(_, rule)| drops(rule))
     }
 
     pub fn is_throttled(&self) -> bool {
