@@ -199,6 +199,17 @@ impl Agent {
         }
     }
 
+    /// Returns the heads that tell whose archive this is. A timeline that has a snapshot but no known head gets an empty one,
+    /// which no cluster continues.
+    async fn claims(&self, heads: &BTreeMap<TimelineId, Option<Head>>) -> Result<Vec<Head>> {
+        let mut claims = Vec::from_iter(heads.values().flatten().cloned());
+        if claims.len() < heads.len() {
+            let is_headless = |it: &Object| it.kind == Kind::Manifest && matches!(heads.get(&it.timeline), Some(None));
+            claims.extend(self.archive.snapshots().await?.sizes.keys().any(is_headless).then(Head::default));
+        }
+        Ok(claims)
+    }
+
     /// Returns the current state of the cluster that the archive belongs to.
     async fn choose_cluster(&self, heads: &[Head]) -> Result<ReadResponse> {
         // Only this read says why no endpoint responds.
@@ -236,8 +247,7 @@ impl Agent {
         if recipients.is_empty() && heads.values().flatten().any(|head| !head.recipients.is_empty()) {
             return Err(Error::Refused("the archive is encrypted; set --encrypt-to, or use another location".into()));
         }
-        // No cluster continues an empty head, so none takes the place of a timeline whose head is unknown.
-        let mut claims = Vec::from_iter(heads.values().map(|head| head.clone().unwrap_or_default()));
+        let mut claims = self.claims(&heads).await?;
         let now = self.choose_cluster(&claims).await?;
         let (current, record) =
             (Point::new(now.current, self.time()), Record::from(now.incarnation.clone().unwrap_or_default()));
