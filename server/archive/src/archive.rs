@@ -37,6 +37,15 @@ pub struct Archive {
     pub mutants: Mutants,
 }
 
+/// The result of [`Archive::recovered_heads`].
+pub(crate) struct RecoveredHeads {
+    pub heads: BTreeMap<TimelineId, Option<Head>>,
+    /// Why some head objects could not be read.
+    pub problems: Vec<String>,
+    /// The snapshots, which were listed after the heads.
+    pub snapshots: Listing,
+}
+
 /// The objects in a directory.
 #[derive(Default)]
 pub(crate) struct Listing {
@@ -147,13 +156,14 @@ impl Archive {
     }
 
     /// Like [`Archive::heads`], but takes a corrupt or missing one from the timeline's newest intact manifest, if that has one.
-    pub(crate) async fn recovered_heads(&self) -> Result<BTreeMap<TimelineId, Option<Head>>> {
-        let mut heads = BTreeMap::new();
+    pub(crate) async fn recovered_heads(&self) -> Result<RecoveredHeads> {
+        let (mut heads, mut problems) = (BTreeMap::new(), Vec::new());
         for (id, head) in self.heads().await? {
-            heads.insert(id, head.inspect_err(|problem| tracing::error!("{problem}")).ok());
+            heads.insert(id, head.inspect_err(|problem| problems.push(problem.to_string())).ok());
         }
+        let snapshots = self.snapshots().await?;
         let mut attempts = BTreeMap::<TimelineId, usize>::new();
-        for object in self.snapshots().await?.sizes.into_keys().rev().filter(|it| it.kind == Kind::Manifest) {
+        for object in snapshots.sizes.keys().rev().filter(|it| it.kind == Kind::Manifest) {
             let (head, attempts) =
                 (heads.entry(object.timeline).or_default(), attempts.entry(object.timeline).or_default());
             if head.is_none() && *attempts < OTHER_OBJECTS_MAX {
@@ -161,7 +171,7 @@ impl Archive {
                 *head = if_intact(self.read::<Manifest>(&object.name()).await)?.ok().and_then(|manifest| manifest.head);
             }
         }
-        Ok(heads)
+        Ok(RecoveredHeads { heads, problems, snapshots })
     }
 
     /// Lists the snapshot files and manifests of all timelines.

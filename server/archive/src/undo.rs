@@ -8,6 +8,7 @@ use bytes::Bytes;
 use evenkeel::member::incarnation::Record;
 use evenkeel::restore::forward::RolledForward;
 use evenkeel::state::lookup::NoValues;
+use evenkeel::state::quota::VERSION_BYTES;
 use evenkeel::state::to_wire;
 use evenkeel_client::Code;
 use evenkeel_client::raw::{Call, Channel};
@@ -31,8 +32,6 @@ use crate::history;
 const BATCH_MAX: (usize, usize) = (64, 512 << 10);
 /// The size that a page of live keys should have.
 const PAGE_BYTES: usize = 4 << 20;
-/// What a version counts towards the quota, in addition to its key and value.
-const VERSION_BYTES: u64 = 64;
 /// An undo leaves one part in this many of the quota to other clients.
 const QUOTA_RESERVE_DIVISOR: u64 = 100;
 /// The quota is checked again after this many transactions.
@@ -67,12 +66,21 @@ pub struct Step {
 
 /// How the live cluster is related to the one that had the earlier state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kinship {
+pub enum Lineage {
     /// It is that cluster, or was recovered from it.
     Continues,
     /// It has another history.
     Unrelated,
     /// It does not tell its incarnation, as etcd and proxies do not.
+    Unknown,
+}
+
+/// Whether an undo is known to fit into the quota.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Room {
+    /// It fits.
+    Enough,
+    /// The cluster does not tell its quota. etcd tells only root, and only from version 3.6 on.
     Unknown,
 }
 
@@ -115,8 +123,8 @@ fn keys_per_page(earlier: &[Row]) -> usize {
 
 impl Undo<'_> {
     /// Asks the live cluster for its incarnation.
-    pub async fn kinship(&self) -> Result<Kinship> {
-        let Some(earlier) = &self.earlier.incarnation else { return Ok(Kinship::Unknown) };
+    pub async fn lineage(&self) -> Result<Lineage> {
+        let Some(earlier) = &self.earlier.incarnation else { return Ok(Lineage::Unknown) };
         let is_unknown = |error: &evenkeel_client::Error| error.code() == Code::Unimplemented;
         let call = Call::read("/evenkeel.changes.Identity/Get");
         let incarnation = match self.channel.unary::<Incarnation>(&call, &IdentityRequest {}).await {
@@ -131,25 +139,24 @@ impl Undo<'_> {
             incarnation => Some(incarnation?),
         };
         Ok(match incarnation.map(Record::from) {
-            Some(live) if !history::continues(&live, earlier) => Kinship::Unrelated,
-            Some(live) if !live.is_unknown() => Kinship::Continues,
-            _ => Kinship::Unknown,
+            Some(live) if !history::continues(&live, earlier) => Lineage::Unrelated,
+            Some(live) if !live.is_unknown() => Lineage::Continues,
+            _ => Lineage::Unknown,
         })
     }
 
     /// Fails if the steps would exhaust the quota, which makes the cluster read-only. Deletions alone never do.
-    pub async fn require_room(&self, steps: &[Step]) -> Result<()> {
+    pub async fn require_room(&self, steps: &[Step]) -> Result<Room> {
         if steps.iter().all(|step| matches!(step.action, Action::Delete | Action::Skip)) {
-            return Ok(());
+            return Ok(Room::Enough);
         }
         self.require_bytes(added_bytes(steps)).await
     }
 
-    async fn require_bytes(&self, needed: u64) -> Result<()> {
+    async fn require_bytes(&self, needed: u64) -> Result<Room> {
         let call = Call::read("/etcdserverpb.Maintenance/Status");
         let status: pb::StatusResponse = match self.channel.unary(&call, &pb::StatusRequest {}).await {
-            // etcd tells only root.
-            Err(error) if error.code() == Code::PermissionDenied => return Ok(()),
+            Err(error) if error.code() == Code::PermissionDenied => return Ok(Room::Unknown),
             status => status?,
         };
         if status.errors.iter().any(|alarm| alarm.contains(pb::AlarmType::Nospace.as_str_name())) {
@@ -158,10 +165,15 @@ impl Undo<'_> {
                     .into(),
             ));
         }
-        let Ok(quota @ 1..) = u64::try_from(status.db_size_quota) else { return Ok(()) };
+        let quota = match u64::try_from(status.db_size_quota) {
+            Ok(0) => return Ok(Room::Unknown),
+            Ok(quota) => quota,
+            // A negative quota is none.
+            Err(_) => return Ok(Room::Enough),
+        };
         let room = (quota - quota / QUOTA_RESERVE_DIVISOR).saturating_sub(status.db_size_in_use as u64);
         if needed <= room {
-            return Ok(());
+            return Ok(Room::Enough);
         }
         let (revision, megabytes) = (status.header.unwrap_or_default().revision, |bytes| bytes as f64 / 1e6);
         Err(Error::Refused(format!(
@@ -256,7 +268,7 @@ impl Undo<'_> {
         let steps = Vec::from_iter(steps.iter().filter(|step| step.action != Action::Skip));
         let mut remaining = added_bytes(steps.iter().copied());
         for some in steps.chunks(BATCHES_PER_QUOTA_CHECK * BATCH_MAX.0) {
-            // Other clients use the quota too.
+            // Other clients use the quota too, also while the preview waits for its confirmation.
             if some.iter().any(|step| step.action != Action::Delete) {
                 self.require_bytes(remaining).await?;
             }

@@ -22,7 +22,7 @@ use futures_util::future::BoxFuture;
 use prost::Message;
 use tokio::sync::Notify;
 
-use crate::archive::Archive;
+use crate::archive::{Archive, RecoveredHeads};
 use crate::error::{Error, Result};
 use crate::format::{Head, Kind, Object, Point, TimelineId};
 use crate::history;
@@ -92,6 +92,8 @@ pub struct Agent {
     clock: Arc<dyn Clock>,
     members: Members,
     status: Mutex<Status>,
+    /// The problems of unreadable heads that were logged last.
+    head_problems: Mutex<Vec<String>>,
     stop: Notify,
 }
 
@@ -130,6 +132,7 @@ impl Agent {
             settings,
             clock,
             status: Mutex::default(),
+            head_problems: Mutex::default(),
             stop: Notify::new(),
         }
     }
@@ -241,9 +244,22 @@ impl Agent {
         agree
     }
 
+    /// Logs each problem of a head once.
+    async fn recovered_heads(&self) -> Result<RecoveredHeads> {
+        let found = self.archive.recovered_heads().await?;
+        let logged =
+            std::mem::replace(&mut *self.head_problems.lock().expect("no panic while locked"), found.problems.clone());
+        found
+            .problems
+            .iter()
+            .filter(|problem| !logged.contains(problem))
+            .for_each(|problem| tracing::error!("{problem}"));
+        Ok(found)
+    }
+
     /// Finds or begins the timeline of the cluster's history.
     async fn resume(&self) -> Result<Session<'_>> {
-        let (heads, recipients) = (self.archive.recovered_heads().await?, self.archive.cipher.recipients());
+        let (heads, recipients) = (self.recovered_heads().await?.heads, self.archive.cipher.recipients());
         if recipients.is_empty() && heads.values().flatten().any(|head| !head.recipients.is_empty()) {
             return Err(Error::Refused("the archive is encrypted; set --encrypt-to, or use another location".into()));
         }

@@ -16,7 +16,8 @@ use crate::history;
 impl Session<'_> {
     pub(super) async fn apply_retention(&self) -> Result<()> {
         let (agent, archive) = (self.agent, &self.agent.archive);
-        let (others, snapshots) = (self.expiring_timelines().await?, archive.snapshots().await?.sizes);
+        let found = agent.recovered_heads().await?;
+        let (others, snapshots) = (self.expiring_timelines(found.heads), found.snapshots.sizes);
         let own = Timeline::of_snapshots(self.timeline, &snapshots);
         let (retention, snapshot_interval) = (self.progress().head.retention_millis, agent.settings.snapshot_interval);
         let period = Period { now: agent.time(), retention, snapshot_interval, mutants: archive.mutants };
@@ -51,9 +52,9 @@ impl Session<'_> {
     }
 
     /// Returns the other timelines that may expire, and reports the rest.
-    async fn expiring_timelines(&self) -> Result<BTreeMap<TimelineId, Option<Head>>> {
+    fn expiring_timelines(&self, heads: BTreeMap<TimelineId, Option<Head>>) -> BTreeMap<TimelineId, Option<Head>> {
         let (settings, own) = (&self.agent.settings, self.progress().head.record());
-        let others = self.agent.archive.recovered_heads().await?.into_iter().filter(|(id, _)| *id != self.timeline);
+        let others = heads.into_iter().filter(|(id, _)| *id != self.timeline);
         let (expiring, kept): (BTreeMap<_, _>, BTreeMap<_, _>) = others.partition(|(id, head)| {
             let may_expire = |head: &Head| settings.expires_other_clusters || history::replaces(&own, &head.record());
             settings.expiring.contains(id) || head.as_ref().is_some_and(may_expire)
@@ -66,7 +67,7 @@ impl Session<'_> {
                 );
             }
         }
-        Ok(expiring)
+        expiring
     }
 
     /// Deletes the objects before `base`, or all.

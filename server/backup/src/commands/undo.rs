@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::io::IsTerminal;
 use std::time::Duration;
 
-use evenkeel_archive::undo::{self, Action, Kinship, Step};
+use evenkeel_archive::undo::{self, Action, Lineage, Room, Step};
 use evenkeel_archive::{Error, Result};
 use evenkeel_cli::cli::connection::{Connection, Login};
 use evenkeel_cli::cli::table::printable;
@@ -111,13 +111,13 @@ impl Undo {
             detaches: self.detach_ended_leases,
             mutants: Default::default(),
         };
-        match undo.kinship().await? {
+        match undo.lineage().await? {
             _ if self.other_cluster => {}
-            Kinship::Continues => {}
-            Kinship::Unknown => eprintln!(
+            Lineage::Continues => {}
+            Lineage::Unknown => eprintln!(
                 "Warning: the cluster's incarnation is unknown, so only its ID is compared with the timeline's."
             ),
-            Kinship::Unrelated => {
+            Lineage::Unrelated => {
                 let problem = "this is not the timeline's cluster, and it was not recovered from that one";
                 return Err(Error::Refused(format!("{problem}; check --endpoints, or add --other-cluster")));
             }
@@ -144,7 +144,12 @@ impl Undo {
         let again = format!("--timeline {} --revision {}", timeline.id, point.revision);
         print(&format!("This puts {prefix} back to {}. To repeat it, use {again}.", describe(point)));
         print(&format!("It adds {:.1} MB to the store.", undo::added_bytes(&steps) as f64 / 1e6));
-        undo.require_room(&steps).await?;
+        if undo.require_room(&steps).await? == Room::Unknown {
+            eprintln!(
+                "Warning: the cluster does not tell this user its quota. Make sure that there is room for that much, because a full \
+                 quota makes the cluster read-only."
+            );
+        }
         if self.dry_run {
             return Ok(());
         }

@@ -21,9 +21,9 @@ use tokio::time::timeout;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A request fails if it has made no progress for this long.
 const STALL_MAX: Duration = Duration::from_secs(30);
-/// Progress is invisible while an upload is in the sockets' buffers. They hold at most the first number of bytes, and the timeout grows
-/// by itself for the second.
+/// Progress is invisible while an upload is in the sockets' buffers, which hold at most this many bytes.
 const BUFFERED_BYTES_MAX: usize = 8 << 20;
+/// An upload gets one more stall timeout for each this many bytes that may be in those buffers.
 const BYTES_PER_STALL: usize = 2 << 20;
 /// An upload is handed to the socket in pieces of this size.
 const PIECE_BYTES: usize = 64 << 10;

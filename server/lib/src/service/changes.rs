@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use evenkeel_auth::Caller;
-use evenkeel_mvcc::{EventKind, Revision, Row, Store, ValueRef, VersionKind, VersionRow};
+use evenkeel_mvcc::{EventKind, Key, Revision, Row, Store, ValueRef, VersionKind, VersionRow};
 use evenkeel_proto::changes::changes_server::Changes;
 use evenkeel_proto::changes::identity_server::Identity;
 use evenkeel_proto::changes::{Change, Cursor, HashResponse, IdentityRequest, Part, ReadResponse, SnapshotResponse};
@@ -38,6 +38,15 @@ pub struct ChangesService {
     consensus: Arc<Consensus>,
     gate: Arc<Gate>,
     backups: Arc<Backups>,
+}
+
+fn deletion(key: &Key) -> KeyValue {
+    KeyValue { key: to_wire::key(key), ..KeyValue::default() }
+}
+
+fn key_value(row: Row<&Key>, value: Bytes) -> KeyValue {
+    let (key, create_revision, mod_revision) = (to_wire::key(row.key), row.create.0, row.modified.0);
+    KeyValue { key, create_revision, mod_revision, version: row.version, value, lease: row.lease.0 }
 }
 
 fn not_kept() -> Status {
@@ -90,15 +99,8 @@ impl ChangesService {
         let values = self.shared.values().read(&locations, Purpose::PassOn).await;
         let mut values = values.into_iter();
         let mut version = |kind, row: &Row| match kind {
-            EventKind::Delete => Some(KeyValue { key: to_wire::key(&row.key), ..KeyValue::default() }),
-            EventKind::Put => Some(KeyValue {
-                key: to_wire::key(&row.key),
-                create_revision: row.create.0,
-                mod_revision: row.modified.0,
-                version: row.version,
-                value: values.next()?.ok()?,
-                lease: row.lease.0,
-            }),
+            EventKind::Delete => Some(deletion(&row.key)),
+            EventKind::Put => Some(key_value(row.borrowed(), values.next()?.ok()?)),
         };
         let convert = |change: &changes::Change| {
             let events = change.keys.iter().flat_map(|keys| &keys.events);
@@ -138,19 +140,12 @@ impl ChangesService {
         let bytes = rows.iter().map(size_in_response).sum();
         let memory = allowance.response(&self.context, bytes, MESSAGE_COPIES * bytes).await?;
         let values = self.shared.values().read(&Vec::from_iter(rows.iter().map(location)), Purpose::PassOn).await;
-        let version = |(row, value): (&VersionRow, Option<Bytes>)| {
-            let key = to_wire::key(&row.key);
-            Some(match row.kind {
-                VersionKind::Tombstone => KeyValue { key, ..KeyValue::default() },
-                VersionKind::Put(_) => KeyValue {
-                    key,
-                    create_revision: row.create.0,
-                    mod_revision: row.main.0,
-                    version: row.version,
-                    value: value?,
-                    lease: row.lease.0,
-                },
-            })
+        let version = |(row, value): (&VersionRow, Option<Bytes>)| match row.kind {
+            VersionKind::Tombstone => Some(deletion(&row.key)),
+            VersionKind::Put(at) => {
+                let VersionRow { ref key, create, main: modified, version, lease, .. } = *row;
+                Some(key_value(Row { key, create, modified, version, lease, value: at }, value?))
+            }
         };
         let versions = rows.iter().zip(values.into_iter().map(Result::ok)).map(version).collect::<Option<_>>();
         let places = rows.iter().map(|row| row.sub).collect();

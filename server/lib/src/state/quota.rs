@@ -15,7 +15,7 @@ const PUT_OVERHEAD_BYTES: u64 = 256;
 /// The cost of a lease, as in etcd.
 const LEASE_BYTES: u64 = 64;
 /// The cost of a stored version in addition to its key and value. This is its minimum size in memory.
-const VERSION_BYTES: u64 = 64;
+pub const VERSION_BYTES: u64 = 64;
 
 /// The bytes that a request would add to the store, or `None` for requests that the quota never rejects.
 pub fn cost(request: &pb::InternalRaftRequest) -> Option<u64> {

@@ -131,8 +131,10 @@ impl Trial<'_> {
                     () = env.time.sleep(POLL_INTERVAL) => {}
                 }
                 let (status, now) = (agent.status(), env.time.now());
+                let unreadable = env.unreadable().is_some().then_some(Cause::DiskError);
                 // After a rollback, another agent may have deleted this one's timeline.
-                if 0 < status.losses && !self.has_bad_disk && !nemesis.run_log.was_rolled_back_since(self.began) {
+                let rollback = nemesis.run_log.was_rolled_back_since(self.began).then_some(Cause::Rollback);
+                if nemesis.run_log.judges("backup: no losses", unreadable.or(rollback)) && 0 < status.losses {
                     return Err("an agent reports lost objects, but the storage has lost none".into());
                 }
                 self.reported.lock().expect("one thread").extend(status.restorable);

@@ -9,7 +9,7 @@ use evenkeel::config::Config;
 use evenkeel::env::NoopObserver;
 use evenkeel::restore::forward::RolledForward;
 use evenkeel::restore::{Options, restore};
-use evenkeel_archive::undo::{Kinship, Undo};
+use evenkeel_archive::undo::{Lineage, Undo};
 use evenkeel_check::{MemberId, Observation};
 use evenkeel_client::raw::Channel;
 use evenkeel_client::{Client, GetOptions};
@@ -109,7 +109,7 @@ impl Trial<'_> {
             &[(); 2].map(|()| Channel::pinned(&client_url(MACHINES[0]), side.client_options(Some(ROOT))));
         let (client, mutants) = (Client::from(second.clone()), member.config.mutants);
         let undo = Undo { channel, earlier, host: env, only_deleted: false, detaches: env.below(2) == 1, mutants };
-        if undo.kinship().await? == Kinship::Unrelated {
+        if undo.lineage().await? == Lineage::Unrelated {
             return Err("a cluster that was restored from a timeline counts as unrelated to it".into());
         }
         expected.retain(|key, _| !key.starts_with(prefix));
