@@ -122,12 +122,12 @@ impl Handover {
         });
         slowness.has_unserved &= has_unserved;
         slowness.disk_delay = at.disk_delay.min(slowness.disk_delay);
-        let (reason, patience) = match () {
+        let (reason, must_last) = match () {
             () if slowness.has_unserved => (Reason::UnservedFollower, SLOW_FOR),
             () if slowest_link < slowness.disk_delay => (Reason::SlowDisk, SLOW_DISK_FOR),
             () => (Reason::SlowLinks, SLOW_FOR),
         };
-        (slowness.since + patience <= at.now).then_some(reason)
+        (slowness.since + must_last <= at.now).then_some(reason)
     }
 
     /// Whether this leader has sent so much that it may have filled its links itself.

@@ -108,28 +108,28 @@ impl View {
     /// The best of those. One that another voter would outdo is no successor, because it would hand over again.
     pub(super) fn successors(&self) -> BTreeSet<NodeId> {
         mutant!(self.mutants, SharedSlownessMovesLeader => return self.improvements());
-        let candidates = self.beyond_fault(self.improvements());
+        let (improvements, unserved) = (self.improvements(), self.unserved_quorum());
+        // The other voters may share the leader's fault.
+        let prefers_unserved = !improvements.is_disjoint(&unserved);
+        let is_eligible = |id: &NodeId| !prefers_unserved || unserved.contains(id);
         // A leader that fails does not wait for the voters to measure their links.
         let knows_links = self.voters[&self.leader].condition == Condition::Sound;
         let outdoes = |one: &Service, other: &Service| match knows_links {
             true => self.is_better(one, other),
             false => one.condition < other.condition,
         };
-        let rivals = self.beyond_fault(self.voters.keys().copied().collect());
-        let rivals = Vec::from_iter(rivals.into_iter().map(|id| self.service(id)));
+        let rivals = Vec::from_iter(self.voters.keys().copied().filter(is_eligible).map(|id| self.service(id)));
         let is_best = |id: &NodeId| !rivals.iter().any(|rival| outdoes(rival, &self.service(*id)));
-        candidates.into_iter().filter(is_best).collect()
+        improvements.iter().copied().filter(is_eligible).filter(is_best).collect()
     }
 
-    /// Keeps only the unserved voters, if the leader serves no voter of some quorum. The others may share its fault.
-    fn beyond_fault(&self, mut voters: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+    /// Returns the unserved voters if the leader serves no voter of some quorum, and otherwise none.
+    fn unserved_quorum(&self) -> BTreeSet<NodeId> {
         let links = &self.voters[&self.leader].links;
         let is_unserved = |id: &NodeId| links.get(id) == Some(&NEVER);
         let is_unreached = |id| is_unserved(&id) || id != self.leader && !links.contains_key(&id);
-        if quorum::is_quorum(&self.configuration, is_unreached) && self.improvements().iter().any(is_unserved) {
-            voters.retain(is_unserved);
-        }
-        voters
+        let is_quorum = quorum::is_quorum(&self.configuration, is_unreached);
+        links.keys().copied().filter(|id| is_quorum && is_unserved(id)).collect()
     }
 
     /// Whether the voters that store entries would be a quorum under another leader.
