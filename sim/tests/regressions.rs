@@ -84,7 +84,11 @@ fn a_mutant_without_a_gate_or_a_scenario_has_a_repro_file() {
     let repros = saved_repros();
     for info in CATALOG.iter().filter(|info| matches!(info.origin, Origin::Own)) {
         let has_repro = repros.iter().any(|(_, repro)| repro.today == Today::Fails && enables(repro, info.name));
-        let is_tested = info.gate.is_some() || info.model.is_some() || !info.scenarios.is_empty() || has_repro;
+        let is_tested = info.gate.is_some()
+            || info.model.is_some()
+            || info.test.is_some()
+            || !info.scenarios.is_empty()
+            || has_repro;
         assert!(is_tested, "add `gate` or `scenario` to the row of {}, or add a repro file", info.name);
     }
 }

@@ -38,6 +38,8 @@ pub struct MutantInfo {
     pub gate: Option<(u64, &'static str)>,
     /// The scope of `evenkeel-history-model` that must detect it, and the property that fails there.
     pub model: Option<(&'static str, &'static str)>,
+    /// The unit test that must detect it, if no simulated member can cause its situation.
+    pub test: Option<&'static str>,
     /// The scenarios that must detect it.
     pub scenarios: &'static [ScenarioTest],
 }
@@ -89,7 +91,8 @@ impl ScenarioTest {
 macro_rules! mutant_table {
     ($(
         $variant:ident = $number:literal, $name:literal, $origin:expr, $description:literal
-        $(, gate $gate:tt)? $(, model $model:tt)? $(, scenario $scenario:tt $(.$option:ident $value:tt)*)*;
+        $(, gate $gate:tt)? $(, model $model:tt)? $(, test($test:literal))?
+        $(, scenario $scenario:tt $(.$option:ident $value:tt)*)*;
     )+) => {
         /// A deliberate bug for mutation testing.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -110,6 +113,7 @@ macro_rules! mutant_table {
                 origin: $origin,
                 gate: [$($gate)?].first().copied(),
                 model: [$($model)?].first().copied(),
+                test: [$($test)?].first().copied(),
                 scenarios: &[$(scenario $scenario $(.$option $value)*),*],
             },
         )+];

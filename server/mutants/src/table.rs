@@ -636,6 +636,9 @@ after_known_bugs! {
         "a cached value that is overwritten keeps its old bytes under the new location";
     DeltaIgnoresCompaction = 218, "delta-ignores-compaction", Own,
         "a checkpoint is incremental although a compaction has removed some of the changes since the previous one";
+    StaleDeltasUsed = 259, "stale-deltas-used", Own,
+        "a member loads incremental checkpoints although a release that ignores them has been started since they were written",
+        test("a_delta_has_the_size_of_its_changes_and_a_corrupt_one_ends_the_chain");
     ChangesOmitRevocation = 219, "changes-omit-revocation", Own,
         "the stream of changes has the deleted keys of a revoked lease, but not the revocation";
     AgentSkipsFailedUpload = 220, "agent-skips-failed-upload", Own,

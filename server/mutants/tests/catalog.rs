@@ -28,7 +28,7 @@ fn known_bugs_have_a_gate_and_controls_have_none() {
     for MutantInfo { name, origin, gate, .. } in CATALOG {
         match origin {
             Origin::Known { .. } => assert!(gate.is_some(), "add `gate` to the row of {name}"),
-            // `sim/tests/regressions.rs` requires a gate, a model, a scenario or a repro file.
+            // `sim/tests/regressions.rs` requires a gate, a model, a test, a scenario or a repro file.
             Origin::Own => {}
             Origin::Benign | Origin::Canary => assert!(gate.is_none(), "the gate runs {name} without a seed"),
         }
@@ -39,12 +39,18 @@ fn detected_by(info: &MutantInfo) -> String {
     match info.origin {
         Origin::Benign => "no run, because it is harmless".to_owned(),
         Origin::Canary => "every run".to_owned(),
-        Origin::Own if info.gate.is_none() && info.model.is_none() && info.scenarios.is_empty() => {
+        Origin::Own
+            if info.gate.is_none() && info.model.is_none() && info.test.is_none() && info.scenarios.is_empty() =>
+        {
             "a [repro file](regressions/README.md)".to_owned()
         }
         Origin::Known { .. } | Origin::Own => {
             let scenarios = info.scenarios.iter().map(|test| format!("`{}`", test.scenario));
-            let searches = [info.gate.map(|_| "fuzzing"), info.model.map(|_| "the model of histories")];
+            let searches = [
+                info.gate.map(|_| "fuzzing"),
+                info.model.map(|_| "the model of histories"),
+                info.test.map(|_| "a unit test"),
+            ];
             scenarios.chain(searches.into_iter().flatten().map(String::from)).collect::<Vec<_>>().join(", ")
         }
     }

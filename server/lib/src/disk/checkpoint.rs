@@ -81,7 +81,7 @@ pub async fn newest(disk: &Arc<dyn Disk>, identity: Identity, mutants: Mutants) 
         return Err(format!("the checkpoint at index {} contains the state of a different index or term", start.index));
     }
     let base = start.index;
-    let skipped = Box::pin(delta::apply_all(disk, identity, &mut state, &mut start, |_, _| {})).await.err();
+    let skipped = Box::pin(delta::apply_all(disk, identity, &mut state, &mut start, mutants, |_, _| {})).await.err();
     mutant!(mutants, enabled CheckpointHalfJoint | RevDecrease =>
         let state = super::mutants::alter_loaded_state(state, mutants));
     let was_corrected = !reader.corrected_blocks().is_empty();

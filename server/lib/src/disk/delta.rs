@@ -92,9 +92,11 @@ pub(crate) async fn apply_all(
     identity: Identity,
     state: &mut State,
     start: &mut LogStart,
+    mutants: Mutants,
     mut each: impl FnMut(&State, LogStart),
 ) -> Result<(), Skipped> {
     let (base, may_be_stale) = (*start, may_have_stale_deltas(&**disk).await?);
+    mutant!(mutants, StaleDeltasUsed, when may_be_stale => let may_be_stale = false);
     if may_be_stale && !is_wal_corrupt(disk, identity, base).await {
         return Ok(());
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use evenkeel_raft::Index;
+use evenkeel_raft::{Index, Mutants};
 use evenkeel_storage::Disk;
 use evenkeel_storage::checkpoint::remains::{Remains, indexes};
 use evenkeel_storage::checkpoint::{CheckpointError, CheckpointHeader, deltas, may_have_stale_deltas};
@@ -84,7 +84,7 @@ impl Checkpoints {
     async fn add_base(&mut self, disk: &Arc<dyn Disk>, mut state: State, header: Option<CheckpointHeader>) {
         self.bases.push(Base { state: state.clone(), segment: header.map_or(0, |header| header.start.segment) });
         let Some(CheckpointHeader { identity, mut start, .. }) = header else { return };
-        let applied = delta::apply_all(disk, identity, &mut state, &mut start, |state, start| {
+        let applied = delta::apply_all(disk, identity, &mut state, &mut start, Mutants::NONE, |state, start| {
             self.bases.push(Base { state: state.clone(), segment: start.segment });
         });
         if let Err(Skipped::Unreadable(problem) | Skipped::Inconsistent(problem)) = applied.await {
