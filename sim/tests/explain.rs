@@ -3,6 +3,11 @@
 #![allow(clippy::disallowed_methods, reason = "real files and real processes, outside every run")]
 #![cfg(madsim)]
 
+#[path = "explain/inspect.rs"]
+mod inspect;
+#[path = "explain/what_if.rs"]
+mod what_if;
+
 use std::process::Command;
 
 use evenkeel_scenario::registry::{ArgKind, PROBES};
@@ -124,6 +129,76 @@ fn neither_a_slow_disk_nor_missing_relays_excuse_a_leader_that_commits_nothing()
     assert!(text.contains("the quorum n3, n4, n5 has had no fault for 60s"), "{text}");
     let text = sim("run", STALLED, &[]);
     assert!(text.contains(" ok") && !text.contains("FAILED"), "{text}");
+    // A link that still passes the smallest requests is no `selective loss`.
+    let text = sim("run", &STALLED.replace("1400", "300"), &["--mutant", "minority-restarts-stall-timeout"]);
+    assert!(text.contains("the quorum n3, n4, n5 has had no fault for 60s"), "{text}");
+}
+
+#[test]
+fn neither_a_former_leader_nor_a_lossy_link_without_relays_excuses_a_quorum_that_elects_nobody() {
+    let mutants = "[{ name = 'prevote-term-echo', on = 'n2' }, { name = 'prevote-term-echo', on = 'n3' }]";
+    let scenario = CLUSTER
+        .replace("do = \"cut\", link = \"n3 -/- others\"", "do = 'drop', link = 'n1 <-> others', share = 0.98")
+        .replace("\"quiesce\"", "'quiesce', liveness = 'lasting_faults', faulty = 'n1'");
+    let text = sim("run", &scenario.replace("nodes = 3", &format!("nodes = 3, mutants = {mutants}")), &[]);
+    assert!(text.contains("the quorum n2, n3 has had no fault for 60s"), "{text}");
+    let text = sim("run", &scenario, &[]);
+    assert!(text.contains(" ok") && !text.contains("FAILED"), "{text}");
+}
+
+#[test]
+fn a_fault_that_the_liveness_check_keeps_is_reported_with_its_real_duration() {
+    let scenario = CLUSTER
+        .replace("scn = 1", "scn = 2")
+        .replace(
+            "nodes = 3",
+            "nodes = 3, watch_batch = 7, disk = { torn = true }, mutants = ['relay-counts-as-sender']",
+        )
+        .replace("n3 -/- others", "n3 -/- n1")
+        .replace("\"quiesce\"", "'quiesce', id = 'c', liveness = 'lasting_faults'");
+    let text = sim("explain", &scenario, &[]);
+    assert!(
+        text.contains("and n1 for 65.") && text.contains("s, because the liveness check keeps the fault"),
+        "{text}"
+    );
+    assert!(text.contains("These settings differ from the defaults: watch_batch = 7, disk.torn = true."), "{text}");
+}
+
+#[test]
+fn a_panic_is_told_once_with_its_callers_and_its_phase() {
+    let text = sim("explain", include_str!("../../scenarios/regressions/restored-member-loses-its-term.toml"), &[]);
+    assert_eq!(text.matches("an entry of term").count(), 1, "{text}");
+    assert!(
+        text.contains("called by evenkeel_server::boot") && text.contains("It occurs while the workload"),
+        "{text}"
+    );
+}
+
+#[test]
+fn a_shrunk_expectation_holds_once_its_cause_is_removed() {
+    const SLOW: &str = r#"
+        scn = 2
+        name = "slow"
+        cluster = { election_ticks = 40, watch_batch = 7 }
+        client = [{ id = "w", rate = 20, count = 4, timeout = "500ms" }, { id = "other", rate = 20 }]
+        step = [
+            { at = "6s", do = "slow", link = "n1 -> n2", add = "1ms", for = "1s" },
+            { at = "8s", do = "restart", node = "leader", kind = "power_loss", down = "9s" },
+        ]
+    "#;
+    for claim in ["within = '3s'\nafter = 'restart'\nthat = 'writes(w) > 5'", "at_end = 'writes(w) in 8s..12s > 9'"] {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("small.toml");
+        let scenario = format!("{SLOW}\n[[expect]]\nid = 'it'\n{claim}");
+        let told = sim("shrink", &scenario, &["--seconds=10", "--out", path.to_str().unwrap()]);
+        let repro = std::fs::read_to_string(path).expect(&told);
+        let run = |more: &[&str]| {
+            let mut sim = Command::new(env!("CARGO_BIN_EXE_sim"));
+            sim.arg("run").arg(folder.path().join("small.toml")).args(more).output().unwrap().status.code()
+        };
+        assert_eq!((run(&[]), run(&["--set=election_ticks=5"])), (Some(1), Some(0)), "{repro}");
+        assert!(!repro.contains("do = \"slow\"") && !repro.contains("watch_batch = 7"), "{repro}");
+    }
 }
 
 #[test]

@@ -553,7 +553,13 @@ pub(crate) fn proven_hard_state(stored: HardState, term: Term, ids: Ids) -> Hard
 impl Booted {
     /// Reports the recovered state to the observer.
     pub fn announce(&self, config: &Config, env: &Env) {
-        tracing::info!(incarnation = %self.incarnation, "opened the data directory");
+        tracing::info!(
+            incarnation = %self.incarnation,
+            term = self.raft.hard_state().term.0,
+            last_index = self.raft.last_index().0,
+            checkpoint_index = self.raft.applied().0,
+            "opened the data directory"
+        );
         let base = self.raft.first_index().prev().0;
         let log: Vec<_> = (base..=self.raft.last_index().0)
             .filter_map(|index| Some((Index(index), self.raft.term_at(Index(index))?)))

@@ -291,7 +291,7 @@ pub struct Client {
 /// The maximum number of clients in one group.
 pub const CLIENTS_MAX: u64 = 10_000;
 
-const LOCATION_ADVICE: &str = "name members such as \"n2\", or give a role a name with a `bind` step";
+const LOCATION_ADVICE: &str = "name members such as \"n2\" or a site, or give a role a name with a `bind` step";
 
 pub(crate) fn read(cx: &mut Cx<'_>, node: &Node) -> Option<ClientSpec> {
     let mut reader = Reader::new(cx, node, "[[client]]")?;
@@ -365,7 +365,8 @@ fn is_place(selector: &Selector) -> bool {
     use Selector::*;
     match selector {
         Several(parts) => parts.iter().all(is_place),
-        Node(_) | Bound(_) | All | Any | Random(_) | Minority => true,
+        Bound(bound) => bound.name != crate::sites::LEADERS_SITE,
+        Node(_) | All | Any | Random(_) | Minority => true,
         Leader | Follower | Followers | RandomFollower | Others | SelfNode => false,
     }
 }

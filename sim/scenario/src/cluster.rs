@@ -6,6 +6,7 @@ use crate::problem::{Problem, Source, unknown};
 use crate::read::{Cx, Reader};
 use crate::section::{section, unset};
 use crate::select::Selector;
+use crate::sites::{RoundTrips, Sites};
 use crate::time::Nanos;
 use crate::tree::{Node, Tree};
 use serde_json::{Value, json};
@@ -202,6 +203,12 @@ section! {
         limits: Limits = Some(Limits::default()),
         /// Settings of the connections between members.
         net: Net = Net::defaults(),
+        /// The sites of the members, such as regions. A list of names gets the members in turn: n1 is in the first site,
+        /// and n2 in the second. Each name is a selector, and so is `site(leader)`.
+        sites: Option<Sites> = unset(),
+        /// The round-trip time between each pair of sites, sampled for each message. Each direction takes half of it, instead
+        /// of `net.latency`. A distance is not a fault, so it outlasts `quiesce`.
+        round_trips: Option<RoundTrips> = unset(),
         /// Settings of the members' disks.
         disk: Disk = Disk::defaults(),
         /// Settings of the members' clocks.
@@ -217,6 +224,12 @@ impl Cluster {
     /// Returns whether the member with this number uses indirect paths.
     pub fn has_indirect_paths(&self, number: u64) -> bool {
         self.indirect_paths && self.direct_only != number
+    }
+
+    /// Returns the round-trip time between two members, if they are in different sites with a stated distance.
+    pub fn round_trip(&self, one: u64, other: u64) -> Option<&Spread<Nanos>> {
+        let sites = self.sites.as_ref()?;
+        self.round_trips.as_ref()?.between(sites.of(one)?, sites.of(other)?)
     }
 }
 

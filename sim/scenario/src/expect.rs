@@ -241,7 +241,8 @@ impl Expect {
         if let ExpectKind::Within { after, .. } = &self.kind { Some(after) } else { None }
     }
 
-    pub(crate) fn expressions_mut(&mut self) -> Vec<&mut Expr> {
+    /// Like [`Expect::expressions`], for changing them.
+    pub fn expressions_mut(&mut self) -> Vec<&mut Expr> {
         match &mut self.kind {
             ExpectKind::Always(expr) | ExpectKind::Never(expr) | ExpectKind::AtEnd(expr) => vec![expr],
             ExpectKind::Within { that, .. } => vec![that],

@@ -7,7 +7,7 @@
 //! valid scenario of exactly that run. Expressions are checked against a registry of probes and events, and are
 //! evaluated through the `Probes` trait, which the simulator implements.
 //!
-//! `tree` parses the TOML text, and `flags` translates the server's flag names. `read`, `field` and `section` check the
+//! `tree` parses the TOML text, `paths` puts the matrix's values in place, and `flags` translates the server's flag names. `read`, `field` and `section` check the
 //! keys and types and produce a `Scenario`. `unread` finds its inputs that have no effect, and `resolve` turns it into
 //! a `Resolved` run. The simulator executes the run, uses a `Monitor` to check each expectation as the run proceeds,
 //! and uses `campaign` to evaluate expectations over all runs.
@@ -29,6 +29,7 @@ pub mod limits;
 pub mod matrix;
 pub mod monitor;
 pub mod ops;
+mod paths;
 pub mod permissions;
 mod problem;
 mod read;
@@ -41,6 +42,7 @@ mod scenario;
 pub mod schema;
 mod section;
 mod select;
+pub mod sites;
 pub mod stats;
 pub mod step;
 pub mod swarm;
@@ -70,6 +72,7 @@ pub use matrix::{Cell, ParamValue};
 #[doc(hidden)]
 pub use monitor::Watch;
 pub use monitor::{Monitor, Outcome, Violation, WhenTrigger};
+pub use paths::{split_list, with_overrides};
 pub use problem::{Problem, nearest};
 pub use resolve::{Resolved, RunLength};
 pub use scenario::{Scenario, Seeds, VERSION};

@@ -7,6 +7,7 @@ use crate::field::{Field, ResolveContext, Scalar, quote};
 use crate::flags::table::Target;
 use crate::flags::timing::{self, Timing};
 use crate::flags::{self, LIMITS_KEY, Section};
+use crate::paths::is_path;
 use crate::problem::Source;
 use crate::read::{Cx, Reader, is_ident};
 use crate::registry::{Kind, find_function, find_probe};
@@ -42,7 +43,7 @@ impl ParamValue {
     }
 }
 
-/// A matrix parameter. A parameter that has the name of a `[cluster]` key or of a server flag also sets it.
+/// A matrix parameter. One that has the name of a `[cluster]` key or of a server flag, or the path of any value, also sets it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Param {
     /// The parameter's name.
@@ -186,9 +187,13 @@ impl Matrix {
         Some(())
     }
 
-    /// Adds a parameter that only steps and expectations read.
+    /// Adds a parameter that only steps and expectations read, or whose value is already at its path.
     fn add_free(&mut self, cx: &mut Cx<'_>, entry: &Entry) -> Option<()> {
-        self.params.push(read_param(cx, entry, |_, item| plain_value(item))?);
+        let value = |cx: &mut Cx<'_>, item: &Node| {
+            let literal = cx.source.text[item.span.clone()].to_owned();
+            plain_value(item).or(Some(ParamValue { value: Value::Text(literal.clone()), literal }))
+        };
+        self.params.push(read_param(cx, entry, value)?);
         Some(())
     }
 }
@@ -205,11 +210,11 @@ pub(crate) struct Base<'a> {
 /// free ones if they cannot set their flags.
 pub(crate) fn read(cx: &mut Cx<'_>, node: &Node, base: Base<'_>) -> Option<Matrix> {
     let before = cx.problems.len();
-    let matrix = read_with(cx, node, base, |name| flags::is_key(name) || flags::find(name).is_some());
+    let matrix = read_with(cx, node, base, |name| is_plain_key(name) || flags::find(name).is_some());
     let problems = cx.problems.split_off(before);
     let Some(first) = problems.first() else { return matrix };
     let fallback =
-        read_with(cx, node, base, |name| flags::is_key(name) || flags::find(name).is_some() && !is_ident(name));
+        read_with(cx, node, base, |name| is_plain_key(name) || flags::find(name).is_some() && !is_ident(name));
     if cx.problems.len() == before {
         let matrix = fallback?;
         let flags = matrix.params.iter().filter(|param| flags::find(&param.name).is_some());
@@ -219,6 +224,10 @@ pub(crate) fn read(cx: &mut Cx<'_>, node: &Node, base: Base<'_>) -> Option<Matri
     cx.problems.truncate(before);
     cx.problems.extend(problems);
     matrix
+}
+
+fn is_plain_key(name: &str) -> bool {
+    flags::is_key(name) && !flags::TABLE_KEYS.contains(&name)
 }
 
 fn read_with(cx: &mut Cx<'_>, node: &Node, base: Base<'_>, is_setting: fn(&str) -> bool) -> Option<Matrix> {
@@ -236,7 +245,7 @@ fn read_with(cx: &mut Cx<'_>, node: &Node, base: Base<'_>, is_setting: fn(&str) 
         };
         complete &= added.is_some();
     }
-    let count: usize = matrix.params.iter().map(|param| param.values.len()).product();
+    let count = matrix.params.iter().map(|param| param.values.len()).fold(1, usize::saturating_mul);
     if count > CELLS_MAX {
         cx.problem(node.span.clone(), format!("the matrix has {count} cells, more than {CELLS_MAX}"));
     } else if let Some(span) = Timing::span(Section(node)).or(Timing::span(base.section))
@@ -257,7 +266,8 @@ fn objection(entry: &Entry, matrix: Section<'_>, cluster: Section<'_>, is_settin
     match matrix.names_before(entry).find(|other| clashes(other)) {
         Some(other) if flags::find(name).or(flags::find(other)).is_some() => Some(flags::given_twice(other, name)),
         Some(_) if is_setting(name) => Some(KEYS.given_twice(name)),
-        _ if is_setting(name) => None,
+        Some(other) if is_path(name) => Some(flags::given_twice(other, name)),
+        _ if is_setting(name) || is_path(name) => None,
         _ => objection_to_free(name),
     }
 }
@@ -288,16 +298,16 @@ fn read_param(
     let mut values: Vec<ParamValue> = Vec::new();
     for item in items {
         let value = match &item.tree {
-            Tree::List(_) | Tree::Table(_) | Tree::Other => cx.wrong_type(item, "a string, number or boolean")?,
+            Tree::List(_) | Tree::Table(_) | Tree::Other if !is_path(&entry.key) => {
+                cx.wrong_type(item, "a string, number or boolean")?
+            }
             _ => read_value(cx, item)?,
         };
         if values.contains(&value) {
             cx.problem(item.span.clone(), format!("the value {} is given twice", value.plain()));
         }
-        if values
-            .first()
-            .is_some_and(|first| std::mem::discriminant(&first.value) != std::mem::discriminant(&value.value))
-        {
+        let differs = |first: &ParamValue| std::mem::discriminant(&first.value) != std::mem::discriminant(&value.value);
+        if !is_path(&entry.key) && values.first().is_some_and(differs) {
             cx.problem(item.span.clone(), "all values of a matrix parameter must have the same type");
         }
         values.push(value);

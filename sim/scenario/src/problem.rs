@@ -1,6 +1,7 @@
 //! Validation errors. Each error shows the file, line, column and message, followed by the source line with the
 //! offending part underlined. Errors about unknown names suggest the closest valid name.
 
+use crate::paths::{OVERRIDES, OVERRIDES_HEADER};
 use std::fmt;
 use std::ops::Range;
 
@@ -47,9 +48,10 @@ impl Source {
         let line_start = self.text[..start].rfind('\n').map_or(0, |at| at + 1);
         let line_end = self.text[start..].find('\n').map_or(self.text.len(), |at| start + at);
         let end = floor_boundary(&self.text, span.end).clamp(start, line_end);
+        let overrides = self.text[..start].rfind(OVERRIDES_HEADER).map(|at| at + OVERRIDES_HEADER.len());
         Problem {
-            file: self.file.clone(),
-            line: self.line_of(start),
+            file: if overrides.is_some() { OVERRIDES.to_owned() } else { self.file.clone() },
+            line: self.line_of(start) - overrides.map_or(0, |at| self.line_of(at) - 1),
             column: self.text[line_start..start].chars().count() + 1,
             message: message.into(),
             source_line: self.text[line_start..line_end].trim_end().replace('\t', " "),

@@ -35,8 +35,11 @@ that its failure prints. A file with `scn = 1` differs only in that `indirect_pa
 | `[[step]]` | Any number of faults and operations, each with a trigger |
 | `[[expect]]` | Any number of expectations |
 
-A matrix parameter that has the name of a `[cluster]` key or of a [server flag](#server-flags) also sets it. With `settle`, a
-run ends that long after `quiesce` and the last start of a member. It continues while an expectation is still waiting
+A matrix parameter that has the name of a `[cluster]` key or of a [server flag](#server-flags) also sets it. A name with
+dots is the path of any other value, and replaces the one in the file: `net.latency`, `run.for`, `client.ID.rate`, `step.ID.for` or
+`expect.ID.within`. A step without an `id` has the name of its action and a number, such as `restart1`.
+
+With `settle`, a run ends that long after `quiesce` and the last start of a member. It continues while an expectation is still waiting
 for its condition, or a voter has not yet served a write or a read that clients have tried since `quiesce`.
 
 ## Random values
@@ -59,7 +62,7 @@ fault without `for` lasts until `quiesce`.
 ## Selectors and links
 
 A selector chooses members: `n1`, `leader`, `follower`, `followers`, `others`, `all`, `any`, `random(2)`,
-`random(follower)`, `minority`, `self`, a name defined by `bind`, or a list of selectors such as `n1, n2`.
+`random(follower)`, `minority`, `self`, a site, `site(leader)`, a name defined by `bind`, or a list of selectors such as `n1, n2`.
 
 A link is `a -> b` for one direction, or `a <-> b` or `a -/- b` for both directions, where `a` and `b` are selectors. To vary a link
 by cell, set `link.by` to a matrix parameter and add one `link.VALUE` key for each value of that parameter.

@@ -91,6 +91,12 @@ pub struct Resolved {
 impl Scenario {
     /// Picks every value that is chosen once per seed. `cell` must be one of `cells()`.
     pub fn resolve(&self, cell: &Cell, decisions: &mut Decisions) -> Resolved {
+        if let Some(variant) = self.variant(cell) {
+            let mut resolved = variant.resolve(cell, decisions);
+            let added = self.cluster.mutants.0.iter().skip(self.variants[0].cluster.mutants.0.len());
+            resolved.cluster.mutants.0.extend(added.cloned());
+            return resolved;
+        }
         let seed = decisions.seed();
         let mut dice = ResolveContext { decisions, cell };
         let cluster = self.cluster_in(cell).draw(&mut dice, "cluster");
@@ -167,7 +173,7 @@ impl Scenario {
         let mut values = constants(&resolved.cluster);
         values.extend(resolved.cell.values());
         let mut metrics = BTreeMap::new();
-        for spec in &self.expects {
+        for spec in &self.variant(&resolved.cell).unwrap_or(self).expects {
             let ExpectKindSpec::Across(comparison) = &spec.kind else { continue };
             let wanted = [spec.only.as_ref(), comparison.only.as_ref()];
             if wanted.into_iter().all(|only| Scenario::takes_part(only, &resolved.cell)) {
@@ -288,14 +294,15 @@ impl Resolved {
         line("\n[cluster]");
         for (key, value) in self.cluster.literals() {
             if let Some(value) = value
-                && self.cell.get(key).or(self.cell.get(KEYS.current(key))).is_none()
+                && (flags::TABLE_KEYS.contains(&key)
+                    || self.cell.get(key).or(self.cell.get(KEYS.current(key))).is_none())
             {
                 line(&current_line(key, &value));
             }
         }
-        // A parameter with the name of a flag is omitted, because `[cluster]` has the keys that it has set.
-        let params =
-            Vec::from_iter(self.cell.0.iter().filter(|(name, _)| flags::find(name).is_none() || flags::is_key(name)));
+        // A flag or a path is omitted, because the other sections have the values that it has set.
+        let is_kept = |name: &str| flags::is_key(name) || flags::find(name).is_none() && !crate::paths::is_path(name);
+        let params = Vec::from_iter(self.cell.0.iter().filter(|(name, _)| is_kept(name)));
         if !params.is_empty() {
             line("\n[matrix]");
             for (name, value) in params {

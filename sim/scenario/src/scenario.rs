@@ -7,13 +7,15 @@ use crate::defaults::check_names;
 use crate::expect::{self, ExpectSpec};
 use crate::expr::{CONSTANTS, eval};
 use crate::field::{Field, ResolveContext, Scalar, Setting};
-use crate::flags::timing::Timing;
+use crate::flags::timing::{self, Timing};
 use crate::flags::{LIMITS_KEY, Section};
 use crate::matrix::{self, Base, Cell, Matrix, Param};
+use crate::paths::{self, is_path};
 use crate::problem::{Problem, Source, unknown};
 use crate::read::{Cx, Names, Reader};
 use crate::renamed::{FAILPOINTS, PROBES};
 use crate::select::{Bound, Selector, is_reserved};
+use crate::sites;
 use crate::step::{self, StepSpec, TriggerSpec, check_unique};
 use crate::swarm::SwarmSpec;
 use crate::time::Nanos;
@@ -71,6 +73,10 @@ pub struct Scenario {
     pub(crate) constants: BTreeMap<String, Value>,
     /// The settings that the matrix parameters change.
     pub(crate) matrix: Matrix,
+    /// The file as it was read.
+    pub(crate) root: Node,
+    /// The scenario for each combination of the values of the matrix's paths, if there are several. This one is like the first.
+    pub(crate) variants: Vec<Scenario>,
 }
 
 impl Scenario {
@@ -78,18 +84,41 @@ impl Scenario {
     /// file order.
     pub fn parse(source: &str, file_name: &str) -> Result<Scenario, Vec<Problem>> {
         let source = Source { file: file_name.to_owned(), text: source.to_owned() };
-        let root = tree::parse(&source)?;
-        let mut cx = Cx { source: &source, problems: Vec::new(), names: Names::default(), points: Vec::new() };
-        let scenario = read(&mut cx, &root);
-        let mut problems = cx.problems;
-        problems.sort_by_key(|problem| (problem.line, problem.column));
-        match scenario {
-            Some(scenario) if problems.is_empty() => Ok(scenario),
-            _ => {
-                assert!(!problems.is_empty(), "a file was rejected without an error");
-                Err(problems)
-            }
+        let (mut variants, mut problems) = (Vec::new(), Vec::new());
+        for root in paths::variants(&source, tree::parse(&source)?)? {
+            let mut cx = Cx { source: &source, problems: Vec::new(), names: Names::default(), points: Vec::new() };
+            let scenario = read(&mut cx, &root);
+            assert!(scenario.is_some() || !cx.problems.is_empty(), "a file was rejected without an error");
+            variants.extend(scenario);
+            add_new(&mut problems, cx.problems);
         }
+        problems.sort_by_key(|problem| (problem.line, problem.column));
+        match variants.len() {
+            _ if !problems.is_empty() => Err(problems),
+            1 => Ok(variants.remove(0)),
+            _ => Ok(Scenario { variants: variants.clone(), ..variants.remove(0) }),
+        }
+    }
+
+    /// Returns the scenario that has the values of the cell's paths in place, unless that is this one.
+    pub(crate) fn variant(&self, cell: &Cell) -> Option<&Scenario> {
+        let mut place = 0;
+        for param in self.params.iter().filter(|param| is_path(&param.name)) {
+            let value = param.values.iter().position(|value| Some(value) == cell.get(&param.name))?;
+            place = place * param.values.len() + value;
+        }
+        self.variants.get(place)
+    }
+
+    /// Adds the problems that `check` finds in the variants.
+    fn with_variants(&self, mut own: Vec<Problem>, check: impl Fn(&Scenario) -> Vec<Problem>) -> Vec<Problem> {
+        self.variants.iter().for_each(|variant| add_new(&mut own, check(variant)));
+        own
+    }
+
+    /// Returns why the real server cannot run with the settings of a cell, which the simulator accepts.
+    pub fn server_refusal(&self, cell: &Cell) -> Option<String> {
+        timing::refusal(&self.variant(cell).unwrap_or(self).cluster_in(cell))
     }
 
     /// Returns the file name that was passed to `parse`.
@@ -111,7 +140,7 @@ impl Scenario {
     pub fn check_mutants(&self, mutants: &[&str], switches: &[&str]) -> Vec<Problem> {
         let mut problems = self.cluster.mutants.check(&self.source, "mutant", mutants);
         problems.extend(self.cluster.switches.check(&self.source, "switch", switches));
-        problems
+        self.with_variants(problems, |variant| variant.check_mutants(mutants, switches))
     }
 
     #[doc(hidden)]
@@ -124,12 +153,14 @@ impl Scenario {
     /// Earlier releases ran such files. `known` is as for [`Scenario::check_limits`].
     pub fn free_invalid_limits(&mut self, known: &[(&str, u64)]) {
         self.matrix.free_invalid_limits(&self.source, known);
+        self.variants.iter_mut().for_each(|variant| variant.free_invalid_limits(known));
     }
 
     /// Returns an error for each limit that is unknown or below its minimum. `known` lists the names and minimums.
     pub fn check_limits(&self, known: &[(&str, u64)]) -> Vec<Problem> {
         let specs = [&self.cluster].into_iter().chain(self.matrix.specs(LIMITS_KEY));
-        specs.flat_map(|spec| spec.limits.check(&self.source, known)).collect()
+        let problems = specs.flat_map(|spec| spec.limits.check(&self.source, known));
+        self.with_variants(problems.collect(), |variant| variant.check_limits(known))
     }
 
     /// Returns an error for each failpoint name or pattern that matches none of the `known` failpoints.
@@ -137,12 +168,11 @@ impl Scenario {
         let is_known =
             |name: &str| known.iter().any(|point| covers(FAILPOINTS.current(name), FAILPOINTS.current(point)));
         let unknown_names = self.points.iter().filter(|(name, _)| !is_known(name));
-        unknown_names
-            .map(|(name, span)| {
-                let message = unknown("failpoint", name, known.iter().copied());
-                self.source.problem(span.clone(), message)
-            })
-            .collect()
+        let problems = unknown_names.map(|(name, span)| {
+            let message = unknown("failpoint", name, known.iter().copied());
+            self.source.problem(span.clone(), message)
+        });
+        self.with_variants(problems.collect(), |variant| variant.check_failpoints(known))
     }
 
     #[doc(hidden)]
@@ -173,7 +203,7 @@ impl Scenario {
             let place = step.verb_at.start..step.verb_at.end;
             self.source.problem(place, "this step never fires: no step starts after `quiesce`")
         };
-        self.steps.iter().filter(never).map(problem).collect()
+        self.with_variants(self.steps.iter().filter(never).map(problem).collect(), Scenario::check_unreachable_steps)
     }
 
     #[doc(hidden)]
@@ -193,6 +223,11 @@ impl Scenario {
     pub(crate) fn takes_part(only: Option<&crate::expr::Expr>, cell: &Cell) -> bool {
         only.is_none_or(|only| eval::cell_condition(only, &cell.values()))
     }
+}
+
+fn add_new(problems: &mut Vec<Problem>, mut more: Vec<Problem>) {
+    more.retain(|problem| !problems.contains(problem));
+    problems.extend(more);
 }
 
 /// Returns the settings of a resolved cluster that expressions can refer to.
@@ -270,6 +305,10 @@ fn read(cx: &mut Cx<'_>, node: &Node) -> Option<Scenario> {
         params: params.clone(),
         constants: constants.clone(),
     };
+    if cluster.is_some() {
+        sites::check(cx, cluster_node, &base);
+    }
+    cx.names.bound.extend(base.sites.iter().flat_map(sites::Sites::selectors));
     check_ids(cx, clients, steps, expects);
     check_users(cx, clients, steps);
     check_mutant_selectors(cx, cluster_node);
@@ -303,6 +342,8 @@ fn read(cx: &mut Cx<'_>, node: &Node) -> Option<Scenario> {
         points: cx.points.clone(),
         constants,
         matrix,
+        root: node.clone(),
+        variants: Vec::new(),
     })
 }
 

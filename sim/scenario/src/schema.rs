@@ -119,7 +119,10 @@ fn cluster() -> Value {
 
 fn matrix() -> Value {
     let values = json!({ "type": "array", "minItems": 1, "items": { "type": ["string", "boolean", "number"] } });
-    json!({ "type": "object", "additionalProperties": values })
+    let any_values = json!({ "type": "array", "minItems": 1 });
+    let paths = json!({ "type": "object", "additionalProperties": { "anyOf": [any_values, { "type": "object" }] } });
+    let others = json!({ "anyOf": [values, paths] });
+    json!({ "type": "object", "patternProperties": { r"\.": any_values }, "additionalProperties": others })
 }
 
 fn seeds() -> Value {

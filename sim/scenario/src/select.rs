@@ -34,7 +34,7 @@ pub enum Selector {
     Minority,
     /// The member on which the step's trigger fired.
     SelfNode,
-    /// A name defined by a `bind` step.
+    /// A name defined by a `bind` step, or a site.
     Bound(Bound),
     /// `n1, n2`: the union of these selectors.
     Several(Vec<Selector>),
@@ -195,7 +195,7 @@ impl Plain for Selector {
     const KIND: &'static str = "a selector such as \"leader\", \"n2\" or \"n1, n2\"";
     fn plain_schema() -> Value {
         let words: Vec<&str> = NAMED.iter().map(|(word, _)| *word).collect();
-        let one = r"\s*([a-zA-Z][a-zA-Z0-9_]*|random\(\s*([0-9]+|follower)\s*\))\s*";
+        let one = r"\s*([a-zA-Z][a-zA-Z0-9_]*|random\(\s*([0-9]+|follower)\s*\)|site\(leader\))\s*";
         let pattern = format!("^{one}(,{one})*$");
         json!({ "anyOf": [{ "enum": words }, { "type": "string", "pattern": pattern }] })
     }

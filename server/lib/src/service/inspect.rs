@@ -10,6 +10,7 @@ use super::etcd_peers::EtcdPeers;
 use super::maintenance::database_bytes;
 use super::reachability::Reachability;
 use crate::consensus::Consensus;
+use crate::consensus::soft_state::RaftStatus;
 use crate::disk::stored::Checkpoints;
 use crate::member::Context;
 use crate::member::resources::Usage;
@@ -64,6 +65,11 @@ impl Inspector {
     /// Returns the term, role and leader without blocking.
     pub fn standing(&self) -> SoftState {
         self.consensus.standing()
+    }
+
+    /// Returns the positions in the Raft log without blocking.
+    pub fn raft_status(&self) -> RaftStatus {
+        self.consensus.raft_status()
     }
 
     /// Returns the usage of the member's resources. The values of the Raft driver are those of its last tick.

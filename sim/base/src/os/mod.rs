@@ -1,5 +1,6 @@
 //! Services of the real operating system. They support the process around a run and are never simulated.
 //!
+//! - [`debugger`] is where gdb stops.
 //! - [`executables`] finds programs.
 //! - [`fork`] runs jobs in child processes.
 //! - [`panics`] records the first panic of a process.
@@ -9,6 +10,7 @@
 //! - `program` knows the command that starts this program.
 //! - [`rotation`] chooses the cases of slow tests in CI.
 
+pub mod debugger;
 pub mod executables;
 pub mod fork;
 pub mod interrupt;

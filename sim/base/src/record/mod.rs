@@ -5,6 +5,7 @@
 //! - [`signature`] decides whether two failures are the same.
 //! - [`wire`] serializes outcomes and values, and [`real_outcome`] describes a run with real servers.
 //! - [`spec`] lists the programs under test, and [`program`] describes a run with them.
+//! - [`inspection`] is the state of a run at one moment.
 //! - [`counters`] names the statistics that simulated and real runs share.
 
 use std::collections::BTreeMap;
@@ -20,6 +21,7 @@ use self::trace::{ChainSummary, Recorder};
 
 pub mod counters;
 pub mod events;
+pub mod inspection;
 pub mod program;
 pub mod real_outcome;
 pub mod signature;
@@ -60,6 +62,12 @@ pub const DRILL_BEGINS: &str = "a drill begins";
 pub const INSTANCE: &str = "instance";
 /// The kind of the asides that hold the warnings of a separate cluster's members.
 pub const SIDE_WARNING: &str = "side_warning";
+/// The kind of the asides that hold the members' log messages.
+pub const LOG: &str = "log";
+/// The kind of the aside that says that the workload has stopped.
+pub const LOAD_ENDS: &str = "load_ends";
+/// The kind of the aside with the `frames` of a panic, innermost first.
+pub const PANIC: &str = "panic";
 /// The names of the machines of a separate cluster begin with this.
 pub const SIDE_MACHINE: &str = "restored";
 
@@ -115,6 +123,8 @@ pub struct RunInput {
     pub recorder: SharedRecorder,
     /// The simulated time after which the verdict is of no use. The run may then end with a panic.
     pub time_limit: Option<Duration>,
+    /// The moment at which the members' state is wanted.
+    pub inspection: Option<inspection::Request>,
 }
 
 /// The result that the world returns for a run.

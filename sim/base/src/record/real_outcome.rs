@@ -11,6 +11,9 @@ pub struct RealRunRequest {
     pub server: String,
     /// The scenario file.
     pub path: String,
+    /// The keys and values of `--set`.
+    #[serde(default)]
+    pub overrides: Vec<(String, String)>,
     /// The index of the matrix cell.
     pub cell: usize,
     /// The seed. Random choices that do not depend on the course of the run are the same as in a simulated run.

@@ -55,13 +55,17 @@ impl Line {
 
 /// Reads a trace file. A truncated last line, which a crash can leave, is ignored. So are the members' log
 /// messages, which are not events of the run.
-#[expect(clippy::disallowed_methods, reason = "reads real files in the parent, outside every run")]
 pub fn read(path: &Path) -> io::Result<Vec<Line>> {
+    read_if(path, |line| line.kind() != super::LOG)
+}
+
+/// Reads the wanted lines of a trace file.
+#[expect(clippy::disallowed_methods, reason = "reads real files in the parent, outside every run")]
+pub fn read_if(path: &Path, is_wanted: impl Fn(&Line) -> bool) -> io::Result<Vec<Line>> {
     let mut lines = Vec::new();
     for line in BufReader::new(File::open(path)?).lines() {
         match serde_json::from_str::<Line>(&line?) {
-            Ok(line) if line.kind() == "log" => {}
-            Ok(line) => lines.push(line),
+            Ok(line) => lines.extend(Some(line).filter(&is_wanted)),
             Err(error) if error.is_eof() => break,
             Err(error) => return Err(io::Error::new(io::ErrorKind::InvalidData, error)),
         }

@@ -392,6 +392,12 @@ impl Access {
         self.eras[era].revision <= revision && self.eras.get(era + 1).is_none_or(|next| revision <= next.revision)
     }
 
+    /// Returns the user's current password, if that has replaced `password`.
+    pub fn replacement_of(&self, user: &str, password: &str) -> Option<&str> {
+        let mut passwords = self.eras.iter().rev().filter_map(|era| Some(era.rights.passwords.get(user)?.0.as_str()));
+        passwords.next().filter(|current| *current != password && passwords.any(|earlier| earlier == password))
+    }
+
     /// Returns the era since which tokens for the login's password are valid, or `None` if it is not the user's
     /// password in `era`.
     fn since(&self, era: usize, login: &Login) -> Option<usize> {

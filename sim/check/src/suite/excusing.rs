@@ -46,6 +46,11 @@ impl Checkers {
         self.access.expire_tokens_after(nanos);
     }
 
+    /// Returns the user's current password, if that has replaced `password`.
+    pub fn replacement_of_password(&self, user: &str, password: &str) -> Option<&str> {
+        self.access.replacement_of(user, password)
+    }
+
     /// Announces that the wall clocks of two members may differ by this much more.
     pub fn add_clock_error(&mut self, nanos: u64) {
         self.access.add_clock_error(nanos);

@@ -1,6 +1,7 @@
 //! The operations that the nemesis and the run need from a cluster, whether it is simulated or consists of real
 //! processes. The provided methods implement everything that does not depend on how a member runs.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_check::rejections;
@@ -10,6 +11,7 @@ use evenkeel_disk_model::Crash;
 use evenkeel_raft::ready::Role;
 use evenkeel_scenario::client::GatewayProtocol;
 use evenkeel_scenario::cluster::Cluster as Settings;
+use evenkeel_sim_base::record::inspection::Request;
 use evenkeel_types::release::Release;
 use tokio::task::JoinHandle;
 
@@ -90,6 +92,12 @@ pub trait Cluster {
     fn problems(&self, _number: u64) -> Option<u64> {
         None
     }
+
+    /// Arranges for a call of [`Cluster::inspect`] at the requested time.
+    fn schedule_inspection(self: &Arc<Self>, _request: &Request) {}
+
+    /// Reads the members' state for `sim inspect`, unless that has been done. Real processes cannot be inspected.
+    fn inspect(&self, _request: &Request) {}
 
     /// Starts a member. Panics if it is already running.
     fn start(&self, number: u64);

@@ -12,7 +12,7 @@ use evenkeel_scenario::{EvalError, Event, EventFilter, Nanos, Occurrence, ProbeC
 use crate::cluster::{ActiveCluster, ActiveMachine, Cluster, Host};
 use crate::observe::run_log::{GOES_ON, GROUP, MISSED, OF_LOCK, RunLog};
 use crate::observe::stats::Group;
-use crate::workload::client::Bound;
+use crate::workload::bindings::Bindings;
 use crate::workload::users::Users;
 
 /// Supplies the probe values and the events of a run to expressions.
@@ -23,7 +23,7 @@ pub struct RunProbes {
     /// The record of the run.
     pub run_log: RunLog,
     /// The names defined by `bind`.
-    pub bound: Bound,
+    pub bound: Arc<Bindings>,
     /// The IDs of the client groups, in order.
     pub groups: Arc<Vec<String>>,
     /// The client groups, in order.
@@ -118,9 +118,7 @@ impl RunProbes {
             Selector::Leader => leader.into_iter().collect(),
             Selector::Follower | Selector::RandomFollower => followers().into_iter().take(1).collect(),
             Selector::Followers | Selector::Others => followers(),
-            Selector::Bound(bound) => {
-                self.bound.lock().expect("one thread").get(&bound.name).cloned().unwrap_or_default()
-            }
+            Selector::Bound(bound) => self.bound.get(&bound.name, &all, leader).unwrap_or_default(),
             Selector::Several(parts) => parts.iter().flat_map(|part| self.members(part)).collect(),
             Selector::All | Selector::Any | Selector::Random(_) | Selector::Minority | Selector::SelfNode => all,
         }

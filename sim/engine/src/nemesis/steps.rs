@@ -30,7 +30,8 @@ use crate::env::rng::Draws;
 use crate::observe::failpoints::Arrived;
 use crate::observe::run_log::{GOES_ON, RunLog};
 use crate::program::Programs;
-use crate::workload::client::{Bound, Shared};
+use crate::workload::bindings::Bindings;
+use crate::workload::client::Shared;
 
 /// The interval at which conditions are polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -66,7 +67,7 @@ pub struct Nemesis {
     /// One connection per machine, for steps that send requests.
     pub connections: Vec<Connection>,
     /// The names defined by `bind`.
-    pub bound: Bound,
+    pub bound: Arc<Bindings>,
     /// The probes for evaluating conditions.
     pub view: RunProbes,
     /// The effect of a power loss on unsynced data, as the scenario configures it.
@@ -502,7 +503,7 @@ impl Nemesis {
                     for number in &members {
                         self.run_log.aside("bound", || json!({"node": number, "name": name}));
                     }
-                    self.bound.lock().expect("one thread").insert(name.clone(), members);
+                    self.bound.bind(name, members);
                 }
                 self.hits(id, any);
             }

@@ -28,7 +28,7 @@ use super::divergence::Divergence;
 use super::event_index::EventIndex;
 use super::failpoints::Failpoints;
 use super::lock_waiters::LockWaiters;
-use super::stats::Stats;
+use super::stats::{Stats, is_failure};
 use super::{ops_text, trace_text};
 use crate::env::timer::Time;
 
@@ -502,7 +502,11 @@ impl RunLog {
             ("revision", Value::I64(revision)),
             ("answer", Value::Text(&answer)),
         ];
-        self.log_with("return", &fields, || json!({"text": trace_text::outcome(&outcome)}));
+        self.log_with(
+            "return",
+            &fields,
+            || json!({"text": trace_text::outcome(&outcome), "failed": is_failure(&outcome)}),
+        );
         inner.stats.returned(op, now, &outcome);
         if let Outcome::Ok(_, Body::Txn(reply)) = &outcome
             && inner.tells_branches

@@ -1,12 +1,15 @@
 //! Copies the members' log messages into the trace, reports warnings as events, and keeps them for drills. Runs that need
 //! none of that do not format them at all.
+//!
+//! The runtime enters a span before it runs a task, so this is also the only place that learns of the moments between tasks.
 
 use std::collections::VecDeque;
 use std::fmt::{Debug, Write};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
-use evenkeel_sim_base::record::{SIDE_MACHINE, SIDE_WARNING};
+use evenkeel_sim_base::record::{LOG, SIDE_MACHINE, SIDE_WARNING};
 use serde_json::json;
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
@@ -22,7 +25,15 @@ struct ServerLog {
     current: AtomicU64,
     /// The newest messages of the machines outside the main cluster.
     messages: Mutex<VecDeque<(Level, String)>>,
+    /// The most verbose level that is recorded.
+    level: Mutex<Level>,
+    /// The number of spans that have been entered and not left.
+    depth: AtomicU64,
+    /// What is called before the first task that runs after a time.
+    callback: Mutex<Option<(Duration, Callback)>>,
 }
+
+type Callback = Box<dyn FnOnce() + Send>;
 
 /// The ID of the spans that belong to no known machine.
 const UNKNOWN: u64 = u64::MAX;
@@ -36,6 +47,9 @@ pub fn capture(run_log: &RunLog) {
         machines: Mutex::default(),
         current: AtomicU64::new(UNKNOWN),
         messages: Mutex::default(),
+        level: Mutex::new(Level::INFO),
+        depth: AtomicU64::new(0),
+        callback: Mutex::default(),
     };
     // The thread ends with the run.
     std::mem::forget(tracing::subscriber::set_default(log));
@@ -43,11 +57,23 @@ pub fn capture(run_log: &RunLog) {
 
 /// Returns the messages of at least this severity that the machines outside the main cluster have logged since the previous call.
 pub fn take_messages(severity: Level) -> Vec<String> {
-    let take = |log: &ServerLog| {
-        let messages = std::mem::take(&mut *log.messages.lock().expect("one thread"));
-        messages.into_iter().filter(|(level, _)| *level <= severity).map(|(_, text)| text).collect()
-    };
-    tracing::dispatcher::get_default(|dispatch| dispatch.downcast_ref().map(take)).expect("the log is captured")
+    let messages = with_log(|log| std::mem::take(&mut *log.messages.lock().expect("one thread")));
+    messages.into_iter().filter(|(level, _)| *level <= severity).map(|(_, text)| text).collect()
+}
+
+/// Records messages up to this level, if that is more verbose than `info`. Call it before a member starts.
+pub fn set_level(level: Level) {
+    with_log(|log| *log.level.lock().expect("one thread") = level.max(Level::INFO));
+}
+
+/// Calls `callback` once, before the first task that runs later than `at`.
+pub fn call_after(at: Duration, callback: impl FnOnce() + Send + 'static) {
+    let mut callback = Some((at, Box::new(callback) as Callback));
+    with_log(|log| *log.callback.lock().expect("one thread") = callback.take());
+}
+
+fn with_log<T>(mut call: impl FnMut(&ServerLog) -> T) -> T {
+    tracing::dispatcher::get_default(|dispatch| dispatch.downcast_ref().map(&mut call)).expect("the log is captured")
 }
 
 #[derive(Default)]
@@ -71,7 +97,8 @@ impl Visit for Fields {
 
 impl Subscriber for ServerLog {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.is_span() || *metadata.level() <= Level::INFO && metadata.target().starts_with("evenkeel")
+        let level = *self.level.lock().expect("one thread");
+        metadata.is_span() || *metadata.level() <= level && metadata.target().starts_with("evenkeel")
     }
 
     fn new_span(&self, span: &Attributes<'_>) -> Id {
@@ -86,6 +113,10 @@ impl Subscriber for ServerLog {
 
     fn enter(&self, span: &Id) {
         self.current.store(span.into_u64(), Ordering::Relaxed);
+        if self.depth.fetch_add(1, Ordering::Relaxed) == 0 {
+            let due = self.callback.lock().expect("one thread").take_if(|(at, _)| *at < self.run_log.now());
+            due.into_iter().for_each(|(_, callback)| callback());
+        }
     }
 
     fn event(&self, event: &Event<'_>) {
@@ -93,7 +124,7 @@ impl Subscriber for ServerLog {
         event.record(&mut fields);
         let machine = self.machines.lock().expect("one thread").get(place as usize).cloned();
         let (level, text) = (*event.metadata().level(), fields.message + &fields.others);
-        self.run_log.aside("log", || json!({"machine": machine, "level": level.as_str(), "text": text}));
+        self.run_log.aside(LOG, || json!({"machine": machine, "level": level.as_str(), "text": text}));
         let number = machine.as_ref().and_then(|name| name.strip_prefix('n')?.parse().ok());
         if machine.as_ref().is_some_and(|name| name.starts_with(SIDE_MACHINE)) {
             if level <= Level::WARN {
@@ -111,7 +142,9 @@ impl Subscriber for ServerLog {
         }
     }
 
-    fn exit(&self, _: &Id) {}
+    fn exit(&self, _: &Id) {
+        self.depth.fetch_sub(1, Ordering::Relaxed);
+    }
 
     fn record(&self, _: &Id, _: &Record<'_>) {}
 

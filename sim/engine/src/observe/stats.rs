@@ -72,6 +72,15 @@ fn rejection_error_kind(refusal: &Rejection) -> Option<&'static str> {
     }
 }
 
+/// Whether an outcome counts as a failed call.
+pub(super) fn is_failure(outcome: &Outcome) -> bool {
+    match outcome {
+        Outcome::Ok(..) => false,
+        Outcome::Unknown(_) => true,
+        Outcome::DefinitelyNot(rejection) => rejection_error_kind(rejection).is_some(),
+    }
+}
+
 /// Whether a transaction changed a key, in the branch that it took.
 fn has_changed(reply: &TxnReply) -> bool {
     reply.replies.iter().any(|part| match part {

@@ -14,7 +14,7 @@ use evenkeel_scenario::step::Step;
 use evenkeel_scenario::{Action, Decisions, Monitor, Resolved, RunLength, Value, monitor};
 use evenkeel_sim_base::record::counters::FEATURE;
 pub use evenkeel_sim_base::record::{CLIENT_OUTCOME, STEP_CLAIM, UNDECIDED};
-use evenkeel_sim_base::record::{INCONCLUSIVE, STEP_MISSED, STEP_NEVER_FIRED, SharedRecorder, Terms};
+use evenkeel_sim_base::record::{INCONCLUSIVE, STEP_MISSED, STEP_NEVER_FIRED, SharedRecorder, Terms, inspection};
 use serde_json::json;
 
 use self::setup::{not_simulated, oracle_config};
@@ -28,6 +28,7 @@ use crate::nemesis::probes::RunProbes;
 use crate::nemesis::steps::{Drills, Nemesis, Power};
 use crate::observe::coverage::MemberState;
 use crate::observe::run_log::{MISSED, RunLog, WARNING};
+use crate::workload::bindings::Bindings;
 use crate::workload::client::{self, Client, Shared};
 use crate::workload::location::Processes;
 use crate::workload::users::Users;
@@ -126,6 +127,7 @@ pub async fn run(
     recorder: SharedRecorder,
     cluster_env: ClusterEnv,
     drills: Option<Drills>,
+    inspection: Option<inspection::Request>,
 ) -> Ended {
     let needs_program =
         resolved.steps.iter().find(|step| step.action.instance().is_some()).map(|step| {
@@ -135,6 +137,7 @@ pub async fn run(
         return Ended::rejected(message);
     }
     let mut run = Run::begin(resolved, &metrics, Draws::new(decisions), recorder, &cluster_env, drills, false);
+    inspection.iter().for_each(|request| run.cluster.schedule_inspection(request));
     let broken = run.play().await;
     let broken = match broken {
         Some(broken) => Some(broken),
@@ -146,6 +149,7 @@ pub async fn run(
     if ended.broken.is_none() {
         ended.broken = audit.find_leak().await;
     }
+    inspection.iter().for_each(|request| cluster.inspect(request));
     ended.counters.extend(summary::rules(&run_log.lock().oracles.tally()));
     cluster.end().await;
     ended
@@ -209,7 +213,7 @@ impl Run {
         if setup::has_only_mild_loss(&resolved.cluster) {
             run_log.lock().oracles.track_losses();
         }
-        let bound = client::Bound::default();
+        let bound = Arc::new(Bindings::new(resolved.cluster.sites.clone()));
         let view = RunProbes {
             cluster: Arc::clone(&cluster),
             run_log: run_log.clone(),

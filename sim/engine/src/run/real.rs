@@ -72,7 +72,7 @@ pub fn run_in(input: RunInput, mut env: ProcessEnv, programs: Option<Spec>) -> (
     // A single thread ensures that events are recorded in the order in which they happen.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime can be built");
     let mut ended = match programs {
-        None => runtime.block_on(lifecycle::run(resolved, metrics, decisions, recorder, env, None)),
+        None => runtime.block_on(lifecycle::run(resolved, metrics, decisions, recorder, env, None, None)),
         Some(spec) => runtime.block_on(lifecycle::run_programs(resolved, spec, decisions, recorder, env, None)),
     };
     drop(runtime);

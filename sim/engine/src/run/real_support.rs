@@ -324,6 +324,7 @@ fn settings(cluster: &Cluster, env: &ProcessEnv) -> Vec<Skipped> {
         ("watch_log", "real runs use the server's built-in value"),
         ("limits", "real runs use the server's built-in values"),
         ("net", "the loopback interface has no loss and almost no latency"),
+        ("round_trips", "the loopback interface has almost no latency"),
         ("disk", "the behavior of real disks cannot be controlled"),
         ("clock", "processes share the machine's clock"),
         ("mutants", "a release build has no mutants"),

@@ -50,7 +50,7 @@ fn relevant(line: &str) -> bool {
 
 /// Executes one simulated run.
 pub fn run(input: RunInput, drills: Drills) -> RunEnd {
-    let RunInput { resolved, metrics, decisions, recorder, time_limit } = input;
+    let RunInput { resolved, metrics, decisions, recorder, time_limit, inspection } = input;
     if let Some(message) = builds::unsupported(&resolved) {
         let (simulated, outcomes, metrics, terms, counters, coverage) = Default::default();
         return RunEnd { verdict: Verdict::Error { message }, simulated, outcomes, metrics, terms, counters, coverage };
@@ -60,7 +60,9 @@ pub fn run(input: RunInput, drills: Drills) -> RunEnd {
     let log = recorder.clone();
     let programs = PROGRAMS.lock().expect("one thread").clone();
     let ended = match programs {
-        None => runtime::run(options, move || lifecycle::run(resolved, metrics, decisions, recorder, (), Some(drills))),
+        None => runtime::run(options, move || {
+            lifecycle::run(resolved, metrics, decisions, recorder, (), Some(drills), inspection)
+        }),
         Some(spec) => runtime::run(options, move || {
             lifecycle::run_programs(resolved, spec, decisions, recorder, (), Some(drills))
         }),

@@ -18,6 +18,7 @@ use evenkeel_scenario::{Label, Scalar, Spread};
 pub use evenkeel_sim_base::record::CLIENT_ID_STRIDE;
 
 use super::balanced::Balancer;
+use super::bindings::Bindings;
 use super::location::Processes;
 use super::users::{Session, Users};
 use super::{keys, leases, locks, watcher};
@@ -95,7 +96,7 @@ pub struct Shared {
     /// The users that clients authenticate as.
     pub users: Arc<Users>,
     /// The member numbers for each name that `bind` has defined.
-    pub bound: Bound,
+    pub bound: Arc<Bindings>,
 }
 
 impl Shared {
@@ -104,9 +105,6 @@ impl Shared {
         *self.stop.borrow()
     }
 }
-
-/// Maps each name defined by `bind` to member numbers.
-pub type Bound = Arc<Mutex<BTreeMap<String, Vec<u64>>>>;
 
 /// Returns the kinds of request that a group is certain to send eventually. Once all faults have ended, its clients
 /// send these first, unless they have a user who may be denied them forever.
@@ -142,7 +140,7 @@ pub struct Client {
     late: Arc<AtomicU64>,
     labels: Arc<Mutex<BTreeMap<&'static str, Label>>>,
     /// The members that it chose for each random selector.
-    pub(super) choices: Bound,
+    pub(super) choices: Arc<Mutex<BTreeMap<String, Vec<u64>>>>,
     /// Its latest login, if it authenticates as a user.
     pub(super) session: Arc<Mutex<Option<Session>>>,
     /// Its own channel, if it is a balanced client.

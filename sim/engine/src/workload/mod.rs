@@ -9,6 +9,7 @@
 //! - `keys` generates keys and values.
 
 mod balanced;
+pub mod bindings;
 pub mod client;
 mod inspect;
 mod invalid;

@@ -46,7 +46,7 @@ impl Client {
 
     fn is_bound(&self, selector: &Selector) -> bool {
         match selector {
-            Selector::Bound(bound) => self.shared.bound.lock().expect("one thread").contains_key(&bound.name),
+            Selector::Bound(bound) => self.shared.bound.get(&bound.name, &[], None).is_some(),
             Selector::Several(parts) => parts.iter().all(|part| self.is_bound(part)),
             _ => true,
         }
@@ -66,9 +66,7 @@ impl Client {
             Selector::Any | Selector::All | Selector::Others | Selector::SelfNode => voters.clone(),
             Selector::Random(count) => self.own_choice(selector, &voters, *count as usize),
             Selector::Minority => self.own_choice(selector, &voters, voters.len().saturating_sub(1) / 2),
-            Selector::Bound(bound) => {
-                self.shared.bound.lock().expect("one thread").get(&bound.name).cloned().unwrap_or_default()
-            }
+            Selector::Bound(bound) => self.shared.bound.get(&bound.name, &voters, leader).unwrap_or_default(),
             Selector::Several(parts) => parts.iter().flat_map(|part| self.meant(part)).collect(),
         };
         let of_voters: Vec<u64> = meant.iter().copied().filter(|number| voters.contains(number)).collect();

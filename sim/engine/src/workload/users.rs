@@ -140,16 +140,25 @@ impl Users {
 }
 
 impl Client {
+    /// Returns the password that the operator has set last, or the one before it. An earlier change that has timed out can still
+    /// replace the last one, and the operator then hands out the password that works.
+    fn password_of(&self, user: &str, is_previous: bool) -> String {
+        let chosen = password(user, self.shared.users.newest_password(user).saturating_sub(is_previous.into()));
+        let log = self.shared.run_log.lock();
+        let replacement = log.oracles.replacement_of_password(user, &chosen).filter(|_| !is_previous);
+        replacement.map_or(chosen, str::to_owned)
+    }
+
     /// Returns the options of a new balanced channel, and the password with which it logs in, if any.
     pub(super) fn library_options(&self) -> (ConnectOptions, Option<String>) {
         let Some(user) = &self.group.knobs.user else { return (self.library(), None) };
-        let password = password(&user.0, self.shared.users.newest_password(&user.0));
+        let password = self.password_of(&user.0, false);
         (self.library().with_user(user.0.clone(), password.clone()), Some(password))
     }
 
     /// Whether this client's user has a newer password.
     pub(super) fn is_outdated(&self, used: &str) -> bool {
-        self.group.knobs.user.iter().any(|user| used != password(&user.0, self.shared.users.newest_password(&user.0)))
+        self.group.knobs.user.iter().any(|user| used != self.password_of(&user.0, false))
     }
 
     /// Resolves after a request timeout at which the library has an outdated password. A member throttles repeated logins
@@ -218,8 +227,8 @@ impl Client {
     pub(super) async fn log_in(&self) {
         let Some(user) = self.group.knobs.user.as_ref().map(|user| user.0.as_str()) else { return };
         let (users, run_log, member) = (&self.shared.users, &self.shared.run_log, self.one_of(&self.group.knobs.on));
-        let number = users.newest_password(user).saturating_sub(self.chance("old password", OLD_PASSWORDS).into());
-        let (connection, password, sent) = (self.credentials(member).0, password(user, number), run_log.now());
+        let password = self.password_of(user, self.chance("old password", OLD_PASSWORDS));
+        let (connection, sent) = (self.credentials(member).0, run_log.now());
         let request = pb::AuthenticateRequest { name: user.to_owned(), password: password.clone() };
         let answer =
             connection.bounded(Box::pin(connection.authenticate(request)), self.group.knobs.timeout.to_std()).await;

@@ -22,6 +22,9 @@ use std::sync::LazyLock;
 /// The key of `[cluster]` that contains the server's limits.
 pub(crate) const LIMITS_KEY: &str = "limits";
 
+/// The keys of `[cluster]` that earlier releases did not have, and that take no plain value. A matrix parameter with such a name is free.
+pub(crate) const TABLE_KEYS: [&str; 2] = ["sites", "round_trips"];
+
 /// The keys of `[cluster]`. They are listed once, because `Cluster::keys` also builds their schemas.
 static CLUSTER_KEYS: LazyLock<Vec<&str>> = LazyLock::new(|| Cluster::keys().iter().map(|key| key.key).collect());
 

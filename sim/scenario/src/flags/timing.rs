@@ -49,6 +49,22 @@ fn milliseconds(text: &str) -> Option<u64> {
     u64::try_from(whole).ok().filter(|whole| 0 < *whole)
 }
 
+/// Returns why the real server cannot run with these settings, in at least some runs.
+pub(crate) fn refusal(spec: &ClusterSpec) -> Option<String> {
+    let most = |setting: &Setting<u64>| setting.extremes().into_iter().copied().max().unwrap_or(1);
+    let fewest_ticks = spec.election_ticks.extremes().into_iter().copied().min()?;
+    let longest = spec.tick.extremes().into_iter().max()?.times(most(&spec.election_ticks) as f64);
+    if fewest_ticks < HEARTBEATS_MIN * most(&spec.heartbeat_ticks) {
+        Some(format!("it refuses an election timeout of fewer than {HEARTBEATS_MIN} heartbeat intervals"))
+    } else if Nanos::from_millis(ELECTION_MS_MAX as i64) < longest {
+        Some(format!("it refuses an election timeout above {} s", ELECTION_MS_MAX / 1_000))
+    } else if spec.tick.extremes().into_iter().min()?.times(most(&spec.heartbeat_ticks) as f64).0 < NANOS_PER_MS {
+        Some("its shortest heartbeat interval is 1 ms".to_owned())
+    } else {
+        spec.check_quorum.extremes().contains(&&false).then(|| "no flag turns off `check_quorum`".to_owned())
+    }
+}
+
 impl Timing {
     /// Reads the flags of `[cluster]`.
     pub fn read(cx: &mut Cx<'_>, cluster: Section<'_>) -> Timing {

@@ -20,10 +20,14 @@ impl Scenario {
         if self.is_saved_run() {
             return Vec::new();
         }
-        let root = tree::parse(&self.source).expect("the file has been parsed before");
-        let mut found = Findings { scenario: self, root: &root, warnings: Vec::new() };
-        params::check(&mut found);
+        let mut found = Findings { scenario: self, root: &self.root, warnings: Vec::new() };
         keys::check(&mut found);
+        for variant in &self.variants {
+            let mut theirs = Findings { scenario: variant, root: &variant.root, warnings: Vec::new() };
+            keys::check(&mut theirs);
+            found.warnings.retain(|warning| theirs.warnings.contains(warning));
+        }
+        params::check(&mut found);
         found.warnings.sort_by_key(|warning| (warning.line, warning.column));
         found.warnings
     }

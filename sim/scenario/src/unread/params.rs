@@ -18,7 +18,7 @@ pub(super) fn check(found: &mut Findings<'_>) {
     let scenario = found.scenario;
     let entries = found.section("matrix").map_or(&[][..], Node::entries);
     for (param, entry) in scenario.params.iter().zip(entries) {
-        if scenario.matrix.is_setting(&param.name) {
+        if scenario.matrix.is_setting(&param.name) || crate::paths::is_path(&param.name) {
             continue;
         }
         let name = &param.name;

@@ -54,6 +54,9 @@ fn every_resolved_run_is_a_file_that_resolves_to_itself() {
             assert_eq!(cells.len(), 1, "{text}");
             assert_eq!(again.seed_range(), run.seed..run.seed + 1);
             let second = again.resolve(&cells[0], &mut Decisions::new(run.seed));
+            // A flag in the matrix is written as the keys that it sets.
+            let mut run = run;
+            run.cell.0.retain(|(name, _)| name != "election_timeout");
             assert_eq!(second, run, "{text}");
             assert_eq!(second.to_toml(), text);
         }

@@ -5,6 +5,7 @@ mod common;
 mod expressions;
 mod files;
 mod flags;
+mod paths;
 mod refused;
 mod refused_expressions;
 mod renamed;

@@ -7,8 +7,8 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use evenkeel_scenario::Nanos;
 use evenkeel_scenario::matrix::with_underscores;
+use evenkeel_scenario::{Nanos, split_list};
 use evenkeel_sim_base::error::Error;
 use evenkeel_sim_base::os::output::note;
 use evenkeel_sim_base::os::program::SIM;
@@ -19,6 +19,7 @@ use super::commands::bench::BenchArgs;
 use super::commands::determinism::CheckArgs;
 use super::commands::export::{CampaignArgs, ExportArgs};
 use super::commands::fuzz::{FuzzArgs, GenerateArgs};
+use super::commands::inspect::InspectArgs;
 use super::commands::lint::{LintArgs, SchemaArgs};
 use super::commands::merge::MergeArgs;
 use super::commands::mutants::MutantsArgs;
@@ -75,6 +76,8 @@ pub enum Command {
     Shrink(ShrinkArgs),
     /// Print a short timeline of a run and its failure
     Explain(OneRun),
+    /// Print the members' state and log at one moment of a run, or export their disks
+    Inspect(InspectArgs),
     /// Run mutation tests: inject bugs into random runs, and report which check detects each one and how quickly
     Mutants(MutantsArgs),
     /// Measure the simulator's speed and memory use on this machine, and compare them with their targets
@@ -140,6 +143,25 @@ pub struct Selection {
     /// The mutants to enable.
     #[command(flatten)]
     pub mutants: Mutants,
+    /// The values to replace.
+    #[command(flatten)]
+    pub set: Set,
+}
+
+/// The `--set` option.
+#[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
+pub struct Set {
+    /// Replace a value of the scenario, such as nodes=5, net.latency=20ms or step.ID.for=1min; several values, as in
+    /// election-timeout=1000,2000, are compared; can be repeated
+    #[arg(id = "set", long = "set", value_name = "KEY=VALUE,…", value_parser = assignment)]
+    pub overrides: Vec<(String, String)>,
+}
+
+fn assignment(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=').map(|(key, values)| (key.trim(), values.trim())) {
+        Some((key, values)) if !key.is_empty() && !split_list(values).contains(&"") => Ok((key.into(), values.into())),
+        _ => Err("expected KEY=VALUE, or several values separated by commas, such as nodes=3,5".to_owned()),
+    }
 }
 
 /// The `--mutant` option.
@@ -161,8 +183,9 @@ impl Selection {
         self.seed.map(|seed| seed..seed + 1).or_else(|| self.seeds.clone())
     }
 
-    /// Applies `--rotate` and `--mutant` to a plan of these files and seeds.
-    pub fn apply(&self, plan: &mut Plan, world: &World) -> Result<(), Error> {
+    /// Returns the selected runs in the cells that match `cell`.
+    pub fn plan(&self, cell: &CellChoice, world: &World) -> Result<Plan, Error> {
+        let mut plan = Plan::with_overrides(&self.paths, self.seeds(), cell, &self.set.overrides, world)?;
         if let Some((position, seeds)) = self.rotate.zip(self.seeds.as_ref()) {
             if seeds.start != 0 {
                 return Err(Error::Usage(
@@ -171,7 +194,8 @@ impl Selection {
             }
             plan.files.iter_mut().for_each(|file| file.rotate(position, seeds.end));
         }
-        plan.enable(&self.mutants.names, world)
+        plan.enable(&self.mutants.names, world)?;
+        Ok(plan)
     }
 }
 
@@ -235,12 +259,17 @@ pub fn minutes(text: &str) -> Result<Duration, String> {
 
 /// Parses a matrix cell as a failed run prints it (`a=1,b=two`) or as an expectation prints it (`a=1 b=two`).
 pub fn cell(text: &str) -> Result<CellChoice, String> {
-    let has_spaces_between = !text.contains(',') && 1 < text.matches('=').count() && text.contains(' ');
-    let pairs = text.split(if has_spaces_between { ' ' } else { ',' }).map(|pair| match pair.split_once('=') {
-        Some((name, value)) if !name.is_empty() => Ok((with_underscores(name.trim()), value.to_owned())),
-        _ => Err("expected NAME=VALUE,…".to_owned()),
-    });
-    pairs.collect::<Result<_, _>>().map(CellChoice)
+    let has_spaces_between = !text.contains([',', '{']) && 1 < text.matches('=').count() && text.contains(' ');
+    let mut pairs: Vec<(String, String)> = Vec::new();
+    for part in if has_spaces_between { text.split(' ').collect() } else { split_list(text) } {
+        match (part.split_once('='), pairs.last_mut()) {
+            (Some((name, value)), _) if !name.is_empty() => pairs.push((with_underscores(name.trim()), value.into())),
+            // A selector such as `n1, n2`.
+            (None, Some((_, value))) if text.contains(&format!("{value}, {part}")) => *value += &format!(", {part}"),
+            _ => return Err("expected NAME=VALUE,…".to_owned()),
+        }
+    }
+    Ok(CellChoice(pairs))
 }
 
 /// Parses the arguments that follow the program name.

@@ -13,7 +13,7 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 
 use args::{Command, parse};
-use commands::{bench, determinism, export, fuzz, lint, merge, mutants, play, replay, run, shrink, worker};
+use commands::{bench, determinism, export, fuzz, inspect, lint, merge, mutants, play, replay, run, shrink, worker};
 use evenkeel_sim_base::error::Error;
 use evenkeel_sim_base::os::output::note;
 use evenkeel_sim_base::record::World;
@@ -70,6 +70,7 @@ fn dispatch(command: Command, world: &World, out: &mut dyn Write) -> Result<bool
         Command::Replay(args) => replay::replay(args, world, out),
         Command::Shrink(args) => shrink::run(args, world, out),
         Command::Explain(args) => replay::explain(args, world, out),
+        Command::Inspect(args) => inspect::inspect(&args, world, out),
         Command::Mutants(args) => mutants::mutants(&args, world, out),
         Command::Bench(args) => bench::bench(&args, world, out),
         Command::Lint(args) => lint::lint(&args.paths, world, out),

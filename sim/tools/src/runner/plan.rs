@@ -2,11 +2,14 @@
 
 use std::ops::Range;
 
-use evenkeel_scenario::{Cell, Decisions, MutantList, MutantSelection, Problem, Scenario, Selector, nearest};
+use evenkeel_scenario::{
+    Cell, Decisions, MutantList, MutantSelection, Problem, Scenario, Selector, nearest, with_overrides,
+};
 use evenkeel_sim_base::error::Error;
 use evenkeel_sim_base::os::output::note;
 use evenkeel_sim_base::os::program::SIM;
 use evenkeel_sim_base::record::World;
+use serde::{Deserialize, Serialize};
 
 use super::input::{self, OUTAGES_DIR, SCENARIOS_DIR, read_text};
 use super::repro_file::Repro;
@@ -17,6 +20,18 @@ const CELLS_TOLD: usize = 30;
 /// A filter for matrix cells: the parameter values that a cell must have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CellChoice(pub Vec<(String, String)>);
+
+/// The keys and values of `--set`.
+pub type Overrides = [(String, String)];
+
+/// What the command line changes in every file.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Changes {
+    /// The mutants that it enables.
+    pub mutants: Vec<String>,
+    /// See [`Overrides`].
+    pub overrides: Vec<(String, String)>,
+}
 
 /// One run of a plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -71,6 +86,11 @@ impl PlannedFile {
         }
     }
 
+    /// Returns why the real server cannot run with the settings of a cell. A repro file is no advice, so it has no such reason.
+    pub fn server_refusal(&self, cell: usize) -> Option<String> {
+        self.scenario.server_refusal(&self.cells[cell]).filter(|_| self.recorded.is_none())
+    }
+
     /// Returns the source of random choices for `seed`. A repro file's overrides apply only to its recorded seed.
     pub fn decisions(&self, seed: u64) -> Decisions {
         let recorded = self.recorded.as_ref().filter(|recorded| recorded.seed() == seed);
@@ -82,8 +102,8 @@ impl PlannedFile {
 pub struct Plan {
     /// The files, in order.
     pub files: Vec<PlannedFile>,
-    /// The mutants that the command line enables in every file.
-    pub mutants: Vec<String>,
+    /// What a command needs to repeat one of the runs.
+    pub changes: Changes,
     /// The files that were named on the command line, but have none of the selected cells.
     skipped: Vec<String>,
 }
@@ -130,10 +150,21 @@ impl Plan {
         cell: &CellChoice,
         world: &World,
     ) -> Result<Plan, Error> {
+        Plan::with_overrides(paths, seeds, cell, &[], world)
+    }
+
+    /// Works like [`Plan::of_cells`], and replaces values in each file.
+    pub fn with_overrides(
+        paths: &[String],
+        seeds: Option<Range<u64>>,
+        cell: &CellChoice,
+        overrides: &Overrides,
+        world: &World,
+    ) -> Result<Plan, Error> {
         let mut files = Vec::new();
         let mut problems = Vec::new();
         for path in find(paths)? {
-            let (checked, recorded) = load_recorded(&path, world)?;
+            let (checked, recorded) = load_recorded(&path, overrides, world)?;
             match checked {
                 Ok(scenario) => {
                     let cells = scenario.cells();
@@ -158,7 +189,7 @@ impl Plan {
         }
         let skipped = files.extract_if(.., |file| file.chosen.is_empty()).map(|file| file.path);
         let skipped = skipped.filter(|path| paths.contains(path)).collect();
-        Ok(Plan { files, mutants: Vec::new(), skipped })
+        Ok(Plan { files, changes: Changes { mutants: Vec::new(), overrides: overrides.to_vec() }, skipped })
     }
 
     /// Enables the mutants with these names in every member of every file.
@@ -167,7 +198,7 @@ impl Plan {
         for file in &mut self.files {
             file.scenario.cluster.mutants.0.extend_from_slice(&mutants.0);
         }
-        self.mutants.extend_from_slice(names);
+        self.changes.mutants.extend_from_slice(names);
         Ok(())
     }
 
@@ -233,12 +264,13 @@ type Checked = Result<Scenario, Vec<Problem>>;
 
 /// Reads a scenario file or a repro file. If the scenario is invalid, the inner result holds its problems.
 pub fn load(path: &str, world: &World) -> Result<Checked, Error> {
-    Ok(load_recorded(path, world)?.0)
+    Ok(load_recorded(path, &[], world)?.0)
 }
 
 /// Works like [`load`], and also returns the random choices of a repro file.
-pub fn load_recorded(path: &str, world: &World) -> Result<(Checked, Option<Decisions>), Error> {
+pub fn load_recorded(path: &str, overrides: &Overrides, world: &World) -> Result<(Checked, Option<Decisions>), Error> {
     let (text, recorded) = read(path)?;
+    let text = with_overrides(&text, overrides);
     let checked = if recorded.is_some() { check(&text, path, world) } else { lint(&text, path, world) };
     Ok((checked, recorded))
 }

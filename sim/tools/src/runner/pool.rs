@@ -13,7 +13,7 @@ use evenkeel_sim_base::catalog::mutants;
 use evenkeel_sim_base::os::fork::{Death, Finished, Limits, run_all};
 use evenkeel_sim_base::os::panics;
 use evenkeel_sim_base::record::trace::{ChainSummary, Recorder, RecorderOptions, Window};
-use evenkeel_sim_base::record::{RunEnd, RunInput, RunReport, Verdict, World, wire};
+use evenkeel_sim_base::record::{PANIC, RunEnd, RunInput, RunReport, Verdict, World, wire};
 
 use super::attempt::Attempt;
 use super::plan::{Job, PlannedFile, cell_key, check, render_problems};
@@ -142,7 +142,8 @@ pub fn run_with(
     run_decided(scenario, cell, Decisions::new(seed), extras, run)
 }
 
-fn run_decided(
+/// Executes a run in this process, with these random choices.
+pub fn run_decided(
     scenario: &Scenario,
     cell: &Cell,
     mut decisions: Decisions,
@@ -164,12 +165,13 @@ fn run_decided(
         decisions,
         recorder: recorder.clone(),
         time_limit: None,
+        inspection: None,
     };
     let end = catch_unwind(AssertUnwindSafe(|| run(input)));
 
     // The world may have panicked while it held the lock. The event log is still complete up to that point.
     let mut recorder = recorder.lock().unwrap_or_else(PoisonError::into_inner);
-    let end = end.unwrap_or_else(|_| panicked(&recorder));
+    let end = end.unwrap_or_else(|_| panicked(&mut recorder));
     let (chain, verdict) = match recorder.finish() {
         Ok(chain) => (chain, end.verdict),
         Err(error) => (recorder.summary(), Verdict::Error { message: format!("cannot write the trace: {error}") }),
@@ -199,10 +201,11 @@ fn open_trace(path: &Path) -> Result<Box<dyn std::io::Write + Send>, String> {
     }
 }
 
-fn panicked(recorder: &Recorder) -> RunEnd {
+fn panicked(recorder: &mut Recorder) -> RunEnd {
     let message = panics::take_first().unwrap_or_else(|| "a panic that left no message".to_owned());
     let events = recorder.last_lines(PANIC_EVENTS, Duration::MAX, |_| true);
     let at = recorder.last_at();
+    recorder.aside(at, PANIC, || serde_json::json!({"frames": panics::take_callers()}));
     RunEnd {
         verdict: Verdict::Panic { message, at_ns: nanos(at), events },
         simulated: at,

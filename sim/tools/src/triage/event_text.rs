@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use evenkeel_sim_base::record::trace_reader::Line;
-use evenkeel_sim_base::record::{DRILL_ACTION, INSTANCE, SIDE_WARNING};
+use evenkeel_sim_base::record::{DRILL_ACTION, INSTANCE, LOAD_ENDS, SIDE_WARNING};
 use serde_json::Value;
 
 use super::step_text;
@@ -69,6 +69,11 @@ pub fn describe_event(kind: &str, line: &Line) -> String {
             let what = if writes.is_empty() { String::new() } else { format!(": {}", writes.join(", ")) };
             format!("applies i{}@t{}{what} → r{}", number("index"), number("term"), line.get("revision"))
         }
+        "placed" => format!("writes to {}", text("path")),
+        "file_removed" => format!("removes or renames {}", text("path")),
+        "fp" => format!("reaches the failpoint {}", text("point")),
+        "state_loaded" => format!("has loaded the state at i{} with r{}", number("index"), line.get("revision")),
+        LOAD_ENDS => "the workload stops".to_owned(),
         "snapshot_installed" => format!("installs a snapshot at i{}", number("index")),
         "snapshot_begun" => format!("starts sending {} a snapshot at i{}", node(number("to")), number("index")),
         "snapshot_sent" => format!("has sent {} a snapshot at i{}", node(number("to")), number("index")),

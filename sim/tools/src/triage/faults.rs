@@ -29,6 +29,14 @@ pub struct Fault {
 }
 
 impl Fault {
+    /// Describes the fault and its step in one line.
+    pub fn in_words(&self) -> String {
+        let member = self.nodes.first().filter(|_| self.links.is_empty()).map(|number| format!("n{number}"));
+        let step = (!self.step.is_empty()).then(|| format!("(step {})", self.step));
+        let text = Some(self.text.clone()).filter(|text| !text.is_empty());
+        Vec::from_iter([Some(format!("{}:", self.what)), member, text, step].into_iter().flatten()).join(" ")
+    }
+
     /// Returns whether this fault is a pause of the client group with this ID.
     pub fn pauses(&self, group: &str) -> bool {
         self.text == of_group(group)

@@ -14,6 +14,7 @@ use evenkeel_scenario::cluster::MutantList;
 use evenkeel_scenario::{Nanos, Resolved};
 use evenkeel_sim_base::error::Error;
 use evenkeel_sim_base::record::trace_reader::{self, Line};
+use evenkeel_sim_base::record::{UNDECIDED, Verdict};
 use serde_json::{Value, json};
 
 use super::variants::{Change, FailingRun};
@@ -55,7 +56,10 @@ pub fn find_nearest_pass(
             failing.try_all(next..candidates.len(), change, part, |place, verdict, fails_so| {
                 tried += 1;
                 same += usize::from(fails_so);
-                if verdict.passed() {
+                // A variant is cut short, so it may end before the scenario's `quiesce`.
+                if verdict.passed()
+                    || !fails_so && matches!(verdict, Verdict::Violation { what, .. } if what == UNDECIDED)
+                {
                     passing.push(place);
                 }
                 passing.is_empty()

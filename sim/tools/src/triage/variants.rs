@@ -200,7 +200,14 @@ impl FailingRun<'_> {
         let trace = trace.and_then(|path| std::fs::File::create(path).ok());
         let trace = trace.map(|file| Box::new(std::io::BufWriter::new(file)) as Box<dyn std::io::Write + Send>);
         let recorder = Arc::new(Mutex::new(Recorder::new(RecorderOptions { trace, ..RecorderOptions::default() })));
-        let input = RunInput { resolved, metrics: Vec::new(), decisions, recorder: recorder.clone(), time_limit: None };
+        let input = RunInput {
+            resolved,
+            metrics: Vec::new(),
+            decisions,
+            recorder: recorder.clone(),
+            time_limit: None,
+            inspection: None,
+        };
         let ended = catch_unwind(AssertUnwindSafe(|| (self.world.run)(input)));
         let written = recorder.lock().unwrap_or_else(PoisonError::into_inner).finish();
         match (ended, written) {

@@ -105,6 +105,9 @@ pub struct Recorder {
     window_lines: Vec<String>,
     trace: Option<Box<dyn Write + Send>>,
     trace_error: Option<io::Error>,
+    /// The time of the last aside.
+    aside_at: Duration,
+    breakpoint: Option<(Duration, u64)>,
 }
 
 impl Recorder {
@@ -122,7 +125,14 @@ impl Recorder {
             window_lines: Vec::new(),
             trace: options.trace,
             trace_error: None,
+            aside_at: Duration::ZERO,
+            breakpoint: None,
         }
+    }
+
+    /// Makes a debugger stop at the first event that has at least this time and this number.
+    pub fn set_breakpoint(&mut self, at: Duration, number: u64) {
+        self.breakpoint = Some((at, number));
     }
 
     /// Records an event. Field values are hashed, but field names are only displayed.
@@ -139,6 +149,9 @@ impl Recorder {
         fields: &[Field<'_>],
         detail: impl FnOnce() -> serde_json::Value,
     ) {
+        if self.breakpoint.take_if(|(time, number)| *time <= at && *number <= self.events).is_some() {
+            crate::os::debugger::stop_here();
+        }
         let mut slot = if self.ring.len() < self.last {
             Slot::default()
         } else {
@@ -176,7 +189,8 @@ impl Recorder {
     /// Writes an aside: a trace line that is neither hashed nor counted. Its `n` is that of the preceding event.
     pub fn aside(&mut self, at: Duration, kind: &'static str, detail: impl FnOnce() -> serde_json::Value) {
         if self.trace.is_some() {
-            let (number, at) = (self.events.saturating_sub(1), at.as_nanos());
+            self.aside_at = self.aside_at.max(at);
+            let (number, at) = (self.events.saturating_sub(1), self.aside_at.as_nanos());
             let line = format!("{{\"n\":{number},\"at_ns\":{at},\"aside\":\"{kind}\",\"detail\":{}}}\n", detail());
             self.write(&line);
         }
@@ -292,8 +306,8 @@ mod tests {
             }
         }
         let sink = Sink::default();
-        let mut recorder =
-            Recorder::new(RecorderOptions { last: 2, window: Some(1..2), trace: Some(Box::new(sink.clone())) });
+        let trace = Some(Box::new(sink.clone()) as _);
+        let mut recorder = Recorder::new(RecorderOptions { last: 2, window: Some(1..2), trace });
         record(&mut recorder, 0..1);
         let long = "v".repeat(300);
         recorder.event(

@@ -20,6 +20,7 @@ use evenkeel_raft::quorum::majority;
 use evenkeel_scenario::client::GatewayProtocol;
 use evenkeel_scenario::cluster::{Build, Cluster as Settings, Transport};
 use evenkeel_scenario::{Limits, Nanos, Spread};
+use evenkeel_sim_base::record::inspection::Request;
 use evenkeel_types::ids::member_id;
 use futures_util::future::BoxFuture;
 use madsim::runtime::{Handle, NodeHandle};
@@ -30,8 +31,8 @@ use tokio::task::JoinHandle;
 use self::config::{base_config, start_config};
 use super::builds::{self, Start};
 use super::contacts::Contacts;
-use super::gateway;
 use super::observer::MemberObserver;
+use super::{gateway, inspection};
 use crate::cluster::interface::STOP_TIMEOUT;
 use crate::cluster::machine::name;
 use crate::cluster::{Cluster, Host, Machine};
@@ -155,7 +156,7 @@ impl Cluster for SimCluster {
         let tapped = contacts.clone();
         let net = SimNet::start(
             draws,
-            quality,
+            quality.clone(),
             Box::new(move |event| {
                 tapped.note(event, || record.now());
                 traffic::report(&record, &who, event);
@@ -167,6 +168,13 @@ impl Cluster for SimCluster {
             net.add(station(number), &name(number));
             net.listens(station(number), &peer_url(number));
             net.streams().limit_bandwidth(station(number), settings.net.client_bandwidth.map(|bytes| bytes.0));
+        }
+        let numbers = || 1..=settings.nodes + joiners;
+        for (from, to) in numbers().flat_map(|from| numbers().map(move |to| (from, to))) {
+            if let Some(round_trip) = settings.round_trip(from, to) {
+                let latency = round_trip.low.to_std() / 2..round_trip.high.to_std() / 2;
+                net.set_quality(station(from), station(to), Quality { latency, ..quality.clone() });
+            }
         }
         let clients = create_node("clients", CLIENT_MACHINE);
         let (caught_up, side_machines, wrong_refusal) = Default::default();
@@ -241,6 +249,14 @@ impl Cluster for SimCluster {
         let mut groups = self.groups.lock().expect("one thread");
         let new = || Handle::current().create_node().name(format!("clients{group}")).build();
         groups.entry(group).or_insert_with(new).spawn(task)
+    }
+
+    fn schedule_inspection(self: &Arc<Self>, request: &Request) {
+        inspection::schedule(self, request);
+    }
+
+    fn inspect(&self, request: &Request) {
+        inspection::read(self, request);
     }
 
     fn problems(&self, number: u64) -> Option<u64> {

@@ -9,6 +9,7 @@
 pub mod builds;
 mod contacts;
 pub(crate) mod gateway;
+pub mod inspection;
 pub mod limits;
 pub mod members;
 pub mod observer;

@@ -204,7 +204,7 @@ impl MemberObserver {
     }
 
     /// Reads a value from the member's WAL. Returns `None` if the disk has lost or corrupted it.
-    fn value(&self, at: &ValueRef) -> Option<Bytes> {
+    pub(super) fn value(&self, at: &ValueRef) -> Option<Bytes> {
         if at.is_empty() {
             return Some(Bytes::new());
         }
@@ -281,6 +281,9 @@ impl MemberObserver {
     /// Reports a state that the member did not reach by applying entries. The state at index 0 is not compared, because
     /// a joining member has no data yet.
     fn found(&self, index: u64, revision: i64, state_hash: u128) {
+        self.run_log.aside("state_loaded", || {
+            json!({"node": self.number.0, "index": index, "revision": revision, "state": format!("{state_hash:032x}")})
+        });
         let is_right = self.run_log.divergence().reached(self.run_log.now(), self.number.0, (index, state_hash), true);
         if 0 < index && is_right {
             let (index, revision, hash) = (Index(index), Revision(revision), folded(state_hash));

@@ -44,9 +44,7 @@ impl Nemesis {
                 let count = self.cluster.names().voters().len().saturating_sub(1) / 2;
                 draw(all, count)
             }
-            Selector::Bound(bound) => {
-                self.bound.lock().expect("one thread").get(&bound.name).cloned().unwrap_or_default()
-            }
+            Selector::Bound(bound) => self.bound.get(&bound.name, &all, leader).unwrap_or_default(),
             Selector::Several(parts) => {
                 let all: BTreeSet<u64> = parts.iter().flat_map(|part| self.meant(part, label, against)).collect();
                 all.into_iter().collect()

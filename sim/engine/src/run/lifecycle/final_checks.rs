@@ -8,6 +8,7 @@ use evenkeel_check::history::{Body, KeyRange, Outcome, Range, Request};
 use evenkeel_check::linearizable::FinalRead;
 use evenkeel_check::suite::Finish;
 use evenkeel_check::{MemberId, Revision};
+use evenkeel_sim_base::record::LOAD_ENDS;
 
 use super::{POLL_INTERVAL, REVIVE_INTERVAL, Run, RunFailure, UNDECIDED};
 use crate::cluster::connection::Connection;
@@ -48,6 +49,7 @@ impl Run {
         let _ = self.stop.send(true);
         let now = self.run_log.now();
         self.loaded = Some(now);
+        self.run_log.aside(LOAD_ENDS, || serde_json::json!({}));
         self.run_log.lock().stats.stopped(now);
         if !self.nemesis.is_healed() {
             self.nemesis.quiesce();

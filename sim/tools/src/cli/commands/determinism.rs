@@ -21,7 +21,6 @@ use crate::cli::args::{Parallel, Selection};
 use crate::cli::output::progress::Progress;
 use crate::cli::output::table::{Table, count};
 use crate::cli::output::text::{failure, replay_command};
-use crate::runner::plan::Plan;
 
 /// The maximum number of differences that are located and printed in full.
 const DIFFERENCES_TOLD: usize = 3;
@@ -46,12 +45,11 @@ pub struct CheckArgs {
 
 /// Runs the selection twice. Returns true if every run was identical both times.
 pub fn check(args: &CheckArgs, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
-    let mut plan = Plan::new(&args.selection.paths, args.selection.seeds(), world)?;
-    args.selection.apply(&mut plan, world)?;
+    let plan = args.selection.plan(&Default::default(), world)?;
     plan.warn();
     let orders = WorkerInput {
         files: plan.files.iter().map(|file| file.path.clone()).collect(),
-        mutants: plan.mutants.clone(),
+        changes: plan.changes.clone(),
         jobs: plan.jobs().into_iter().map(|job| (job.file, job.cell, job.seed)).collect(),
         parallel: args.parallel.jobs().div_ceil(2),
         window: None,
@@ -244,7 +242,7 @@ impl Worker {
 /// Prints where two runs of one seed diverged.
 fn tell(orders: &WorkerInput, first: &Answer, second: &Answer, out: &mut dyn Write) -> Result<(), Error> {
     if matches!(first.report.verdict, Verdict::Error { .. }) {
-        out.write_all(failure(&first.report, &orders.mutants).as_bytes())?;
+        out.write_all(failure(&first.report, &orders.changes).as_bytes())?;
         return Ok(());
     }
     let report = &first.report;
@@ -268,7 +266,7 @@ fn tell(orders: &WorkerInput, first: &Answer, second: &Answer, out: &mut dyn Wri
         let Some((a, b)) = both else { continue };
         if let Some(lines) = first_difference(&a.window, &b.window, window.start) {
             lines.iter().try_for_each(|line| writeln!(out, "  {line}"))?;
-            writeln!(out, "  replay: {}\n", replay_command(report, &orders.mutants))?;
+            writeln!(out, "  replay: {}\n", replay_command(report, &orders.changes))?;
             return Ok(());
         }
         // The difference may be at another event this time.
@@ -279,7 +277,7 @@ fn tell(orders: &WorkerInput, first: &Answer, second: &Answer, out: &mut dyn Wri
     writeln!(
         out,
         "  the difference did not recur in {LOOKS_MAX} further pairs of runs\n  replay: {}\n",
-        replay_command(report, &orders.mutants)
+        replay_command(report, &orders.changes)
     )?;
     Ok(())
 }

@@ -11,12 +11,12 @@ use evenkeel_sim_base::record::{Verdict, World, trace_reader};
 use serde_json::Value;
 
 use super::merge;
-use crate::cli::args::{Mutants, Selection};
+use crate::cli::args::{Mutants, Selection, Set};
 use crate::cli::output::campaign::wanted;
 use crate::report::export::{Format, write};
 use crate::report::html::campaign;
 use crate::report::html::model::parse_trace;
-use crate::runner::plan::{CellChoice, Plan, several_cells};
+use crate::runner::plan::{CellChoice, several_cells};
 use crate::runner::pool::{Extras, run_jobs};
 use crate::search::result::{Group, Summary};
 use crate::search::result_footer::MissingResults;
@@ -38,6 +38,8 @@ pub struct ExportArgs {
     cell: Option<CellChoice>,
     #[command(flatten)]
     mutants: Mutants,
+    #[command(flatten)]
+    set: Set,
     /// Write to this file instead of standard output
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
@@ -74,9 +76,8 @@ pub fn export(args: &ExportArgs, world: &World, out: &mut dyn Write) -> Result<b
 
 fn play(args: &ExportArgs, path: &Path, world: &World) -> Result<(), Error> {
     let mut selection = Selection::of(vec![args.file.display().to_string()]);
-    selection.seed = args.seed;
-    let mut plan = Plan::of_cells(&selection.paths, selection.seeds(), &args.cell.clone().unwrap_or_default(), world)?;
-    plan.enable(&args.mutants.names, world)?;
+    (selection.seed, selection.mutants, selection.set) = (args.seed, args.mutants.clone(), args.set.clone());
+    let plan = selection.plan(&args.cell.clone().unwrap_or_default(), world)?;
     plan.warn();
     let (file, jobs) = (&plan.files[0], plan.jobs());
     // A repro file has one seed. For a scenario, the default is its first seed.

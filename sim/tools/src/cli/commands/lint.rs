@@ -28,7 +28,7 @@ pub fn lint(paths: &[String], world: &World, out: &mut dyn Write) -> Result<bool
     let files = find(paths)?;
     let mut problems = Vec::new();
     for path in &files {
-        let (found, obstacle) = match load_recorded(path, world)? {
+        let (found, obstacle) = match load_recorded(path, &[], world)? {
             (Ok(scenario), recorded) => (warnings(&scenario, recorded.as_ref()), obstacle(&scenario)),
             (Err(errors), _) => (errors, None),
         };

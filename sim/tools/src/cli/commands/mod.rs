@@ -7,6 +7,7 @@ pub(super) mod bench;
 pub(super) mod determinism;
 pub(super) mod export;
 pub(super) mod fuzz;
+pub(super) mod inspect;
 pub(super) mod lint;
 pub(super) mod merge;
 pub(super) mod mutants;

@@ -224,7 +224,7 @@ impl Row {
 
 /// Reads the scenario that `--scenario` names.
 fn fixed_scenario(path: &str, world: &World) -> Result<Scenario, Error> {
-    let (checked, recorded) = plan::load_recorded(path, world)?;
+    let (checked, recorded) = plan::load_recorded(path, &[], world)?;
     let scenario = checked.map_err(|problems| Error::Usage(plan::render_problems(&problems)))?;
     plan::warn(&scenario, recorded.as_ref());
     Ok(scenario)

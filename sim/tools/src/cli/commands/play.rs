@@ -21,7 +21,8 @@ pub fn play(world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     let Some(run_real) = world.run_real else {
         return Err(Error::Usage("the simulator build cannot run real servers; use `run --real`".to_owned()));
     };
-    let plan = Plan::new(std::slice::from_ref(&orders.path), None, world)?;
+    let plan =
+        Plan::with_overrides(std::slice::from_ref(&orders.path), None, &Default::default(), &orders.overrides, world)?;
     let file = &plan.files[0];
     let Some(cell) = file.cells.get(orders.cell) else {
         return Err(Error::Usage(format!("{} has no cell number {}", orders.path, orders.cell)));

@@ -260,7 +260,16 @@ impl Search<'_> {
             saved.as_ref().map(|it| format!("EVENKEEL_REPLAY={} cargo test", it.display())).unwrap_or_default();
         let (decisions, traced) = (attempt.decisions.clone(), trace.path());
         write_page(
-            &Shown { scenario: &scenario, cell, decisions, report: &report, traced, command, seconds: 0 },
+            &Shown {
+                scenario: &scenario,
+                cell,
+                decisions,
+                report: &report,
+                traced,
+                command,
+                seconds: 0,
+                comparison: "",
+            },
             &page,
             world,
         )?;

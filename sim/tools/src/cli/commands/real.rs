@@ -61,6 +61,7 @@ pub fn run(
     let orders = |job: &Job| RealRunRequest {
         server: server.display().to_string(),
         path: plan.files[job.file].path.clone(),
+        overrides: plan.changes.overrides.clone(),
         cell: job.cell,
         seed: job.seed,
     };

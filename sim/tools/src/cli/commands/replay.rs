@@ -1,13 +1,13 @@
 //! `sim replay` and `sim explain`: rerun a repro file, or one seed of a scenario.
 
 mod dir;
-mod until;
+pub mod until;
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use evenkeel_scenario::Decisions;
 use evenkeel_scenario::cluster::MutantList;
+use evenkeel_scenario::{Decisions, with_overrides};
 use evenkeel_sim_base::error::Error;
 use evenkeel_sim_base::os::output::{note, writable};
 use evenkeel_sim_base::os::program::SIM;
@@ -16,7 +16,7 @@ use evenkeel_sim_base::record::trace::Window;
 use evenkeel_sim_base::record::{RunReport, Verdict, World};
 
 use self::until::Until;
-use crate::cli::args::{Mutants, Parallel};
+use crate::cli::args::{Mutants, Parallel, Set};
 use crate::cli::output::page::{self, PageArgs, Shown};
 use crate::cli::output::text::{quoted, what_and_when, what_and_where};
 use crate::generate;
@@ -56,7 +56,7 @@ pub struct ReplayArgs {
 }
 
 /// Arguments that select one run, from a repro file or a scenario file.
-#[derive(clap::Args, Debug)]
+#[derive(clap::Args, Clone, Debug)]
 pub struct OneRun {
     /// A repro file, or a scenario file with --seed
     #[arg(value_name = "FILE")]
@@ -70,6 +70,9 @@ pub struct OneRun {
     /// The mutants to enable.
     #[command(flatten)]
     pub mutants: Mutants,
+    /// The values to replace.
+    #[command(flatten)]
+    pub set: Set,
 }
 
 /// Replays a repro file and compares the run with the recording. Returns true if the run has the expected outcome, and
@@ -167,6 +170,7 @@ pub fn write_page(
         traced,
         command: format!("{SIM} replay {}", quoted(&attempt.file)),
         seconds,
+        comparison: "",
     };
     page::write_page(&shown, to, world)
 }
@@ -225,15 +229,24 @@ pub fn load(path: &str) -> Result<Repro, Error> {
 
 /// Resolves the arguments to one run. As in `sim run`, a repro file with a different seed is a new run of its scenario.
 pub fn attempt(run: &OneRun, world: &World) -> Result<Attempt, Error> {
-    let OneRun { file: path, seed, cell, mutants } = run;
-    let (text, recorded) = plan::read(path)?;
+    attempt_of(plan::read(&run.file)?, run, world)
+}
+
+/// Works like [`attempt`], for the text and the recorded random choices of a file.
+pub fn attempt_of(
+    (text, recorded): (String, Option<Decisions>),
+    run: &OneRun,
+    world: &World,
+) -> Result<Attempt, Error> {
+    let OneRun { file: path, seed, cell, mutants, set } = run;
+    let text = with_overrides(&text, &set.overrides);
     let mut scenario = checked(&text, path, world)?;
     plan::warn(&scenario, recorded.as_ref());
     scenario.cluster.mutants.0.extend(plan::mutants(&mutants.names, world)?.0);
     let cell = one_cell(&scenario, cell.as_ref(), path)?;
     let decisions = match (recorded, seed) {
         (Some(recorded), seed) if seed.is_none_or(|seed| seed == recorded.seed()) => {
-            if mutants.names.is_empty() {
+            if mutants.names.is_empty() && set.overrides.is_empty() {
                 return Ok(Attempt { text, file: path.to_owned(), decisions: recorded });
             }
             recorded

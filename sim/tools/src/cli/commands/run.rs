@@ -15,7 +15,7 @@ use crate::cli::args::{Format, Parallel, Selection};
 use crate::cli::output::measurements::Measurements;
 use crate::cli::output::page::{self, PageArgs};
 use crate::cli::output::progress::Progress;
-use crate::cli::output::{json, text};
+use crate::cli::output::{comparison, json, text};
 use crate::runner::aggregate::{Evaluation, means, summary};
 use crate::runner::examples::Examples;
 use crate::runner::plan::{CellChoice, Job, Plan, PlannedFile};
@@ -148,8 +148,7 @@ pub struct RunArgs {
 /// Runs the selection and prints the results. Returns true if every run passed and every expectation holds.
 pub fn run(args: RunArgs, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     let RunArgs { selection, cell, parallel, format, strict, decide, trace, page, real } = args;
-    let mut plan = Plan::of_cells(&selection.paths, selection.seeds(), &cell.unwrap_or_default(), world)?;
-    selection.apply(&mut plan, world)?;
+    let mut plan = selection.plan(&cell.unwrap_or_default(), world)?;
     let has_warnings = plan.warn();
     let meets_strict = || {
         if strict && has_warnings {
@@ -206,12 +205,9 @@ pub fn run(args: RunArgs, world: &World, out: &mut dyn Write) -> Result<bool, Er
         Format::Text => text::summary(&plan, &results, start.elapsed(), out)?,
         Format::Json => json::summary(&plan, &results, out)?,
     }
-    match (page.report, shown) {
-        (Some(path), Some(job)) => page::write(&plan, job, &path, page.report_seconds, world)?,
-        (Some(_), None) => {
-            note(format_args!("no report written: all runs passed; select a single run to get its report"))
-        }
-        (None, _) => {}
+    if let Some(path) = &page.report {
+        let comparison = comparison::of(&plan, &results, world)?;
+        page::write(&plan, shown, comparison, path, page.report_seconds, world)?;
     }
     let fails_strict = strict && results.iter().any(|result| 0 < result.untested());
     if fails_strict {
@@ -254,11 +250,11 @@ fn execute(
             progress.step(!report.verdict.passed());
             if written.is_ok() {
                 written = match format {
-                    Format::Json => json::run(&report, &plan.mutants, out),
+                    Format::Json => json::run(&report, &plan.changes, out),
                     Format::Text if report.verdict.passed() => Ok(()),
                     Format::Text => {
                         progress.clear();
-                        failures.tell(&report, &plan.mutants, out)
+                        failures.tell(&report, &plan.changes, out)
                     }
                 };
             }

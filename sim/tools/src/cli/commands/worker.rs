@@ -11,7 +11,7 @@ use evenkeel_sim_base::record::trace::Window;
 use evenkeel_sim_base::record::{RunReport, World};
 use serde::{Deserialize, Serialize};
 
-use crate::runner::plan::{Job, Plan};
+use crate::runner::plan::{CellChoice, Changes, Job, Plan};
 use crate::runner::pool::{Extras, run_jobs};
 
 /// The name of the internal subcommand that starts a worker.
@@ -22,9 +22,9 @@ pub const COMMAND: &str = "worker";
 pub struct WorkerInput {
     /// The scenario files. A job refers to a file by its index in this list.
     pub files: Vec<String>,
-    /// The mutants to enable in every file.
+    /// What to change in every file.
     #[serde(default)]
-    pub mutants: Vec<String>,
+    pub changes: Changes,
     /// File, cell and seed of each run.
     pub jobs: Vec<(usize, usize, u64)>,
     /// The number of parallel runs.
@@ -57,8 +57,8 @@ pub fn work(world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     io::stdin().read_to_string(&mut text)?;
     let orders: WorkerInput = serde_json::from_str(&text)
         .map_err(|error| Error::Usage(format!("invalid jobs on standard input: {error}")))?;
-    let mut plan = Plan::new(&orders.files, None, world)?;
-    plan.enable(&orders.mutants, world)?;
+    let mut plan = Plan::with_overrides(&orders.files, None, &CellChoice::default(), &orders.changes.overrides, world)?;
+    plan.enable(&orders.changes.mutants, world)?;
     let jobs = orders.jobs.into_iter().map(|(file, cell, seed)| Job { file, cell, seed });
     let extras = Extras { trace: None, window: orders.window };
     let greeting = WorkerInfo { place: ProcessLayout::here(), parallel: orders.parallel };

@@ -30,10 +30,10 @@ use serde_json::{Value, json};
 
 use super::text::replay_command;
 use crate::cli::commands::run::FileResult;
-use crate::runner::plan::{Plan, cell_key};
+use crate::runner::plan::{Changes, Plan, cell_key};
 
-/// Writes one run. `mutants` are those that the command line enabled.
-pub fn run(report: &RunReport, mutants: &[String], out: &mut dyn Write) -> io::Result<()> {
+/// Writes one run.
+pub fn run(report: &RunReport, changes: &Changes, out: &mut dyn Write) -> io::Result<()> {
     let mut line = json!({
         "type": "run",
         "file": report.file,
@@ -53,7 +53,7 @@ pub fn run(report: &RunReport, mutants: &[String], out: &mut dyn Write) -> io::R
         line["terms"] = json!(report.terms);
     }
     if !report.verdict.passed() {
-        line["replay"] = Value::from(replay_command(report, mutants));
+        line["replay"] = Value::from(replay_command(report, changes));
     }
     writeln!(out, "{line}")
 }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::time::Duration;
 
-use evenkeel_scenario::{Cell, Value};
+use evenkeel_scenario::Value;
 use evenkeel_sim_base::record::RunReport;
 use evenkeel_sim_base::record::counters::{ELECTIONS, FAILED_CALLS, LATENCIES, NEW_TERMS, UNWRITTEN, of_group};
 
@@ -48,6 +48,9 @@ pub struct Measurements {
     /// For each counter, the values of the runs that have it.
     values: BTreeMap<String, Vec<u64>>,
     seeds: Vec<u64>,
+    failed: u64,
+    /// The longest time without writes and the p99 latency of each run, by which runs are ranked.
+    ranks: Vec<[u64; 2]>,
 }
 
 impl Measurements {
@@ -56,9 +59,28 @@ impl Measurements {
         self.seeds.len() as u64
     }
 
+    /// The number of runs that did not pass.
+    pub fn failed(&self) -> u64 {
+        self.failed
+    }
+
+    /// Returns the seed of the median or the worst run.
+    pub fn seed_of(&self, statistic: Statistic) -> Option<u64> {
+        statistic.of(self.ranks.iter().zip(&self.seeds).collect()).map(|(_, seed)| *seed)
+    }
+
+    /// Returns each column's heading, median and worst value.
+    pub fn summary(&self) -> Vec<[String; 3]> {
+        let [median, worst] = [Statistic::Median, Statistic::Worst].map(|it| it.row(std::slice::from_ref(self), None));
+        let headings = COLUMNS.iter().map(|column| column.heading[1..].replace('\n', " "));
+        headings.zip(median).zip(worst).map(|((heading, median), worst)| [heading, median, worst]).collect()
+    }
+
     /// Adds a run.
     pub fn add(&mut self, report: &RunReport) {
         self.seeds.push(report.seed);
+        self.failed += u64::from(!report.verdict.passed());
+        self.ranks.push([UNWRITTEN, LATENCIES.1].map(|name| report.counters.get(name).copied().unwrap_or(0)));
         let is_shown = |name: &str| COLUMNS.iter().any(|column| name.starts_with(column.counter));
         for (name, value) in report.counters.iter().filter(|(name, _)| is_shown(name)) {
             self.values.entry(name.clone()).or_default().push(*value);
@@ -68,14 +90,22 @@ impl Measurements {
 
 /// How the values of several runs become one.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Statistic {
+pub enum Statistic {
     /// The middle value, or the higher of the two middle ones.
     Median,
+    /// The highest value.
     Worst,
 }
 
 impl Statistic {
-    fn name(self) -> &'static str {
+    fn of<T: Ord>(self, mut values: Vec<T>) -> Option<T> {
+        values.sort_unstable();
+        let place = if self == Statistic::Median { values.len() / 2 } else { values.len().checked_sub(1)? };
+        values.into_iter().nth(place)
+    }
+
+    /// The name in titles.
+    pub fn name(self) -> &'static str {
         match self {
             Statistic::Median => "median",
             Statistic::Worst => "worst",
@@ -86,10 +116,7 @@ impl Statistic {
     fn row(self, cells: &[Measurements], group: Option<&str>) -> [String; COLUMNS.len()] {
         COLUMNS.map(|column| {
             let name = group.map_or(column.counter.to_owned(), |group| of_group(column.counter, group));
-            let mut values: Vec<u64> =
-                cells.iter().filter_map(|cell| cell.values.get(&name)).flatten().copied().collect();
-            values.sort_unstable();
-            let value = if self == Statistic::Median { values.get(values.len() / 2) } else { values.last() };
+            let value = self.of(cells.iter().filter_map(|cell| cell.values.get(&name)).flatten().collect());
             value.map_or("-".to_owned(), |value| (column.format)(value.saturating_sub(column.startup)))
         })
     }
@@ -136,8 +163,13 @@ fn param_names(file: &PlannedFile) -> Vec<&str> {
     file.scenario.params.iter().map(|param| param.name.as_str()).collect()
 }
 
-fn param_values(cell: &Cell) -> Vec<String> {
-    cell.0.iter().map(|(_, value)| value.plain()).collect()
+/// The last value is marked if the real server cannot run with the cell's settings.
+fn param_values(file: &PlannedFile, cell: usize) -> Vec<String> {
+    let mut values = Vec::from_iter(file.cells[cell].0.iter().map(|(_, value)| value.plain()));
+    if let Some(last) = values.last_mut().filter(|_| file.server_refusal(cell).is_some()) {
+        last.push_str(" *");
+    }
+    values
 }
 
 /// Returns the title of a table, such as `steady-load, seed 7` or `steady-load, median of 20 seeds`.
@@ -159,14 +191,16 @@ fn write_file(file: &PlannedFile, result: &FileResult, out: &mut dyn Write) -> i
         let title = title(file, result, statistic.name()) + remark;
         section(&title, &cell_table(file, result, *statistic), out)?;
     }
-    Ok(())
+    let refusals = BTreeSet::from_iter(file.chosen.iter().filter_map(|cell| file.server_refusal(*cell)));
+    let rows = if file.scenario.params.is_empty() { "these settings" } else { "the rows with *" };
+    refusals.iter().try_for_each(|why| writeln!(out, "Warning: the real server cannot run with {rows}: {why}.\n"))
 }
 
 fn cell_table(file: &PlannedFile, result: &FileResult, statistic: Statistic) -> Table {
     let has_groups = 1 < file.scenario.clients.len();
     let mut table = table_with(&[param_names(file), Vec::from_iter(has_groups.then_some("clients"))].concat());
     for (cell, measured) in file.chosen.iter().zip(result.measured.chunks(1)) {
-        let labels = param_values(&file.cells[*cell]);
+        let labels = param_values(file, *cell);
         let blanks = vec![String::new(); labels.len()];
         let all = has_groups.then(|| "all".to_owned());
         table.row(labels.into_iter().chain(all).chain(statistic.row(measured, None)));
@@ -190,7 +224,7 @@ fn write_compared(file: &PlannedFile, result: &FileResult, out: &mut dyn Write) 
                 Some(Value::Number(number)) => average(*number),
                 _ => continue,
             };
-            table.row(param_values(&file.cells[*cell]).into_iter().chain([mean]));
+            table.row(param_values(file, *cell).into_iter().chain([mean]));
         }
         section(&title(file, result, "mean"), &table, out)?;
     }

@@ -6,6 +6,7 @@
 //! - [`table`] aligns columns, and [`progress`] shows the progress of a long command.
 
 pub mod campaign;
+pub mod comparison;
 pub mod json;
 pub mod measurements;
 pub mod page;

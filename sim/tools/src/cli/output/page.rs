@@ -6,13 +6,14 @@ use std::time::{Duration, Instant};
 
 use evenkeel_scenario::{Cell, Decisions, Scenario};
 use evenkeel_sim_base::error::Error;
-use evenkeel_sim_base::os::output::unwritable;
+use evenkeel_sim_base::os::output::{note, unwritable};
 use evenkeel_sim_base::record::signature::Signature;
 use evenkeel_sim_base::record::{RunReport, Verdict, World, trace_reader};
 use serde_json::Value;
 
 use super::text::replay_command;
 use crate::generate;
+use crate::report::html::comparison::Comparison;
 use crate::report::html::{Source, render};
 use crate::runner::attempt::Attempt;
 use crate::runner::plan::{Job, Plan};
@@ -27,7 +28,8 @@ use crate::triage::variants::FailingRun;
 /// Options of the HTML report.
 #[derive(clap::Args, Clone, Debug)]
 pub struct PageArgs {
-    /// Write an HTML report of the run, or of the first failing run, to this file
+    /// Write an HTML report to this file: of the run or the first failing run, and for several runs of one scenario with charts
+    /// of their latency and failed calls
     #[arg(long, value_name = "FILE")]
     pub report: Option<PathBuf>,
     /// Time limit in seconds for each of the report's two searches: for the nearest passing run, and for the time at
@@ -36,8 +38,22 @@ pub struct PageArgs {
     pub report_seconds: u64,
 }
 
-/// Writes the page of one run of a plan.
-pub fn write(plan: &Plan, job: Job, path: &Path, seconds: u64, world: &World) -> Result<(), Error> {
+/// Writes the page of one run of a plan, of a comparison of its cells, or of both.
+pub fn write(
+    plan: &Plan,
+    job: Option<Job>,
+    comparison: Option<Comparison>,
+    path: &Path,
+    seconds: u64,
+    world: &World,
+) -> Result<(), Error> {
+    let Some(job) = job else {
+        let Some(comparison) = comparison else {
+            note(format_args!("no report written: all runs passed; select a single scenario to get its report"));
+            return Ok(());
+        };
+        return fs::write(path, comparison.page()).map_err(|error| unwritable(path, &error));
+    };
     let scratch = tempfile::tempdir()?;
     let traced = scratch.path().join("trace.ndjson");
     let extras = Extras { trace: Some(traced.clone()), ..Extras::default() };
@@ -51,8 +67,9 @@ pub fn write(plan: &Plan, job: Job, path: &Path, seconds: u64, world: &World) ->
         decisions: file.decisions(job.seed),
         report: &report,
         traced: &traced,
-        command: replay_command(&report, &plan.mutants),
+        command: replay_command(&report, &plan.changes),
         seconds,
+        comparison: &comparison.map(|it| it.section()).unwrap_or_default(),
     };
     write_page(&shown, path, world)
 }
@@ -79,6 +96,8 @@ pub struct Shown<'a> {
     pub command: String,
     /// The time limit of each search; see [`PageArgs`].
     pub seconds: u64,
+    /// The section that compares the cells of the scenario, if any.
+    pub comparison: &'a str,
 }
 
 /// The page of a run.
@@ -110,6 +129,7 @@ fn page(shown: &Shown<'_>, world: &World) -> Result<String, Error> {
         build: &[("commit", build.commit), ("compiler", build.rustc)],
         nearest_pass,
         curve,
+        comparison: shown.comparison,
     }))
 }
 

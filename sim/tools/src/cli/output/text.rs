@@ -13,7 +13,7 @@ use super::measurements;
 use super::table::{Table, count, duration, speed_up};
 use crate::cli::commands::run::{FileResult, Tally};
 use crate::runner::aggregate::Evaluation;
-use crate::runner::plan::{Plan, cell_key};
+use crate::runner::plan::{Changes, Plan, cell_key};
 
 /// The maximum number of failures of one file that are printed in full.
 const FAILURES_TOLD: u64 = 3;
@@ -26,10 +26,10 @@ pub struct Failures {
 
 impl Failures {
     /// Prints one failure, with the command that replays it.
-    pub fn tell(&mut self, report: &RunReport, mutants: &[String], out: &mut dyn Write) -> io::Result<()> {
+    pub fn tell(&mut self, report: &RunReport, changes: &Changes, out: &mut dyn Write) -> io::Result<()> {
         let told = self.by_file.entry(report.file.clone()).or_default();
         *told += 1;
-        if *told <= FAILURES_TOLD { out.write_all(failure(report, mutants).as_bytes()) } else { Ok(()) }
+        if *told <= FAILURES_TOLD { out.write_all(failure(report, changes).as_bytes()) } else { Ok(()) }
     }
 
     /// Prints how many failures were omitted.
@@ -42,8 +42,8 @@ impl Failures {
 }
 
 /// Formats a failure: the check, the time, the terms of an expectation or else the preceding events, and the commands
-/// to investigate it. `mutants` are those that the command line enabled.
-pub fn failure(report: &RunReport, mutants: &[String]) -> String {
+/// to investigate it.
+pub fn failure(report: &RunReport, changes: &Changes) -> String {
     let cell = if report.cell.is_empty() { String::new() } else { format!(" [{}]", report.cell) };
     let mut text = format!("FAILED {}{cell} seed {}\n", report.file, report.seed);
     let events: &[String] = match &report.verdict {
@@ -58,9 +58,9 @@ pub fn failure(report: &RunReport, mutants: &[String]) -> String {
         text.push_str("  last events:\n");
         events.iter().for_each(|event| text.push_str(&format!("    {event}\n")));
     }
-    text.push_str(&format!("  replay: {}\n", replay_command(report, mutants)));
-    text.push_str(&format!("  explain: {}\n", command("explain", report, mutants)));
-    text.push_str(&format!("  shrink: {}\n\n", command("shrink", report, mutants)));
+    text.push_str(&format!("  replay: {}\n", replay_command(report, changes)));
+    text.push_str(&format!("  explain: {}\n", command("explain", report, changes)));
+    text.push_str(&format!("  shrink: {}\n\n", command("shrink", report, changes)));
     text
 }
 
@@ -81,14 +81,17 @@ pub fn what_and_where(report: &RunReport, event: Option<usize>) -> String {
 }
 
 /// The one command that replays a run.
-pub fn replay_command(report: &RunReport, mutants: &[String]) -> String {
-    command("run", report, mutants)
+pub fn replay_command(report: &RunReport, changes: &Changes) -> String {
+    command("run", report, changes)
 }
 
-fn command(verb: &str, report: &RunReport, mutants: &[String]) -> String {
+fn command(verb: &str, report: &RunReport, changes: &Changes) -> String {
     let cell = if report.cell.is_empty() { String::new() } else { format!(" --cell {}", quoted(&report.cell)) };
-    let mutants: Vec<String> = mutants.iter().map(|name| format!(" --mutant {}", quoted(name))).collect();
-    format!("{SIM} {verb} {} --seed {}{cell}{}", quoted(&report.file), report.seed, mutants.concat())
+    let overrides =
+        changes.overrides.iter().map(|(key, values)| format!(" --set {}", quoted(&format!("{key}={values}"))));
+    let options: String =
+        overrides.chain(changes.mutants.iter().map(|name| format!(" --mutant {}", quoted(name)))).collect();
+    format!("{SIM} {verb} {} --seed {}{cell}{options}", quoted(&report.file), report.seed)
 }
 
 /// A file's name in a command.

@@ -1,6 +1,7 @@
 //! Renders a run as a self-contained HTML page.
 //!
 //! - [`campaign`] renders the page of a fuzzing campaign.
+//! - [`comparison`] renders the cells of a scenario side by side, each with a [`chart`].
 //! - [`model`] parses a trace into messages, operations, events and faults.
 //! - [`data`] selects and encodes the part of the model that the page shows.
 //!
@@ -8,6 +9,8 @@
 //! its data. It opens from disk, stays under 5 MB, and makes no network requests.
 
 pub mod campaign;
+pub mod chart;
+pub mod comparison;
 pub mod data;
 pub mod model;
 mod mutant_table;
@@ -54,6 +57,8 @@ pub struct Source<'a> {
     pub nearest_pass: Value,
     /// The probability of the failure at several points in time, or null if it was not estimated.
     pub curve: Value,
+    /// The HTML that compares the scenario's cells, or an empty string.
+    pub comparison: &'a str,
 }
 
 /// Renders the page.
@@ -102,12 +107,18 @@ pub fn render(source: &Source<'_>) -> String {
         "twin": source.nearest_pass,
         "curve": source.curve,
     });
-    page(PAGE, STYLE, SCRIPTS, &format!("{name} seed {}", report.seed), &data)
+    let template = PAGE.replacen("<!-- comparison -->", source.comparison, 1);
+    page(&template, STYLE, SCRIPTS, &format!("{name} seed {}", report.seed), &data)
+}
+
+/// Makes text safe inside an element, and in a template.
+fn escaped(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('{', "&#123;")
 }
 
 /// Fills in a page template. The data is escaped so that it cannot close its `script` element.
 fn page(page: &str, style: &str, scripts: &[&str], title: &str, data: &Value) -> String {
-    let title = title.replace('&', "&amp;").replace('<', "&lt;");
+    let title = escaped(title);
     let data = data.to_string().replace('<', "\\u003c");
     let script = format!("(() => {{\n\"use strict\";\n{}\n}})();", scripts.join("\n"));
     let mut out = String::with_capacity(data.len() + script.len() + style.len() + page.len());

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use evenkeel_sim_base::record::CLIENT_ID_STRIDE;
 use evenkeel_sim_base::record::trace_reader::Line;
+use evenkeel_sim_base::record::{CLIENT_ID_STRIDE, PANIC};
 use serde_json::{Map, Value, json};
 
 use crate::triage::event_text;
@@ -142,7 +142,7 @@ pub fn parse_trace(lines: &[Line]) -> Model {
                 }
             }
             // These lines serve the failure analysis and are not displayed.
-            (_, "draws" | "watching" | "ending" | "evidence") => {}
+            (_, "draws" | "watching" | "ending" | "evidence" | PANIC) => {}
             // When all faults end, every member is resumed and healed, whether or not it had a fault.
             (_, "resumed" | "disk_relief" | "clients_relief" | "clients_resumed")
                 if !model.faults.iter().any(|fault| fault.is_ended_by(line)) => {}
@@ -205,19 +205,27 @@ fn happening(line: &Line, mark: Mark) -> Happening {
     }
 }
 
+/// Clears all that a process has reported. The next one reports what it has found on the disk, which may be something else.
+fn without_process(mut change: Value) -> Value {
+    const REPORTED: &str = "term vote leader last last_term durable commit applied revision state checkpoint";
+    REPORTED.split(' ').for_each(|name| change[name] = Value::from(""));
+    change
+}
+
 /// What an event changes about its member.
 fn change(kind: &str, line: &Line) -> Map<String, Value> {
     let get = |name: &str| line.get(name).clone();
     let change = match kind {
         "standing" => json!({"term": get("term"), "role": get("role"), "leader": get("leader")}),
-        "starting" => json!({"role": "booting", "release": get("release")}),
+        "starting" => without_process(json!({"role": "booting", "release": get("release")})),
         "booted" => json!({
             "role": "follower", "leader": 0, "term": get("term"), "vote": get("vote"), "last": get("last"),
             "last_term": get("last_term"), "durable": get("last"), "applied": get("applied"), "commit": get("applied"),
-            "storage": get("storage"), "release": get("release"),
+            "checkpoint": get("applied"), "storage": get("storage"), "release": get("release"),
         }),
-        "fault.kill" | "fault.power_loss" => json!({"role": "down", "leader": 0, "paused": false}),
-        "fatal" | "refused" => json!({"role": "failed", "leader": 0}),
+        "state_loaded" => json!({"applied": get("index"), "revision": get("revision"), "state": get("state")}),
+        "fault.kill" | "fault.power_loss" => without_process(json!({"role": "down", "paused": false})),
+        "fatal" | "refused" => without_process(json!({"role": "failed"})),
         "paused" => json!({"paused": true}),
         "resumed" => json!({"paused": false}),
         "appended" => json!({"last": get("last"), "last_term": get("term")}),

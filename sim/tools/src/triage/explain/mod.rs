@@ -30,9 +30,8 @@ use std::time::Duration;
 
 use evenkeel_scenario::Resolved;
 use evenkeel_scenario::defaults::{DEFAULTS, RESOURCES};
-use evenkeel_sim_base::record::signature::Signature;
 use evenkeel_sim_base::record::trace_reader::{self, Line};
-use evenkeel_sim_base::record::{RunReport, Verdict, World, wire};
+use evenkeel_sim_base::record::{LOAD_ENDS, PANIC, RunReport, Verdict, World, wire};
 
 pub use self::cause::Cause;
 pub use self::counterfactual::tested_setup;
@@ -135,6 +134,7 @@ pub fn explain(trace: &[Line], report: &RunReport, setup: &Setup) -> Explanation
     };
     let evidence = Evidence::of(trace);
     let at_ns = failed_ns.unwrap_or_else(|| trace.last().map_or(0, |line| line.at_ns));
+    let mut end = closing(report, setup, trace, at_ns, message);
     let trace = &trace[..trace.partition_point(|line| line.at_ns <= at_ns)];
     if drill::has_failed(trace, what) {
         return drill::explain(trace, setup, at_ns, &plain(message));
@@ -148,7 +148,6 @@ pub fn explain(trace: &[Line], report: &RunReport, setup: &Setup) -> Explanation
 
     let (is_stuck, is_expectation) = (STUCK.contains(&what), !evidence.readings.is_empty());
     let mut named = named(message);
-    let mut end = closing(report, setup, at_ns, message);
     let focus = if is_expectation {
         let (focus, sentences) = diagnosis::of_expectation(trace, setup, &evidence, at_ns);
         end.extend(evidence.in_words(message).into_iter().chain(sentences));
@@ -174,6 +173,7 @@ pub fn explain(trace: &[Line], report: &RunReport, setup: &Setup) -> Explanation
 
     let mut sentences = vec![opening(setup)];
     sentences.extend(setup.deviations());
+    sentences.extend(failed_ns.and_then(|_| setup.settings()));
     let (reads_matter, facts) = (what == "linearizable", Vec::new());
     let objects =
         if focus.is_contradiction { Objects::of(trace, message, &named, &focus.members) } else { Objects::default() };
@@ -209,18 +209,31 @@ fn opening(setup: &Setup) -> String {
     }
 }
 
-fn closing(report: &RunReport, setup: &Setup, at_ns: u64, message: &str) -> Vec<String> {
+/// Says in which phase of the run a panic has occurred, and in which functions.
+fn panic_context(trace: &[Line]) -> Vec<String> {
+    let find = |kind: &str| trace.iter().find(|line| line.kind() == kind);
+    let has_quiesced = trace.iter().any(|line| line.kind() == "acts" && line.text("verb") == "quiesce");
+    let phases = [
+        (find(LOAD_ENDS).is_some(), "during the final checks, after the workload has stopped"),
+        (find("liveness").is_some(), "after the liveness check has begun"),
+        (has_quiesced, "during the recovery, after all faults have ended"),
+        (find("ready").is_some(), "while the workload and the steps run"),
+    ];
+    let phase = phases.into_iter().find(|(has_begun, _)| *has_begun).map_or("before any member is ready", |it| it.1);
+    let frames = find(PANIC).and_then(|line| line.get("frames").as_array()).into_iter().flatten();
+    let frames = Vec::from_iter(frames.filter_map(|frame| frame.as_str())).join(", called by ");
+    let place = (!frames.is_empty()).then(|| format!("The panic is in {frames}."));
+    place.into_iter().chain([format!("It occurs {phase}.")]).collect()
+}
+
+fn closing(report: &RunReport, setup: &Setup, trace: &[Line], at_ns: u64, message: &str) -> Vec<String> {
     match &report.verdict {
         Verdict::Pass => return passing(report),
         Verdict::Error { .. } => return vec![format!("The process for this run fails: {message}.")],
-        Verdict::Panic { .. } if message.contains("(sim/") => {
-            return vec![format!("At {} the simulator itself panics, not a member: {message}.", seconds(at_ns))];
-        }
         Verdict::Panic { .. } => {
-            let signature = Signature::of(&report.verdict);
-            let known = signature.map_or_else(String::new, |signature| format!(" ({signature})"));
-            let promise = "A panic means that the member's own assertions detected an invalid state";
-            return vec![format!("At {} a member panics: {message}.", seconds(at_ns)), format!("{promise}{known}.")];
+            let who =
+                if message.contains("(sim/") { "the simulator itself panics, not a member" } else { "a member panics" };
+            return [vec![format!("At {} {who}: {message}.", seconds(at_ns))], panic_context(trace)].concat();
         }
         Verdict::Violation { .. } => {}
     }

@@ -8,6 +8,11 @@ use evenkeel_sim_base::catalog::users::has_random_permissions;
 use evenkeel_sim_base::record::CLIENT_ID_STRIDE;
 use evenkeel_sim_base::record::trace_reader::Line;
 
+use crate::triage::settings;
+
+/// More settings than this are only counted.
+const SETTINGS_MAX: usize = 12;
+
 /// The names and settings of a run that its trace does not contain.
 #[derive(Debug, Default)]
 pub struct Setup {
@@ -25,6 +30,8 @@ pub struct Setup {
     pub(super) instances: BTreeMap<u64, (String, String)>,
     mutants: Vec<MutantSelection>,
     switches: Vec<MutantSelection>,
+    /// The settings that differ from the defaults.
+    settings: Vec<String>,
     /// The IDs of the scenario's own expectations.
     pub(super) expectations: BTreeSet<String>,
     /// The IDs of the steps whose effect lasts until all faults end.
@@ -90,6 +97,7 @@ impl Setup {
                 .collect(),
             mutants: resolved.cluster.mutants.0.clone(),
             switches: resolved.cluster.switches.0.clone(),
+            settings: settings::changed(resolved),
             expectations: resolved.expects.iter().map(|expect| expect.id.clone()).collect(),
             program_steps: resolved
                 .steps
@@ -132,6 +140,17 @@ impl Setup {
         });
         let switches = self.switches.iter().map(|it| format!("The switch `{}` is set{}.", it.name, on(it)));
         mutants.chain(switches).collect()
+    }
+
+    /// Returns a sentence about the settings that differ from the defaults, if there are any.
+    pub(super) fn settings(&self) -> Option<String> {
+        match self.settings.len() {
+            0 => None,
+            1..=SETTINGS_MAX => Some(format!("These settings differ from the defaults: {}.", self.settings.join(", "))),
+            count => Some(format!(
+                "{count} settings differ from the defaults; shrinking keeps those that the failure needs."
+            )),
+        }
     }
 
     /// Returns the mutants that can cause a failure, each as a noun phrase.

@@ -6,6 +6,7 @@ use evenkeel_sim_base::record::trace_reader::Line;
 
 use super::setup::Setup;
 use super::{duration, seconds};
+use crate::triage::faults::Faults;
 use crate::triage::step_text;
 
 /// One execution of a step.
@@ -24,6 +25,9 @@ pub(super) struct Step<'a> {
 pub(super) fn executed<'a>(trace: &'a [Line], setup: &Setup, load_end_ns: Option<u64>, end_ns: u64) -> Vec<Step<'a>> {
     let acts = trace.iter().enumerate().filter(|(_, line)| line.kind() == "acts");
     let quiesce = acts.clone().find(|(_, line)| line.text("verb") == "quiesce").map(|(_, line)| line.at_ns);
+    let has_liveness =
+        acts.clone().any(|(_, line)| line.text("verb") == "quiesce" && line.text("arguments").contains("liveness"));
+    let faults = if has_liveness { Faults::until(trace, end_ns) } else { Vec::new() };
     let step = |(place, line): (usize, &'a Line)| {
         let (id, verb, arguments) = (line.text("step"), line.text("verb"), line.text("arguments"));
         let chosen: Vec<(&str, &str)> = (trace[place + 1..].iter())
@@ -39,7 +43,16 @@ pub(super) fn executed<'a>(trace: &'a [Line], setup: &Setup, load_end_ns: Option
             (None, None) => (end_ns, None),
         };
         let limit = limit.max(line.at_ns);
+        let own = faults.iter().filter(|fault| fault.step == id && fault.from == line.at_ns);
+        let kept_until = own.map(|fault| fault.until).max().filter(|until| limit < *until);
         let (until_ns, lasted) = match step_text::planned(arguments) {
+            _ if kept_until.is_some() => {
+                let until = kept_until.unwrap_or(limit);
+                (
+                    until,
+                    Some(format!(" for {}, because the liveness check keeps the fault", duration(until - line.at_ns))),
+                )
+            }
             Some((nanos, planned)) if limit < line.at_ns + nanos => {
                 let real = duration(limit - line.at_ns);
                 let lasted = match why {

@@ -7,8 +7,8 @@
 //! `schedule`. Candidates run in parallel, each in its own process, and the first one that still fails becomes the
 //! current case.
 //!
-//! If mutants are enabled, a case must also pass without them. A case that fails either way shows a different problem,
-//! such as an expectation about clients that shrinking has removed.
+//! A case must pass once the cause is removed (`control`): the mutants, or else the faults or the settings that an expectation of
+//! the scenario needs to fail. The clients that such an expectation measures are part of the question, and stay as they are.
 //!
 //! If one of the scenario's own expectations failed, the steps that it refers to are preserved (`needed`), unless it
 //! also fails without any faults.
@@ -18,6 +18,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "uses real time in the parent process, outside every run")]
 
+mod control;
 mod explicit;
 mod faults;
 mod items;
@@ -29,13 +30,13 @@ use std::cell::Cell as Flag;
 use std::io;
 use std::time::{Duration, Instant};
 
-use evenkeel_scenario::cluster::MutantList;
-use evenkeel_scenario::{Decisions, Resolved, Scenario};
+use evenkeel_scenario::{Decisions, Expect, ExpectKind, Resolved, Scenario};
 use evenkeel_sim_base::os::interrupt;
 use evenkeel_sim_base::record::events::Event;
 use evenkeel_sim_base::record::signature::Signature;
 use evenkeel_sim_base::record::{RunInput, RunReport, Verdict, World};
 
+use self::control::Control;
 use self::needed::Needed;
 use super::explain::timeline;
 use super::placeholder::is_placeholder;
@@ -116,11 +117,10 @@ impl Case {
         Attempt { text: resolved.to_toml(), file: file.to_owned(), decisions }
     }
 
-    /// Returns the case with its mutants disabled, or `None` if it has none.
-    fn without_mutants(&self) -> Option<Case> {
+    fn under(&self, control: Control) -> Case {
         let mut case = self.clone();
-        let mutants = std::mem::take(&mut case.resolved.cluster.mutants);
-        (mutants != MutantList::default()).then_some(case)
+        control.apply(&mut case.resolved);
+        case
     }
 }
 
@@ -131,6 +131,8 @@ struct Shrinker<'s> {
     /// Whether the workload may be replaced by a list of operations. This is safe if a case cannot fail merely for lack
     /// of load, or if the run without mutants would reveal that.
     explicit: bool,
+    /// The change under which every case must pass, if one makes the original run pass.
+    control: Option<Control>,
     parallel: usize,
     deadline: Instant,
     began: Instant,
@@ -184,9 +186,9 @@ pub fn shrink_resolved(
         (_, None) => return Err(ShrinkError::Passes),
     };
     let from = size(&case.resolved, &events, at_ns);
-    let control = case.without_mutants();
-    if let Some(without_mutants) = &control {
-        let report = without_mutants.attempt(&file, decisions.seed()).run(&Extras::default(), world);
+    let control = (!case.resolved.cluster.mutants.0.is_empty()).then_some(Control::Mutants);
+    if let Some(control) = control {
+        let report = case.under(control).attempt(&file, decisions.seed()).run(&Extras::default(), world);
         if Signature::of(&report.verdict).as_ref() == Some(&signature) {
             return Err(ShrinkError::WithoutMutants(signature));
         }
@@ -196,6 +198,7 @@ pub fn shrink_resolved(
         world,
         file,
         explicit: control.is_some() || !own_expectation && !ABOUT_LOAD.contains(&signature.as_str()),
+        control,
         signature,
         parallel: limits.parallel,
         deadline: began + limits.time,
@@ -217,6 +220,8 @@ pub fn shrink_resolved(
         return shrinker.finish(from, &report, build);
     }
     shrinker.try_without_faults();
+    shrinker.find_control();
+    shrinker.limited(PASS_SHARE, Shrinker::no_load);
     shrinker.tries = START_TRIES;
     shrinker.limited(PASS_SHARE, Shrinker::only_its_expectation);
     shrinker.tries = 1;
@@ -282,7 +287,7 @@ impl Shrinker<'_> {
     /// Checks whether the failed expectation also fails without any faults, in which case no fault has to be preserved.
     fn try_without_faults(&mut self) {
         let resolved = &self.best.resolved;
-        let Some(claim) = resolved.expects.iter().find(|expect| expect.id == self.signature.as_str()) else { return };
+        let Some(claim) = self.failed_expectation() else { return };
         let needed = Needed::by(claim, resolved);
         if needed == Needed::default() || needed.names_a_fault(resolved) {
             return;
@@ -298,12 +303,32 @@ impl Shrinker<'_> {
         }
     }
 
+    /// Looks for a change under which an expectation of the scenario holds.
+    fn find_control(&mut self) {
+        if self.control.is_none() && self.failed_expectation().is_some() {
+            let (case, controls) = (self.best.clone(), [Control::Faults, Control::FaultsAndSettings]);
+            self.control =
+                controls.into_iter().find(|control| self.passes_under(*control, &case, case.decisions.seed()));
+        }
+    }
+
+    /// The expectation that has failed, if it is one of the scenario's own.
+    fn failed_expectation(&self) -> Option<&Expect> {
+        self.best.resolved.expects.iter().find(|expect| expect.id == self.signature.as_str())
+    }
+
+    /// Whether a case still asks the same question. Without a control, a shorter run might fail only because it is shorter.
+    fn is_comparable(&self, case: &Resolved) -> bool {
+        let Some(expect) = self.failed_expectation().filter(|_| !self.explicit) else { return true };
+        let mut measured = self.best.resolved.clients.iter().filter(|group| control::measures(expect, &group.id));
+        let may_end_earlier = self.control.is_some() || !matches!(expect.kind, ExpectKind::AtEnd(_));
+        measured.all(|group| case.clients.contains(group)) && (may_end_earlier || case.run == self.best.resolved.run)
+    }
+
     /// Records the steps and faults that the failed expectation needs, so that later cases keep them.
     fn keep_what_it_needs(&mut self) {
-        let resolved = &self.best.resolved;
-        let claim = resolved.expects.iter().find(|expect| expect.id == self.signature.as_str());
-        if let Some(claim) = claim.filter(|_| !self.fails_without_faults) {
-            self.needed = Needed::by(claim, resolved);
+        if let Some(claim) = self.failed_expectation().filter(|_| !self.fails_without_faults) {
+            self.needed = Needed::by(claim, &self.best.resolved);
         }
     }
 
@@ -311,7 +336,7 @@ impl Shrinker<'_> {
         is_over(self.deadline)
     }
 
-    /// Runs candidates until one fails with the same signature and passes without its mutants. That candidate becomes
+    /// Runs candidates until one fails with the same signature and passes under the control. That candidate becomes
     /// the best case. Returns whether one was found.
     fn improve(&mut self, what: &str, candidates: Vec<Case>) -> bool {
         self.improve_at(what, candidates).is_some()
@@ -322,12 +347,12 @@ impl Shrinker<'_> {
         let seeds = || candidates.iter().map(|case| case.decisions.seed()).enumerate();
         // Try every candidate once before trying any with a second seed.
         let tries = (0..self.tries).flat_map(|more| seeds().map(move |(place, seed)| (place, seed + more)));
-        let mut tries: Vec<(usize, u64)> =
-            tries.filter(|(place, _)| self.needed.is_in(&candidates[*place].resolved)).collect();
+        let is_valid = |case: &Resolved| self.needed.is_in(case) && self.is_comparable(case);
+        let mut tries = Vec::from_iter(tries.filter(|(place, _)| is_valid(&candidates[*place].resolved)));
         tries.reverse();
         while !tries.is_empty() && !self.is_late() {
             let (place, seed, at_ns) = self.first_that_fails(&candidates, &mut tries)?;
-            if !self.passes_without_mutants(&candidates[place], seed) {
+            if self.control.is_some_and(|control| !self.passes_under(control, &candidates[place], seed)) {
                 tries.retain(|(other, _)| *other != place);
                 continue;
             }
@@ -378,10 +403,8 @@ impl Shrinker<'_> {
         if is_random { self.at_ns + self.at_ns / 4 } else { u64::MAX }
     }
 
-    /// Whether the case passes with its mutants disabled. Always true for a case without mutants.
-    fn passes_without_mutants(&mut self, case: &Case, seed: u64) -> bool {
-        let Some(without_mutants) = case.without_mutants() else { return true };
-        let report = without_mutants.attempt(&self.file, seed).run(&Extras::default(), self.world);
+    fn passes_under(&mut self, control: Control, case: &Case, seed: u64) -> bool {
+        let report = case.under(control).attempt(&self.file, seed).run(&Extras::default(), self.world);
         self.runs += 1;
         self.cores_ns += report.cpu_ns;
         report.verdict.passed()

@@ -50,6 +50,10 @@ fn kind(action: &Action) -> Option<Kind> {
     })
 }
 
+pub(super) fn is_fault(action: &Action) -> bool {
+    kind(action).is_some()
+}
+
 impl Needed {
     /// Returns the parts of `resolved` that the expectation `claim` needs.
     pub fn by(claim: &Expect, resolved: &Resolved) -> Needed {

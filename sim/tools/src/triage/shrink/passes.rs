@@ -1,5 +1,6 @@
 //! The remaining shrinking passes. Each proposes smaller or simpler candidates and keeps the first that still fails.
 
+use evenkeel_check::availability::NAME;
 use evenkeel_scenario::defaults::opt_outs;
 use evenkeel_scenario::ops::{Keys, SIZE_DEFAULT, ScriptedRequest, WATCH_FOR};
 use evenkeel_scenario::step::Trigger;
@@ -10,6 +11,7 @@ use super::items::{Item, items, without};
 use super::{ABOUT_LOAD, Case, Shrinker};
 use crate::generate::scenario::IDLE;
 use crate::triage::concrete::{link_of, node_of};
+use crate::triage::settings::{FIXED_FSYNC, FIXED_LATENCY};
 
 const MS: i64 = 1_000_000;
 /// How long a run continues after the time of its failure, which is only detected at the next periodic check.
@@ -31,6 +33,8 @@ const SINGLY_MAX: usize = 12;
 /// The minimum cluster size when one of the scenario's own expectations fails. In a smaller cluster, one member that is
 /// down violates most expectations, which would be a different failure.
 const EXPECTED_MEMBERS_MIN: u64 = 3;
+/// The number of seeds that are tried without the workload.
+const NO_LOAD_TRIES: u64 = 4;
 /// The granularities to which times are rounded, coarsest first.
 const ROUND: [i64; 6] = [1_000 * MS, 500 * MS, 100 * MS, 10 * MS, MS, 1_000];
 
@@ -76,7 +80,7 @@ impl Shrinker<'_> {
 
     /// Whether the failure is one of the scenario's own expectations, rather than a check that applies to every run.
     fn is_expected(&self) -> bool {
-        self.best.resolved.expects.iter().any(|expect| expect.id == self.signature.as_str())
+        self.failed_expectation().is_some()
     }
 
     /// Rejects cases that move an item to before the first election, if one of the scenario's own expectations failed.
@@ -84,6 +88,28 @@ impl Shrinker<'_> {
     fn waits_for_leader(&self, case: &Case) -> bool {
         let first = |case: &Case| times(&case.resolved).first().copied();
         !self.is_expected() || first(case) >= first(&self.best).map(|first| first.min(LEADER_MIN))
+    }
+
+    /// Tries a run with a liveness check without its workload, or with a light one. The check makes its own calls, and such runs are
+    /// so long that nothing else makes the later passes as much cheaper.
+    pub(super) fn no_load(&mut self) -> bool {
+        let checks_liveness = |action: &Action| matches!(action, Action::Quiesce(it) if it.liveness.is_some());
+        if self.signature.as_str() != NAME || !self.best.resolved.steps.iter().any(|it| checks_liveness(&it.action)) {
+            return false;
+        }
+        let none = self.edit(|case| {
+            case.resolved.clients.clear();
+            case.resolved.expects.clear();
+            case.resolved.steps.retain(|step| !matches!(step.action, Action::PauseClients(_) | Action::Permit(_)));
+        });
+        let light = self.edit(|case| {
+            case.resolved.clients.iter_mut().for_each(|group| (group.knobs.count, group.knobs.rate) = (1, 1.0));
+            case.resolved.expects.clear();
+        });
+        let tries = std::mem::replace(&mut self.tries, NO_LOAD_TRIES);
+        let helped = self.improve("removed the workload", vec![none, light]);
+        self.tries = tries;
+        helped
     }
 
     /// Ends the run soon after its failure.
@@ -162,8 +188,8 @@ impl Shrinker<'_> {
         }
         let mut candidates = Vec::new();
         let mut fixed_latency = plain.clone();
-        fixed_latency.net.latency = Spread::fixed(Nanos::from_millis(2));
-        fixed_latency.disk.fsync = Spread::fixed(Nanos::from_millis(1));
+        fixed_latency.net.latency = Spread::fixed(FIXED_LATENCY);
+        fixed_latency.disk.fsync = Spread::fixed(FIXED_FSYNC);
         for whole in [fixed_latency, plain.clone()] {
             let kept = Cluster {
                 nodes: now.nodes,
@@ -172,6 +198,7 @@ impl Shrinker<'_> {
                 release: now.release,
                 build: now.build,
                 indirect_paths: now.indirect_paths,
+                sites: now.sites.clone(),
                 ..whole
             };
             if kept == now {
@@ -196,8 +223,8 @@ impl Shrinker<'_> {
                 net.loss = plain.net.loss;
                 net.duplicate = plain.net.duplicate;
                 net.reorder = plain.net.reorder;
-                net.latency = Spread::fixed(Nanos::from_millis(2));
-                disk.fsync = Spread::fixed(Nanos::from_millis(1));
+                net.latency = Spread::fixed(FIXED_LATENCY);
+                disk.fsync = Spread::fixed(FIXED_FSYNC);
                 disk.read = plain.disk.read;
                 disk.names = plain.disk.names;
                 disk.torn = plain.disk.torn;
@@ -227,6 +254,12 @@ impl Shrinker<'_> {
                 watch_batch = plain.watch_batch;
                 watch_log = plain.watch_log;
                 limits = plain.limits.clone();
+                transport = plain.transport;
+                transfer_slow_leader = plain.transfer_slow_leader;
+                direct_only = plain.direct_only;
+                auth_token = plain.auth_token;
+                auth_token_ttl = plain.auth_token_ttl;
+                round_trips = plain.round_trips.clone();
             }
             candidates
                 .extend(now.limits.each_without_one().into_iter().map(|limits| Cluster { limits, ..now.clone() }));
@@ -323,7 +356,8 @@ impl Shrinker<'_> {
                 op.at = Nanos(to(op.at.0));
             }
             // A workload that kept a late start would miss the steps that have moved.
-            case.resolved.clients.iter_mut().for_each(|client| client.knobs.start = None);
+            let groups = case.resolved.clients.iter_mut().filter(|_| self.explicit || !self.is_expected());
+            groups.for_each(|client| client.knobs.start = None);
             if let (RunLength::For(end), Some(last)) = (&mut case.resolved.run, self.times().last()) {
                 *end = Nanos(end.0 + (to(*last) - last).max(-end.0 / 2));
             }

@@ -14,7 +14,7 @@ use crate::cluster::simulated::{gateway, limits};
 use crate::cluster::{Machine, mutant_config};
 
 /// Returns the configuration of the machine's next process.
-pub(super) fn start_config(machine: &Machine<SimHost>) -> Config {
+pub(crate) fn start_config(machine: &Machine<SimHost>) -> Config {
     let (options, checks) = (machine.start_options(), machine.config.checks);
     Config {
         checks: if machine.rejoins() { Checks { repair: true, rejoin: true, ..checks } } else { checks },

@@ -106,7 +106,8 @@ fn names(line: &str) -> [&str; 2] {
     [kind, what.unwrap_or(kind)]
 }
 
-fn unknown(name: &str, report: &RunReport) -> String {
+/// The error message for a name that no event has.
+pub fn unknown(name: &str, report: &RunReport) -> String {
     let all: BTreeSet<&str> = report.window.iter().flat_map(|line| names(line)).collect();
     let all: Vec<&str> = all.into_iter().collect();
     format!("no event of this run is named \"{name}\"; its event names are: {}", all.join(", "))
