@@ -436,7 +436,9 @@ fn the_permissions_the_location_and_the_bandwidth_of_clients_are_named() {
              run.for = '6s'\nstep = [{{ at = '1s', do = 'users' }}]\nexpect = [{{ id = 'it', at_end = '{claim}' }}]"
         ))
     };
-    let wanted = ["They are located at n1. Their user `alice` starts with the permissions `write`."];
+    let wanted = [
+        "They are located at n1, and share its links to the other members. Their user `alice` starts with the permissions `write`.",
+    ];
     assert_explains(&user("write", "served(u)"), &wanted, &[]);
     assert_explains(&user("write 0..4", "writes(u) in 3s..6s == 0"), &["succeeded"], &["reject the requests"]);
     let overload = "cluster.net.bandwidth = '55kB'\nclient = [{ id = 'w', value_size = '20kB' }]\nstep = [{ at = '10s', do = 'quiesce' }]";

@@ -296,7 +296,7 @@ fn a_cut_link_holds_back_only_the_clients_that_are_located_behind_it() {
         net.add(beside, "n2");
         let mut port = net.plug(MEMBER).listen(URL).unwrap();
         for (location, expected) in [(beside, ["silence", "q"]), (MEMBER, ["q", "silence"])] {
-            let connector = net.streams().connector_at(location, None);
+            let connector = net.streams().connector_at(location, &[], None);
             let mut client = connector.connect(URL).await.unwrap();
             let mut member = port.recv().await.unwrap().io;
             client.write_all(b"q").await.unwrap();

@@ -238,6 +238,7 @@ impl Outcome {
             build: &build,
             nearest_pass: serde_json::Value::Null,
             curve: serde_json::Value::Null,
+            comparison: "",
         })
     }
 

@@ -203,8 +203,8 @@ section! {
         /// from a `bind` step, clients wait until the name is bound.
         on: Selector = Some(Selector::Any),
         /// The member whose network links the clients share, so that the latency, bandwidth, cuts and resets of those
-        /// links apply to their connections. If it selects several members, each client chooses one. By default,
-        /// clients use none of the links between members.
+        /// links apply to their connections. If it selects several members, each client chooses one. A client at
+        /// a site reaches the members of that site directly. By default, clients use none of the links between members.
         location: Option<Selector> = unset(),
         /// Whether each client passes all members in `on` to the client library, which then chooses among them, retries
         /// when that is safe, and resumes watches.

@@ -54,6 +54,10 @@ pub fn split_list(text: &str) -> Vec<&str> {
 }
 
 fn literal(key: &str, value: &str) -> String {
+    // The file's expressions expect a number.
+    if let Some(milliseconds) = flags::timing::in_milliseconds(key, value) {
+        return milliseconds.to_string();
+    }
     // A release looks like a number.
     let is_release = key.ends_with("release") || key.ends_with(".to") || key.ends_with(".from");
     match toml::de::DeValue::parse(value) {
@@ -164,6 +168,7 @@ fn assign(root: &mut Node, entry: Entry) -> Result<(), String> {
     let (first, rest) = entry.key.split_once('.').expect("a path has a dot");
     let (table, path) = match first {
         _ if ARRAYS.contains(&first) => item(root, first, rest)?,
+        "seeds" => return Err("all cells share their seeds: choose them with --seeds, or in [seeds]".to_owned()),
         _ if TABLES.contains(&first) => (child(root, first, &entry.key_span), rest),
         _ => (child(root, "cluster", &entry.key_span), entry.key.as_str()),
     };

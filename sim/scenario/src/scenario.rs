@@ -308,7 +308,8 @@ fn read(cx: &mut Cx<'_>, node: &Node) -> Option<Scenario> {
     if cluster.is_some() {
         sites::check(cx, cluster_node, &base);
     }
-    cx.names.bound.extend(base.sites.iter().flat_map(sites::Sites::selectors));
+    let sites = base.sites.clone().or_else(|| sites::read_despite_problems(cx, cluster_node));
+    cx.names.bound.extend(sites.iter().flat_map(sites::Sites::selectors));
     check_ids(cx, clients, steps, expects);
     check_users(cx, clients, steps);
     check_mutant_selectors(cx, cluster_node);

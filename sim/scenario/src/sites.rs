@@ -132,7 +132,9 @@ impl RoundTrips {
                 format!("the round trip is already given as `{other}-{one}`: use that order, or remove one of the two")
             }
             Some(_) if time.low <= Nanos::ZERO || ROUND_TRIP_MAX < time.high => {
-                format!("a round trip must be longer than 0s, and at most {ROUND_TRIP_MAX}")
+                let problem = format!("a round trip must be longer than 0s, and at most {ROUND_TRIP_MAX}");
+                cx.problem(entry.value.span.clone(), problem);
+                return None;
             }
             Some((one, other)) => {
                 self.0.push(([one.to_owned(), other.to_owned()], time));
@@ -165,6 +167,14 @@ impl Plain for RoundTrips {
 }
 
 plain_fields!(Sites, RoundTrips);
+
+/// Reads only the sites of an invalid `[cluster]`, whose problems are already reported.
+pub(crate) fn read_despite_problems(cx: &mut Cx<'_>, cluster: &Node) -> Option<Sites> {
+    let before = cx.problems.len();
+    let sites = Sites::read_plain(cx, &cluster.entry("sites")?.value);
+    cx.problems.truncate(before);
+    sites
+}
 
 /// Checks that the sites fit the members and the round trips. The file's names must be known, without those of the sites.
 pub(crate) fn check(cx: &mut Cx<'_>, cluster: &Node, spec: &ClusterSpec) {

@@ -78,6 +78,7 @@ fn a_moment_or_a_member_that_the_run_lacks_is_an_error() {
         (&["--at=electd"], "its event names are"),
         (&["--log", "--members=n4"], "choose from n1, n2, n3"),
         (&["--export=."], "is not empty"),
+        (&["--at=0s", "--export=unused"], "no member has any data"),
     ] {
         let text = sim("inspect", CLUSTER, options);
         assert!(text.contains(message) && !text.contains("Members"), "{text}");

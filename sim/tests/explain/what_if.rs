@@ -46,3 +46,27 @@ fn a_comparison_marks_what_the_server_refuses_and_has_a_chart_for_each_cell() {
         2 <= count("class=\"failed\"") && page.contains("--set election_ticks=4,10") && !page.contains("<regions>")
     );
 }
+
+#[test]
+fn a_client_at_a_site_reaches_a_member_there_while_another_one_is_cut_off() {
+    let options =
+        ["--seeds=8", "--set=nodes=5", "--set=client.w.on=n1", "--set=step.loss.link=n4 <-> others"].map(String::from);
+    let is_served = |location: &str| {
+        let location = format!("--set=client.w.location={location}");
+        holds(
+            "(max_unavail(w) < 2s) in 6s..10s",
+            &Vec::from_iter(options.iter().chain([&location]).map(String::as_str)),
+        )
+    };
+    assert!(is_served("east") && !is_served("n4"));
+}
+
+#[test]
+fn the_report_shows_the_outage_of_each_client_group() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("report.html");
+    let scenario = REGIONS.replace("client = [", "client = [{ id = 'other', on = 'west', mix = { put = 1 } }, ");
+    sim("run", &scenario, &["--seeds=2", "--report", path.to_str().unwrap()]);
+    let page = std::fs::read_to_string(path).unwrap();
+    assert!(page.contains("<th>longest time without writes of w<") && page.contains("<th>failed calls of other<"));
+}

@@ -23,6 +23,14 @@ use crate::observe::run_log::RunLog;
 /// A member is killed if its graceful shutdown takes longer than this.
 pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Where a client is located.
+pub struct Location {
+    /// The member whose links it shares.
+    pub machine: u64,
+    /// The members that it reaches without those links, because it is located at their site.
+    pub site: Vec<u64>,
+}
+
 /// The members of one run. Every member that the run will ever have gets a machine in advance, and [`Names`] tracks the
 /// current membership. A `number` identifies a machine, and is 1 for n1.
 #[allow(async_fn_in_trait, reason = "callers use a concrete type, so they can tell that the futures are `Send`")]
@@ -61,12 +69,12 @@ pub trait Cluster {
     fn client_options(&self, name: Option<&str>) -> ConnectOptions;
 
     /// Returns the options for a client that is located at a machine. All real processes have the same location.
-    fn client_options_at(&self, _number: u64, name: Option<&str>) -> ConnectOptions {
+    fn client_options_at(&self, _: &Location, name: Option<&str>) -> ConnectOptions {
         self.client_options(name)
     }
 
     /// Returns the options for a client of the JSON gateway, which may be located at a machine. Real clients use only gRPC.
-    fn gateway_options(&self, _: GatewayProtocol, _machine: Option<u64>, name: Option<&str>) -> ConnectOptions {
+    fn gateway_options(&self, _: GatewayProtocol, _: Option<&Location>, name: Option<&str>) -> ConnectOptions {
         self.client_options(name)
     }
 

@@ -17,7 +17,7 @@ pub mod settings;
 #[cfg(madsim)]
 pub mod simulated;
 
-pub use interface::Cluster;
+pub use interface::{Cluster, Location};
 pub use machine::{Host, Machine};
 
 /// The implementation of [`Cluster`] in this build.

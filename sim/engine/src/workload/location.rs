@@ -1,18 +1,19 @@
 //! The processes in which clients run. A client with a location connects to the members over the network links of one
-//! member's machine. A group that is paused has processes of its own, and all other groups share theirs.
+//! member's machine, unless it is located at their site. A group that is paused or at a site has processes of its own, and
+//! all other groups share theirs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 use evenkeel_check::MemberId;
 use evenkeel_client::ConnectOptions;
-use evenkeel_scenario::{Action, Resolved};
+use evenkeel_scenario::{Action, Resolved, Selector};
 
 use super::client::Client;
 use super::proxy::{Launcher, Sidecar};
 use crate::cluster::connection::{Connection, ROOT};
 use crate::cluster::mutant_config;
-use crate::cluster::{ActiveCluster, Cluster};
+use crate::cluster::{ActiveCluster, Cluster, Location};
 use crate::observe::run_log::RunLog;
 
 /// The key of a client's location among its other choices of members. It is not a valid selector.
@@ -31,8 +32,13 @@ struct Process {
     launcher: Launcher,
 }
 
-/// All client processes, by the index of the group if it is paused, and by the machine if it is a member's.
-pub struct Processes(BTreeMap<(Option<usize>, Option<u64>), Process>);
+/// All client processes.
+pub struct Processes {
+    /// By the index of the group if that has its own, and by the machine if it is a member's.
+    all: BTreeMap<(Option<usize>, Option<u64>), Process>,
+    /// The indexes of the groups that a step pauses.
+    paused: BTreeSet<usize>,
+}
 
 impl Processes {
     /// Creates the processes that the scenario's groups need. They connect on first use. A program under test
@@ -43,9 +49,9 @@ impl Processes {
         // the leader.
         let has_users = has_program || actions().any(|action| matches!(action, Action::Users(_)));
         let numbers = || cluster.machines().iter().map(|machine| machine.number);
-        let process = |machine: Option<u64>, first: Option<&Process>| {
-            let options = |name: Option<&str>| match machine {
-                Some(number) => cluster.client_options_at(number, name.filter(|_| has_users)),
+        let process = |location: Option<&Location>, first: Option<&Process>| {
+            let options = |name: Option<&str>| match location {
+                Some(location) => cluster.client_options_at(location, name.filter(|_| has_users)),
                 None => cluster.client_options(name.filter(|_| has_users)),
             };
             let connection = |number: u64| {
@@ -61,42 +67,52 @@ impl Processes {
             let gateways = resolved.clients.iter().enumerate().filter_map(|(index, group)| {
                 let protocol = group.knobs.gateway?;
                 let options =
-                    |name: Option<&str>| cluster.gateway_options(protocol, machine, name.filter(|_| has_users));
+                    |name: Option<&str>| cluster.gateway_options(protocol, location, name.filter(|_| has_users));
                 let pinned = |number| Connection::pinned(&cluster.client_url(number), options, run_log.time().clone());
                 Some((index, connections.iter().zip(numbers()).map(|(it, number)| it.over(pinned(number))).collect()))
             });
             Process { gateways: gateways.collect(), connections, library, proxies, launcher }
         };
         let mut all = BTreeMap::from([((None, None), process(None, None))]);
+        let mut paused = BTreeSet::new();
         for (index, group) in resolved.clients.iter().enumerate() {
-            let is_paused =
-                actions().any(|action| matches!(action, Action::PauseClients(it) if it.client.0 == group.id));
+            if actions().any(|action| matches!(action, Action::PauseClients(it) if it.client.0 == group.id)) {
+                paused.insert(index);
+            }
+            let site = match (&group.knobs.location, &resolved.cluster.sites) {
+                (Some(Selector::Bound(bound)), Some(sites)) => {
+                    sites.select(&bound.name, &Vec::from_iter(numbers()), None)
+                }
+                _ => None,
+            };
+            let owner = (paused.contains(&index) || site.is_some()).then_some(index);
             for machine in numbers().filter(|_| group.knobs.location.is_some()).map(Some).chain([None]) {
-                let new = process(machine, all.get(&(None, None)));
-                all.entry((is_paused.then_some(index), machine)).or_insert(new);
+                let location = machine.map(|machine| Location { machine, site: site.clone().unwrap_or_default() });
+                let new = process(location.as_ref(), all.get(&(None, None)));
+                all.entry((owner, machine)).or_insert(new);
             }
         }
-        Processes(all)
+        Processes { all, paused }
     }
 
     /// Returns the connections that the operator and most clients use, starting with n1.
     pub fn connections(&self) -> &[Connection] {
-        &self.0[&(None, None)].connections
+        &self.all[&(None, None)].connections
     }
 
     /// Returns the options of root's balanced channels.
     pub fn library(&self) -> ConnectOptions {
-        self.0[&(None, None)].library[0].clone()
+        self.all[&(None, None)].library[0].clone()
     }
 
     /// Returns whether some clients reach the members over the links between them.
     pub fn has_located_clients(&self) -> bool {
-        self.0.keys().any(|(_, machine)| machine.is_some())
+        self.all.keys().any(|(_, machine)| machine.is_some())
     }
 
     /// Returns whether a step pauses the group with this index.
     pub fn is_paused(&self, group: usize) -> bool {
-        self.0.contains_key(&(Some(group), None))
+        self.paused.contains(&group)
     }
 }
 
@@ -125,8 +141,8 @@ impl Client {
     }
 
     fn process(&self) -> &Process {
-        let processes = &self.shared.processes;
-        &processes.0[&(processes.is_paused(self.group_index).then_some(self.group_index), self.location())]
+        let (all, machine) = (&self.shared.processes.all, self.location());
+        all.get(&(Some(self.group_index), machine)).unwrap_or_else(|| &all[&(None, machine)])
     }
 
     /// Returns the client's location, which it chooses on first use and then keeps.

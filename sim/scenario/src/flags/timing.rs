@@ -43,6 +43,12 @@ pub(crate) fn read_milliseconds(cx: &mut Cx<'_>, node: &Node) -> Option<u64> {
     read
 }
 
+/// Returns the value of either flag in milliseconds, or `None` if `key` is another one.
+pub(crate) fn in_milliseconds(key: &str, text: &str) -> Option<u64> {
+    let flag = find(key.strip_prefix("cluster.").unwrap_or(key))?;
+    milliseconds(text).filter(|_| [HEARTBEAT_INTERVAL, ELECTION_TIMEOUT].contains(&flag.name))
+}
+
 fn milliseconds(text: &str) -> Option<u64> {
     let with_unit = || Nanos::parse(text).ok().filter(|time| time.0 % NANOS_PER_MS == 0);
     let whole = text.parse().ok().or_else(|| Some(with_unit()?.0 / NANOS_PER_MS))?;
@@ -109,7 +115,10 @@ impl Timing {
         } else if ELECTION_MS_MAX < election {
             format!("at most {ELECTION_MS_MAX} ms, as in the server")
         } else if TICKS_MAX < election / tick {
-            format!("a multiple of {HEARTBEAT_INTERVAL} ({heartbeat} ms), and at most {TICKS_MAX} times as long")
+            format!(
+                "at most {TICKS_MAX} ticks in the simulator, unlike in the server. Its tick ({tick} ms) must also divide \
+                 {HEARTBEAT_INTERVAL} ({heartbeat} ms): choose rounder values"
+            )
         } else {
             return None;
         };

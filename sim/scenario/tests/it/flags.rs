@@ -107,7 +107,7 @@ fn a_flag_that_cannot_be_applied_is_rejected() {
         ("cluster.release-level = '3.5'\nmatrix.release = ['3.6']", "also set in [cluster], by `release-level`"),
         ("cluster.heartbeat-interval = 500", "election-timeout (1000 ms) must be at least 5 times"),
         ("matrix.election-timeout = [1000, 60000]", "(60000 ms) must be at most 50000 ms"),
-        ("cluster.election-timeout = 1001", "must be a multiple of heartbeat-interval"),
+        ("cluster.election-timeout = 1001", "must be at most 1000 ticks in the simulator"),
         ("cluster.election-timeout = '500..900'", "expected one whole number of milliseconds"),
         ("cluster.heartbeat-interval = 0", "expected one whole number of milliseconds"),
         ("cluster.auto-compaction-mode = 'revision'", "needs `auto-compaction-retention`"),

@@ -30,6 +30,7 @@ fn an_override_gives_the_run_of_a_file_with_that_value() {
         ("nodes=5", "nodes = 3", "nodes = 5"),
         ("release=3.6", "nodes = 3", "release = '3.6'"),
         ("election-timeout=2000", "nodes = 3", "election_ticks = 20"),
+        ("election-timeout=2s", "nodes = 3", "election_ticks = 20"),
         ("net.latency=1ms..9ms", "loss = 0.01", "loss = 0.01, latency = '1ms..9ms'"),
         ("net={ reorder = 0.5, duplicate = 0.1 }", "loss = 0.01", "reorder = 0.5, duplicate = 0.1"),
         ("cluster.disk.fsync=5ms", "nodes = 3", "disk = { fsync = '5ms' }"),
@@ -135,4 +136,13 @@ fn only_the_cells_that_the_server_refuses_are_marked() {
             expected
         );
     }
+}
+
+#[test]
+fn a_wrong_round_trip_is_the_only_problem_and_is_shown_where_it_was_given() {
+    let file =
+        FILE.replace("nodes = 3", "sites = ['a', 'b'], round_trips = { a-b = '5ms' }").replace("n1 <-> n2", "a <-> b");
+    let text = with_overrides(&file, &[("round_trips.a-b".into(), "0ms".into())]);
+    let problems = Scenario::parse(&text, "f").map(drop).unwrap_err();
+    assert!(problems.len() == 1 && problems[0].to_string().starts_with("--set:"), "{problems:?}");
 }

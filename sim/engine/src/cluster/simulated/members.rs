@@ -13,7 +13,7 @@ use evenkeel::integrity::rejoin::ASIDE;
 use evenkeel_check::excuses::{Cause, ONGOING};
 use evenkeel_check::observation::Observation;
 use evenkeel_check::{MemberId, availability, rejections};
-use evenkeel_client::{ConnectOptions, Duplex};
+use evenkeel_client::{ConnectOptions, Connector, Duplex};
 use evenkeel_disk_model::{Crash, Faults, Latencies};
 use evenkeel_raft::NodeId;
 use evenkeel_raft::quorum::majority;
@@ -33,12 +33,13 @@ use super::builds::{self, Start};
 use super::contacts::Contacts;
 use super::observer::MemberObserver;
 use super::{gateway, inspection};
+use crate::cluster::Location;
 use crate::cluster::interface::STOP_TIMEOUT;
 use crate::cluster::machine::name;
 use crate::cluster::{Cluster, Host, Machine};
 use crate::env::clock::SimClock;
 use crate::env::disk::SimDisk;
-use crate::env::net::{End, Quality, SimNet};
+use crate::env::net::{End, Quality, SimNet, Streams};
 use crate::env::rng::Draws;
 use crate::env::runtime::create_node;
 use crate::env::secrets::SimSecrets;
@@ -136,6 +137,10 @@ fn station(number: u64) -> NodeId {
     NodeId(member_id(&[peer_url(number)], TOKEN, None))
 }
 
+fn connector_at(streams: &Streams, Location { machine, site }: &Location, name: Option<&str>) -> Arc<dyn Connector> {
+    streams.connector_at(station(*machine), &Vec::from_iter(site.iter().copied().map(station)), name)
+}
+
 impl Cluster for SimCluster {
     const IS_REAL: bool = false;
     type Env = ();
@@ -223,14 +228,18 @@ impl Cluster for SimCluster {
         self.base_options().with_connector(self.net.streams().connector(None, name))
     }
 
-    fn client_options_at(&self, number: u64, name: Option<&str>) -> ConnectOptions {
-        self.base_options().with_connector(self.net.streams().connector_at(station(number), name))
+    fn client_options_at(&self, location: &Location, name: Option<&str>) -> ConnectOptions {
+        self.base_options().with_connector(connector_at(self.net.streams(), location, name))
     }
 
-    fn gateway_options(&self, protocol: GatewayProtocol, machine: Option<u64>, name: Option<&str>) -> ConnectOptions {
+    fn gateway_options(
+        &self,
+        protocol: GatewayProtocol,
+        location: Option<&Location>,
+        name: Option<&str>,
+    ) -> ConnectOptions {
         let streams = self.net.streams();
-        let network =
-            machine.map_or_else(|| streams.connector(None, name), |at| streams.connector_at(station(at), name));
+        let network = location.map_or_else(|| streams.connector(None, name), |at| connector_at(streams, at, name));
         let (time, draws) = (self.run_log.time().clone(), self.draws.clone());
         self.base_options().with_connector(Arc::new(gateway::Adapter { protocol, network, time, draws }))
     }

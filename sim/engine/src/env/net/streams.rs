@@ -71,17 +71,18 @@ impl Streams {
     /// `None`. TLS is not simulated: the acceptor receives `name` as if it came from a client certificate.
     pub fn connector(&self, from: Option<NodeId>, name: Option<&str>) -> Arc<dyn Connector> {
         let from = from.map_or(Origin::Outside, Origin::Member);
-        Arc::new(Dialler { streams: self.clone(), from, name: name.map(Arc::from) })
+        Arc::new(Dialler { streams: self.clone(), from, site: Arc::default(), name: name.map(Arc::from) })
     }
 
     /// Returns a connector for clients that reach the other machines over the links of `machine`. They keep running
-    /// when that machine fails.
-    pub fn connector_at(&self, machine: NodeId, name: Option<&str>) -> Arc<dyn Connector> {
-        Arc::new(Dialler { streams: self.clone(), from: Origin::Beside(machine), name: name.map(Arc::from) })
+    /// when that machine fails. They reach the machines of their `site` directly.
+    pub fn connector_at(&self, machine: NodeId, site: &[NodeId], name: Option<&str>) -> Arc<dyn Connector> {
+        let (from, name) = (Origin::Beside(machine), name.map(Arc::from));
+        Arc::new(Dialler { streams: self.clone(), from, site: site.into(), name })
     }
 
     pub(super) fn peer_connector(&self, machine: NodeId) -> Arc<dyn Connector> {
-        Arc::new(Dialler { streams: self.clone(), from: Origin::Peer(machine), name: None })
+        Arc::new(Dialler { streams: self.clone(), from: Origin::Peer(machine), site: Arc::default(), name: None })
     }
 
     /// Sets the bytes per second, in each direction, that the clients of a member share while there is no fault.
@@ -114,14 +115,16 @@ impl Streams {
 struct Dialler {
     streams: Streams,
     from: Origin,
+    site: Arc<[NodeId]>,
     name: Option<Arc<str>>,
 }
 
 impl Dialler {
     async fn dial(self, url: String) -> io::Result<Box<dyn Duplex>> {
-        let Dialler { streams, from, name } = self;
+        let Dialler { streams, from, site, name } = self;
         let (time, refused) = (&streams.0.time, io::ErrorKind::ConnectionRefused);
         let member = streams.ports().get(&url).ok_or(refused)?.0;
+        let from = if site.contains(&member) { Origin::Beside(member) } else { from };
         loop {
             let answered = streams.wires().handshake(from, member);
             time.alarm(answered.unwrap_or(time.now() + DIAL_AGAIN)).await;

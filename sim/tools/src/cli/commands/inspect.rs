@@ -11,7 +11,7 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use evenkeel_scenario::{Decisions, Nanos};
+use evenkeel_scenario::Nanos;
 use evenkeel_sim_base::error::Error;
 use evenkeel_sim_base::os::output::note;
 use evenkeel_sim_base::os::panics;
@@ -21,26 +21,21 @@ use evenkeel_sim_base::record::trace_reader::{self, Line};
 use evenkeel_sim_base::record::{LOG, RunReport, Verdict, World};
 
 use super::replay::until::{self, Until};
-use super::replay::{OneRun, attempt_of};
-use crate::cli::args::{Format, Mutants};
+use super::replay::{OneRun, attempt};
+use crate::cli::args::Format;
 use crate::cli::output::text::what_and_when;
-use crate::generate::{Profile, draft};
 use crate::runner::attempt::Attempt;
-use crate::runner::plan::{self, checked};
+use crate::runner::plan::checked;
 use crate::runner::pool::{Extras, run_decided};
 use crate::triage::faults::{Fault, Faults};
 
 /// Arguments of `sim inspect`.
 #[derive(clap::Args, Debug)]
-#[command(mut_arg("file", |file| file.value_name("RUN").help("A repro file, a scenario with --seed, or a seed of `fuzz`")))]
 pub struct InspectArgs {
     #[command(flatten)]
     run: OneRun,
-    /// Generator profile of a seed of `fuzz` (default: default)
-    #[arg(long, value_name = "NAME", value_parser = Profile::find)]
-    profile: Option<&'static Profile>,
-    /// The moment: a time such as `1.2s`, an event number, an event name such as `elected` (its first occurrence), or
-    /// `failure` (default: the failure, or else the end of the run)
+    /// The moment: a time such as `1.2s`, an event number, an event name such as `elected` (its first occurrence), the ID of a
+    /// step, or `failure` (default: the failure, or else the end of the run)
     #[arg(long, value_name = "TIME|EVENT", value_parser = until::until)]
     at: Option<Until>,
     /// List the keys with this prefix, and their leases; '' lists all
@@ -97,19 +92,20 @@ struct Inspection {
 /// Prints the state of a run at a moment.
 pub fn inspect(args: &InspectArgs, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     args.export.as_deref().map(export::require_empty).transpose()?;
-    let attempt = select(args, world)?;
+    let attempt = attempt(&args.run, world)?;
     let moment = locate(args.at.as_ref(), &attempt, world)?;
     let mut inspection = repeat(args, &attempt, moment, world)?;
     require_known(&args.members, &inspection)?;
     inspection.log.retain(|line| is_shown(line, args));
+    let has_users = checked(&attempt.text, &attempt.file, world)?.steps.iter().any(|it| it.action.verb() == "users");
+    // The export comes first, because the reader of the output may leave early.
+    let exported = args.export.as_ref().map(|it| export::write(it, &inspection.members, has_users)).transpose()?;
     match args.format {
         Format::Text => print::text(&inspection, args, out)?,
         Format::Json => print::json(&inspection, args, out)?,
     }
-    if let Some(directory) = &args.export {
-        let has_users =
-            checked(&attempt.text, &attempt.file, world)?.steps.iter().any(|it| it.action.verb() == "users");
-        note(format_args!("\n{}", export::write(directory, &inspection.members, has_users)?));
+    if let Some(instructions) = exported {
+        note(format_args!("\n{instructions}"));
     }
     Ok(true)
 }
@@ -120,20 +116,6 @@ fn require_known(wanted: &[String], Inspection { members, log, .. }: &Inspection
     let known = BTreeSet::from_iter(members.iter().map(|member| print::name(member.number)).chain(logging));
     let Some(name) = wanted.iter().find(|name| !known.contains(*name)) else { return Ok(()) };
     Err(Error::Usage(format!("--members: there is no member {name}; choose from {}", Vec::from_iter(known).join(", "))))
-}
-
-fn select(args: &InspectArgs, world: &World) -> Result<Attempt, Error> {
-    let OneRun { file, mutants, .. } = &args.run;
-    let Ok(generated) = file.parse::<u64>() else {
-        if args.profile.is_some() {
-            return Err(Error::Usage(format!("--profile applies only to a seed of `fuzz`, but {file} is a file")));
-        }
-        return attempt_of(plan::read(file)?, &args.run, world);
-    };
-    let profile = args.profile.map_or_else(|| Profile::find("default"), Ok).map_err(Error::Usage)?;
-    let text = draft(profile, generated, &plan::mutants(&mutants.names, world)?).text();
-    let run = OneRun { mutants: Mutants::default(), ..args.run.clone() };
-    attempt_of((text, Some(Decisions::new(generated))), &run, world)
 }
 
 fn locate(wanted: Option<&Until>, attempt: &Attempt, world: &World) -> Result<Moment, Error> {
@@ -151,7 +133,8 @@ fn locate(wanted: Option<&Until>, attempt: &Attempt, world: &World) -> Result<Mo
     let event = match wanted {
         Some(Until::Event(number)) => events.get(*number),
         Some(Until::Name(name)) if Some(name) != failure => {
-            events.iter().find(|it| it.kind == *name || it.kind == "happened" && it.text("what") == name)
+            let named = events.iter().find(|it| it.kind == *name || it.kind == "happened" && it.text("what") == name);
+            named.or_else(|| events.iter().find(|it| it.kind == "acts" && it.text("step") == name))
         }
         None if failed_ns.is_none() => return Ok(Moment { at: Duration::MAX, event: 0, label: "the end".to_owned() }),
         _ => {

@@ -19,7 +19,7 @@ use self::until::Until;
 use crate::cli::args::{Mutants, Parallel, Set};
 use crate::cli::output::page::{self, PageArgs, Shown};
 use crate::cli::output::text::{quoted, what_and_when, what_and_where};
-use crate::generate;
+use crate::generate::{self, Profile, draft};
 use crate::runner::attempt::{Attempt, LOG_EVENTS_MAX};
 use crate::runner::input::is_dir;
 use crate::runner::plan::{self, CellChoice, checked, one_cell};
@@ -55,12 +55,15 @@ pub struct ReplayArgs {
     pub parallel: Parallel,
 }
 
-/// Arguments that select one run, from a repro file or a scenario file.
+/// Arguments that select one run, from a repro file, a scenario file or the generator.
 #[derive(clap::Args, Clone, Debug)]
 pub struct OneRun {
-    /// A repro file, or a scenario file with --seed
-    #[arg(value_name = "FILE")]
+    /// A repro file, a scenario file with --seed, or a seed of `fuzz`
+    #[arg(value_name = "RUN")]
     pub file: String,
+    /// Generator profile of a seed of `fuzz` (default: default)
+    #[arg(long, value_name = "NAME", value_parser = Profile::find)]
+    pub profile: Option<&'static Profile>,
     /// Seed to run; with a repro file, any seed but the recorded one starts a new run of its scenario
     #[arg(long, value_name = "N")]
     pub seed: Option<u64>,
@@ -229,16 +232,21 @@ pub fn load(path: &str) -> Result<Repro, Error> {
 
 /// Resolves the arguments to one run. As in `sim run`, a repro file with a different seed is a new run of its scenario.
 pub fn attempt(run: &OneRun, world: &World) -> Result<Attempt, Error> {
-    attempt_of(plan::read(&run.file)?, run, world)
+    let OneRun { file, profile, mutants, .. } = run;
+    let Some(generated) = file.parse::<u64>().ok().filter(|_| !Path::new(file).is_file()) else {
+        if profile.is_some() {
+            return Err(Error::Usage(format!("--profile applies only to a seed of `fuzz`, but {file} is a file")));
+        }
+        return attempt_of(plan::read(file)?, run, world);
+    };
+    let profile = profile.map_or_else(|| Profile::find("default"), Ok).map_err(Error::Usage)?;
+    let text = draft(profile, generated, &plan::mutants(&mutants.names, world)?).text();
+    attempt_of((text, Some(Decisions::new(generated))), &OneRun { mutants: Mutants::default(), ..run.clone() }, world)
 }
 
 /// Works like [`attempt`], for the text and the recorded random choices of a file.
-pub fn attempt_of(
-    (text, recorded): (String, Option<Decisions>),
-    run: &OneRun,
-    world: &World,
-) -> Result<Attempt, Error> {
-    let OneRun { file: path, seed, cell, mutants, set } = run;
+fn attempt_of((text, recorded): (String, Option<Decisions>), run: &OneRun, world: &World) -> Result<Attempt, Error> {
+    let OneRun { file: path, seed, cell, mutants, set, .. } = run;
     let text = with_overrides(&text, &set.overrides);
     let mut scenario = checked(&text, path, world)?;
     plan::warn(&scenario, recorded.as_ref());

@@ -27,6 +27,7 @@ pub fn of(plan: &Plan, results: &[FileResult], world: &World) -> Result<Option<C
     }
     let mut progress = Progress::new("drawing the charts", file.chosen.len().min(CELLS_MAX) as u64);
     let (trace, mut cards) = (tempfile::NamedTempFile::new()?, Vec::new());
+    let groups = Vec::from_iter(file.scenario.clients.iter().map(|group| group.id.clone()));
     for (cell, measured) in file.chosen.iter().copied().zip(&result.measured).take(CELLS_MAX) {
         let mut seeds = Vec::from([Statistic::Median, Statistic::Worst].map(|it| (it, measured.seed_of(it))));
         seeds.dedup_by_key(|(_, seed)| *seed);
@@ -37,13 +38,12 @@ pub fn of(plan: &Plan, results: &[FileResult], world: &World) -> Result<Option<C
             run_jobs(&plan.files, [job], 1, &extras, world, |_, report| {
                 command = replay_command(&report, &plan.changes)
             });
-            let groups = Vec::from_iter(file.scenario.clients.iter().map(|group| group.id.clone()));
-            let chart = Chart::of(&trace_reader::read(trace.path())?, groups);
+            let chart = Chart::of(&trace_reader::read(trace.path())?, groups.clone());
             runs.push(Run { title: format!("The {} run: seed {seed}", statistic.name()), command, chart });
         }
         let (title, refusal) = (file.cells[cell].to_string(), file.server_refusal(cell));
         let (seeds, failed) = (measured.runs(), measured.failed());
-        cards.push(Card { title, refusal, seeds, failed, figures: measured.summary(), runs });
+        cards.push(Card { title, refusal, seeds, failed, figures: measured.summary(&groups), runs });
         progress.step(false);
     }
     progress.clear();

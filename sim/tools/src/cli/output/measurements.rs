@@ -49,7 +49,7 @@ pub struct Measurements {
     values: BTreeMap<String, Vec<u64>>,
     seeds: Vec<u64>,
     failed: u64,
-    /// The longest time without writes and the p99 latency of each run, by which runs are ranked.
+    /// The longest time without writes and the p99 latency of the worst client group of each run, by which runs are ranked.
     ranks: Vec<[u64; 2]>,
 }
 
@@ -69,18 +69,34 @@ impl Measurements {
         statistic.of(self.ranks.iter().zip(&self.seeds).collect()).map(|(_, seed)| *seed)
     }
 
-    /// Returns each column's heading, median and worst value.
-    pub fn summary(&self) -> Vec<[String; 3]> {
-        let [median, worst] = [Statistic::Median, Statistic::Worst].map(|it| it.row(std::slice::from_ref(self), None));
-        let headings = COLUMNS.iter().map(|column| column.heading[1..].replace('\n', " "));
-        headings.zip(median).zip(worst).map(|((heading, median), worst)| [heading, median, worst]).collect()
+    /// Returns each column's heading, median and worst value. One of several `groups` may suffer an outage that the others hide, so
+    /// each has figures of its own.
+    pub fn summary(&self, groups: &[String]) -> Vec<[String; 3]> {
+        let mut figures = Vec::new();
+        for group in [None].into_iter().chain(groups.iter().filter(|_| 1 < groups.len()).map(|id| Some(id.as_str()))) {
+            let [median, worst] =
+                [Statistic::Median, Statistic::Worst].map(|it| it.row(std::slice::from_ref(self), group));
+            for ((column, median), worst) in COLUMNS.iter().zip(median).zip(worst) {
+                let heading = column.heading[1..].replace('\n', " ");
+                match group {
+                    None => figures.push([heading, median, worst]),
+                    Some(id) if [UNWRITTEN, FAILED_CALLS].contains(&column.counter) => {
+                        figures.push([format!("{heading} of {id}"), median, worst]);
+                    }
+                    Some(_) => {}
+                }
+            }
+        }
+        figures
     }
 
     /// Adds a run.
     pub fn add(&mut self, report: &RunReport) {
         self.seeds.push(report.seed);
         self.failed += u64::from(!report.verdict.passed());
-        self.ranks.push([UNWRITTEN, LATENCIES.1].map(|name| report.counters.get(name).copied().unwrap_or(0)));
+        let highest =
+            |prefix| report.counters.iter().filter(|(name, _)| name.starts_with(prefix)).map(|(_, it)| *it).max();
+        self.ranks.push([UNWRITTEN, LATENCIES.1].map(|prefix| highest(prefix).unwrap_or(0)));
         let is_shown = |name: &str| COLUMNS.iter().any(|column| name.starts_with(column.counter));
         for (name, value) in report.counters.iter().filter(|(name, _)| is_shown(name)) {
             self.values.entry(name.clone()).or_default().push(*value);

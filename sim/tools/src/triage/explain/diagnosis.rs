@@ -89,7 +89,7 @@ pub(super) fn of_expectation(trace: &[Line], setup: &Setup, evidence: &Evidence,
             sentence += &format!(" These clients use {}.", member_list(&members));
         }
         if let Some(location) = setup.locations.get(group) {
-            sentence += &format!(" They are located at {location}.");
+            sentence += &format!(" They are located at {location}, and share its links to the other members.");
         }
         if let Some(user) = setup.users.get(group).filter(|_| found.rejection.as_deref() == Some("denied")) {
             sentence += &format!(" {user}");

@@ -25,6 +25,11 @@ pub fn require_empty(directory: &Path) -> Result<(), Error> {
 
 /// Returns the instructions for the user.
 pub fn write(directory: &Path, members: &[Member], has_users: bool) -> Result<String, Error> {
+    if members.iter().all(|member| member.files.is_empty()) {
+        return Err(Error::Usage(
+            "--export: no member has any data at this moment; choose another with --at".to_owned(),
+        ));
+    }
     write_files(directory, members, has_users).map_err(|error| unwritable(directory, &error))?;
     let start = quoted_path(&Path::new(".").join(directory).join("start"));
     Ok(format!(

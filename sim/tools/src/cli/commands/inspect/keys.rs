@@ -1,7 +1,7 @@
 //! Compares the keys and leases of members. A member that only lags has not diverged, so two members are compared at the revision
 //! that both have reached.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use evenkeel_sim_base::record::inspection::{Lease, State, Version};
 
@@ -78,11 +78,22 @@ pub fn differing_keys<'s>(states: &[&'s State], prefix: &[u8]) -> BTreeSet<(Diff
     differing(states, keys.filter(|key| key.starts_with(prefix)).collect(), compare_key)
 }
 
+/// Returns the IDs of the leases whose own set of keys does not match the keys that name them. No lag explains that.
+fn miscounted_leases(state: &State) -> Vec<i64> {
+    let mut counts = BTreeMap::new();
+    for version in current(state, b"") {
+        *counts.entry(version.lease).or_insert(0) += 1;
+    }
+    state.leases.iter().filter(|it| counts.get(&it.id).copied().unwrap_or(0) != it.keys).map(|it| it.id).collect()
+}
+
 /// Returns the IDs of the leases on which the members differ.
 pub fn differing_leases(states: &[&State]) -> BTreeSet<(Difference, i64)> {
     let ids = states.iter().flat_map(|state| &state.leases).map(|lease| lease.id);
+    let miscounted = BTreeSet::from_iter(states.iter().copied().flat_map(miscounted_leases));
     differing(states, ids.collect(), |one, other, id| {
-        let kind = if one.applied_index == other.applied_index { Difference::Diverged } else { Difference::Lag };
+        let may_lag = one.applied_index != other.applied_index && !miscounted.contains(&id);
+        let kind = if may_lag { Difference::Lag } else { Difference::Diverged };
         (lease(one, id) != lease(other, id)).then_some(kind)
     })
 }
@@ -116,6 +127,20 @@ mod tests {
         ] {
             let expected = BTreeSet::from_iter(expected.into_iter().map(|(kind, key)| (kind, key.as_bytes())));
             assert_eq!(differing_keys(&[&full, &other], b""), expected, "{other:?}");
+        }
+    }
+
+    #[test]
+    fn a_lease_that_lacks_one_of_its_keys_has_diverged_also_on_a_member_that_lags() {
+        let with_lease = |revision, versions: &[(&str, i64, u32)], keys| {
+            let mut state = state(revision, 0, versions);
+            state.versions.iter_mut().for_each(|version| version.lease = 7);
+            State { leases: vec![Lease { id: 7, ttl_seconds: 5, checkpointed_seconds: 0, keys }], ..state }
+        };
+        let full = with_lease(3, &[("a", 2, 1), ("b", 3, 1)], 2);
+        for (keys, expected) in [(1, Difference::Lag), (0, Difference::Diverged)] {
+            let lagging = with_lease(2, &[("a", 2, 1)], keys);
+            assert_eq!(differing_leases(&[&full, &lagging]), BTreeSet::from([(expected, 7)]));
         }
     }
 }

@@ -158,8 +158,16 @@ fn listing(printer: &mut Printer<'_>, prefix: &str, number: u64, state: &State) 
     let title = format!("Keys with the prefix \"{}\" on {}", escaped(prefix.as_bytes()), name(number));
     let headings = ["key", ">created", ">modified", ">version", "lease", "value"];
     printer.table(&title, &headings, keys::current(state, prefix.as_bytes()).into_iter().map(key).collect())?;
-    let lease = |it: &Lease| vec![lease_id(it.id), format!("{} s", it.ttl_seconds), it.keys.to_string()];
-    printer.table("Leases", &["lease", ">TTL", ">keys"], leases(state, prefix).into_iter().map(lease).collect())
+    let lease = |it: &Lease| {
+        let checkpoint =
+            if it.checkpointed_seconds == 0 { "-".to_owned() } else { format!("{} s", it.checkpointed_seconds) };
+        vec![lease_id(it.id), format!("{} s", it.ttl_seconds), checkpoint, it.keys.to_string()]
+    };
+    printer.table(
+        "Leases",
+        &["lease", ">TTL", ">checkpoint", ">keys"],
+        leases(state, prefix).into_iter().map(lease).collect(),
+    )
 }
 
 fn differences(printer: &mut Printer<'_>, inspection: &Inspection, prefix: &str) -> io::Result<()> {
