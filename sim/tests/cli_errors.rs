@@ -376,8 +376,8 @@ fn a_file_that_cannot_be_written_is_refused_before_any_run() {
     assert_eq!(folder.sim("run @/odd.toml --seed 2 --trace @/trace.ndjson").0, 0);
     assert!(folder.has("page.html") && folder.has("trace.ndjson") && !folder.has("no"));
     folder.scenario("fine", "");
-    assert_eq!(folder.sim("run @/fine.toml --seeds 0..4 --report @/none.html").0, 0);
-    assert!(!folder.has("none.html"), "there is nothing to show");
+    assert_eq!(folder.sim("run @/fine.toml --seeds 0..4 --report @/comparison.html").0, 0);
+    assert!(folder.has("comparison.html"), "runs that pass are compared");
 }
 
 fn a_gallery_without_a_mutant_is_rejected() {

@@ -31,12 +31,14 @@ step = [
 "#;
 const CABLE: &str = "Likely cause: step `cable` at 3.000 s";
 
+/// Runs seed 0, unless `more` selects others.
 fn sim(command: &str, scenario: &str, more: &[&str]) -> String {
+    let seed = (!more.iter().any(|option| option.starts_with("--seeds"))).then_some("--seed=0");
     let folder = tempfile::tempdir().expect("a temporary directory");
     let path = folder.path().join("scenario.toml");
     std::fs::write(&path, scenario).expect("a file");
     let mut sim = Command::new(env!("CARGO_BIN_EXE_sim"));
-    let output = sim.current_dir(&folder).args([command, "scenario.toml", "--seed", "0"]).args(more).output();
+    let output = sim.current_dir(&folder).args([command, "scenario.toml"]).args(seed).args(more).output();
     let output = output.expect("the simulator runs");
     String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr)
 }
@@ -158,7 +160,7 @@ fn a_fault_that_the_liveness_check_keeps_is_reported_with_its_real_duration() {
         .replace("\"quiesce\"", "'quiesce', id = 'c', liveness = 'lasting_faults'");
     let text = sim("explain", &scenario, &[]);
     assert!(
-        text.contains("and n1 for 65.") && text.contains("s, because the liveness check keeps the fault"),
+        text.contains("and n1 for 65.") && text.contains("20s, because the liveness check keeps the fault"),
         "{text}"
     );
     assert!(text.contains("These settings differ from the defaults: watch_batch = 7, disk.torn = true."), "{text}");

@@ -58,7 +58,8 @@ fn inspecting_a_generated_seed_leaves_its_hash_unchanged() {
     let folder = tempfile::tempdir().unwrap();
     run(&["fuzz", "--seeds=6", "--out", folder.path().to_str().unwrap()]);
     let results = std::fs::read_to_string(folder.path().join("results.ndjson")).unwrap();
-    for result in results.lines().map(json) {
+    let results = Vec::from_iter(results.lines().map(json).filter(|line| line["seed"].is_u64()));
+    for result in &results {
         let (seed, at) =
             (result["seed"].to_string(), format!("--at={}ns", result["simulated_ns"].as_u64().unwrap() / 3));
         assert_eq!(
@@ -66,7 +67,7 @@ fn inspecting_a_generated_seed_leaves_its_hash_unchanged() {
             result["hash"]
         );
     }
-    assert_eq!(results.lines().count(), 6);
+    assert_eq!(results.len(), 6);
 }
 
 #[test]

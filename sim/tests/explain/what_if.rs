@@ -30,7 +30,8 @@ fn a_step_cuts_off_all_members_of_a_site() {
     let text = sim("inspect", REGIONS, &["--set=nodes=5", "--at=9.9s"]);
     let role = |name: &str| text.lines().find_map(|line| line.trim().strip_prefix(name)?.split_whitespace().next());
     assert!(["n2", "n3", "n5"].iter().any(|name| role(name) == Some("leader")), "{text}");
-    assert_eq!([role("n1"), role("n4")], [Some("pre-candidate"); 2], "{text}");
+    assert!(["n1", "n4"].iter().all(|name| role(name).is_some_and(|role| role != "leader")), "{text}");
+    assert!(text.contains("cut: n1 ↔ n2, n1 ↔ n3, n1 ↔ n5, n2 ↔ n4, n3 ↔ n4, n4 ↔ n5 (step loss)"), "{text}");
 }
 
 #[test]

@@ -25,9 +25,8 @@ pub(super) struct Step<'a> {
 pub(super) fn executed<'a>(trace: &'a [Line], setup: &Setup, load_end_ns: Option<u64>, end_ns: u64) -> Vec<Step<'a>> {
     let acts = trace.iter().enumerate().filter(|(_, line)| line.kind() == "acts");
     let quiesce = acts.clone().find(|(_, line)| line.text("verb") == "quiesce").map(|(_, line)| line.at_ns);
-    let has_liveness =
-        acts.clone().any(|(_, line)| line.text("verb") == "quiesce" && line.text("arguments").contains("liveness"));
-    let faults = if has_liveness { Faults::until(trace, end_ns) } else { Vec::new() };
+    let liveness = trace.iter().find(|line| line.kind() == "liveness").map(|line| line.at_ns);
+    let faults = if liveness.is_some() { Faults::until(trace, end_ns) } else { Vec::new() };
     let step = |(place, line): (usize, &'a Line)| {
         let (id, verb, arguments) = (line.text("step"), line.text("verb"), line.text("arguments"));
         let chosen: Vec<(&str, &str)> = (trace[place + 1..].iter())
@@ -44,13 +43,16 @@ pub(super) fn executed<'a>(trace: &'a [Line], setup: &Setup, load_end_ns: Option
         };
         let limit = limit.max(line.at_ns);
         let own = faults.iter().filter(|fault| fault.step == id && fault.from == line.at_ns);
-        let kept_until = own.map(|fault| fault.until).max().filter(|until| limit < *until);
+        // A liveness check ends some of the faults that it meets, and keeps the others.
+        let observed_end = own.map(|fault| fault.until).max().unwrap_or(line.at_ns);
+        let meets_liveness = |nanos| liveness.is_some_and(|at| line.at_ns < observed_end && at < line.at_ns + nanos);
         let (until_ns, lasted) = match step_text::planned(arguments) {
-            _ if kept_until.is_some() => {
-                let until = kept_until.unwrap_or(limit);
+            Some((nanos, planned)) if meets_liveness(nanos) && liveness <= Some(observed_end) => {
+                let verb = if liveness == Some(observed_end) { "ends" } else { "keeps" };
+                let real = duration(observed_end - line.at_ns);
                 (
-                    until,
-                    Some(format!(" for {}, because the liveness check keeps the fault", duration(until - line.at_ns))),
+                    observed_end,
+                    Some(format!(" for {real} instead of {planned}, because the liveness check {verb} the fault")),
                 )
             }
             Some((nanos, planned)) if limit < line.at_ns + nanos => {
