@@ -460,6 +460,9 @@ pub struct Fitness {
     /// How long ago its process started.
     #[prost(uint64, tag = "5")]
     pub uptime_ms: u64,
+    /// It has recently given up its own leadership, because its entries did not get through.
+    #[prost(bool, tag = "6")]
+    pub has_stepped_down: bool,
 }
 /// Nested message and enum types in `Fitness`.
 pub mod fitness {

@@ -13,9 +13,9 @@ pub mod soft_state;
 pub mod waiters;
 
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -73,6 +73,8 @@ pub struct Consensus {
     last_index: AtomicU64,
     is_synced: AtomicBool,
     disk_delay_micros: AtomicU64,
+    /// When this member has last stepped down because its entries did not get through.
+    pub(crate) stepped_down: Mutex<Option<Duration>>,
     kept_bytes: AtomicU64,
 }
 
@@ -100,6 +102,7 @@ impl Consensus {
             last_index: AtomicU64::new(shared.applied_index().0),
             is_synced: AtomicBool::new(false),
             disk_delay_micros: AtomicU64::new(0),
+            stepped_down: Mutex::default(),
             kept_bytes: AtomicU64::new(0),
         };
         (Arc::new(consensus), driver)

@@ -21,6 +21,8 @@ const REQUESTS_MAX: usize = 24;
 const LOST_FACTOR: u32 = 4;
 /// A large request exceeds a jumbo frame.
 const LARGE_BYTES: usize = 10 << 10;
+/// For this long, a member that has stepped down is the last choice as a successor.
+const STEP_DOWN_COUNTS_FOR: Duration = Duration::from_secs(120);
 
 /// A link with a longer round trip is not measured, and is no better than a broken one.
 pub fn delay_max(context: &Context) -> Duration {
@@ -40,7 +42,9 @@ pub async fn measure(
         false => mean_round_trip(context, rpcs, peer).await,
     };
     let measured = join_all(voters.into_iter().map(link)).await;
+    let stepped_down = *consensus.stepped_down.lock().expect("not poisoned");
     Fitness {
+        has_stepped_down: stepped_down.is_some_and(|at| context.since(at) < STEP_DOWN_COUNTS_FOR),
         disk_delay_us: consensus.disk_delay().as_micros() as u64,
         is_corrupt: context.damage.withholds(),
         is_full: context.space.room() == FreeSpace::None,

@@ -90,6 +90,8 @@ struct Leadership {
     surveys: usize,
     reports: Reports,
     slowness: Option<Slowness>,
+    /// Since when some follower has been unserved throughout.
+    unserved_since: Option<Duration>,
     has_logged_staying: bool,
     /// Until then, slow links are put down to this leader's own load, unless that is light.
     overloaded_until: Duration,
@@ -291,6 +293,8 @@ impl Handover {
 
     fn conclude(&mut self, at: Moment<'_>, reason: Reason, may_repeat: bool) -> Option<Action> {
         let has_unserved = self.leadership.reports.keys().any(|id| self.is_unserved(*id));
+        tracing::debug!(?reason, has_unserved, reports = self.leadership.reports.len(), "surveyed the other voters");
+        self.leadership.unserved_since.take_if(|_| reason == Reason::UnservedFollower && !has_unserved);
         let reason = if reason == Reason::UnservedFollower && !has_unserved { Reason::SlowLinks } else { reason };
         let has_silent_voter = self.followers(at).iter().any(|id| !self.leadership.reports.contains_key(id));
         // The fault that drops the entries may drop the survey too. A leader that can still serve does not act on a guess.
@@ -298,7 +302,8 @@ impl Handover {
         mutant!(self.context.config.mutants, StalledLeaderAwaitsReports, when assumes && has_silent_voter =>
             let assumes = false);
         let view = self.view(at, reason, assumes);
-        let is_allowed = reason != Reason::SlowLinks || self.context.config.transfer_slow_leader;
+        let is_allowed =
+            reason != Reason::SlowLinks || self.context.config.transfer_slow_leader && self.has_been_slow(at.now);
         let action = self.action(at, reason, &view).filter(|_| is_allowed);
         if action.is_none() && may_repeat && has_silent_voter {
             self.survey(at, reason, false);
@@ -375,6 +380,9 @@ impl Handover {
         self.context.metrics.leader_handovers.with_label_values(&[label]).inc();
         if let (Reason::UnservedFollower, Action::Transfer(to) | Action::StepDown(to)) = (reason, action) {
             self.appoint(*to, false);
+        }
+        if reason == Reason::StalledReplication {
+            *self.consensus.stepped_down.lock().expect("not poisoned") = Some(self.context.now());
         }
         match *action {
             Action::Transfer(to) => {

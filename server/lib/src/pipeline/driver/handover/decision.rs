@@ -57,7 +57,7 @@ impl Handover {
         let responders = self.responders(at);
         let links = responders.iter().filter_map(|id| Some((*id, link(id)?))).collect();
         let disk = self.leadership.slowness.as_ref().map_or(Duration::ZERO, |it| it.disk_delay);
-        voters.insert(leader, Voter { condition, disk, links, last_index: raft.last_index().0 });
+        voters.insert(leader, Voter { condition, disk, links, last_index: raft.last_index().0, ..Voter::default() });
         let (configuration, tolerated) = (raft.configuration().clone(), self.tolerated());
         View {
             leader,
@@ -75,7 +75,8 @@ impl Handover {
         let has_failed = transferee.is_some();
         mutant!(self.context.config.mutants, FailedHandoverIsRepeated, when has_failed => let has_failed = false);
         let is_hopeless = has_failed || successors.is_subset(&view.unreached) || reason == Reason::StalledReplication;
-        let holds_back = view.voters[&view.leader].condition != Condition::ShortOfSpace;
+        // A leader that is only short of space still serves well.
+        let holds_back = view.voters[&view.leader].condition != Condition::ShortOfSpace || self.has_been_slow(at.now);
         let random = RandomPurpose::Successor.number(self.context.env.seed ^ term.0);
         if is_hopeless
             && holds_back

@@ -60,8 +60,6 @@ impl Reason {
 /// A period in which the leader has been slow throughout.
 pub(super) struct Slowness {
     since: Duration,
-    /// A follower has been unserved throughout.
-    has_unserved: bool,
     /// The shortest delay of its disk.
     pub disk_delay: Duration,
     /// The bytes of the entries that it has sent, and the progress of Raft snapshots when the period began.
@@ -106,28 +104,28 @@ impl Handover {
         }
         let is_slow = config.transfer_slow_leader && self.tolerated() < wait(slowest_link);
         mutant!(config.mutants, SlowLeaderStays, when is_slow => let is_slow = false);
+        self.leadership.unserved_since = has_unserved.then(|| self.leadership.unserved_since.unwrap_or(at.now));
         if !is_slow && !has_unserved {
             self.leadership.slowness = None;
             return None;
         }
         let slowness = self.leadership.slowness.get_or_insert_with(|| {
             self.leadership.delays.begin_period();
-            Slowness {
-                since: at.now,
-                disk_delay: at.disk_delay,
-                has_unserved,
-                sent_bytes: 0,
-                snapshot_news: self.transfers.news(),
-            }
+            Slowness { since: at.now, disk_delay: at.disk_delay, sent_bytes: 0, snapshot_news: self.transfers.news() }
         });
-        slowness.has_unserved &= has_unserved;
         slowness.disk_delay = at.disk_delay.min(slowness.disk_delay);
+        if self.leadership.unserved_since.is_some_and(|since| since + SLOW_FOR <= at.now) {
+            return Some(Reason::UnservedFollower);
+        }
         let (reason, must_last) = match () {
-            () if slowness.has_unserved => (Reason::UnservedFollower, SLOW_FOR),
             () if slowest_link < slowness.disk_delay => (Reason::SlowDisk, SLOW_DISK_FOR),
             () => (Reason::SlowLinks, SLOW_FOR),
         };
         (slowness.since + must_last <= at.now).then_some(reason)
+    }
+
+    pub(super) fn has_been_slow(&self, now: Duration) -> bool {
+        self.leadership.slowness.as_ref().is_some_and(|it| it.since + SLOW_FOR <= now)
     }
 
     /// Whether this leader has sent so much that it may have filled its links itself.

@@ -35,6 +35,8 @@ pub(super) struct Voter {
     pub links: BTreeMap<NodeId, Duration>,
     /// The end of its log, or 0 if its release does not report that.
     pub last_index: u64,
+    /// Whether its own entries have recently not got through.
+    pub has_stepped_down: bool,
 }
 
 /// The leader's knowledge of its cluster.
@@ -142,7 +144,13 @@ impl View {
     ///
     /// A voter that receives the entries is on the leader's side of the fault, so it is chosen only if no other is sure to win,
     /// and then not every time. Members with faulty links could otherwise pass leadership back and forth for ever.
+    /// For the same reason, a voter that has stepped down itself is the last choice.
     pub(super) fn electable(&self, successors: &BTreeSet<NodeId>, random: u64) -> Option<NodeId> {
+        let untried = successors.iter().copied().filter(|id| !self.voters[id].has_stepped_down).collect();
+        self.electable_among(&untried, random).or_else(|| self.electable_among(successors, random))
+    }
+
+    fn electable_among(&self, successors: &BTreeSet<NodeId>, random: u64) -> Option<NodeId> {
         let wins = |candidate: &NodeId, silent_grants: bool| {
             let own = self.voters[candidate].last_index;
             let grants =

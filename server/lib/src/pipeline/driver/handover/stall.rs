@@ -2,7 +2,8 @@
 //!
 //! This can happen if a network card drops certain packets, or if one of the two connections to a peer hangs. Such a
 //! leader stays in contact with a quorum and is never deposed, so all writes stall. A large entry on a slow link has the same
-//! symptom, so the timeout grows with the amount of data in flight.
+//! symptom, so the timeout grows with the amount of data in flight. Entries that arrive much later queue behind that data, and
+//! must not extend the timeout again and again.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,6 +21,8 @@ pub(super) struct Stall {
     committed: Index,
     /// The ticks with uncommitted entries since the last commit.
     ticks: u32,
+    /// The size of the next message when the shortest timeout had passed.
+    message_bytes: Option<usize>,
     /// Each follower's match index, and the value of `ticks` since which it has had that value.
     matched: BTreeMap<NodeId, (Index, u32)>,
     /// A counter of the progress of Raft snapshots, and the number of ticks in which one was being sent since it changed.
@@ -35,7 +38,7 @@ impl Stall {
             self.snapshot_silence.1 = self.snapshot_silence.1.saturating_add(1);
         }
         if raft.last_index() <= raft.committed() || raft.committed() != self.committed {
-            (self.committed, self.ticks) = (raft.committed(), 0);
+            (self.committed, self.ticks, self.message_bytes) = (raft.committed(), 0, None);
             return;
         }
         mutant!(config.mutants, TransferRestartsStallTimeout, when raft.transferring().is_some() => self.ticks = 0);
@@ -47,6 +50,9 @@ impl Stall {
         }
         // The first tick does not count, because after an outage heartbeats get through before entries do.
         self.ticks = self.ticks.saturating_add(1);
+        if shortest_timeout(config) <= config.heartbeat_interval * self.ticks {
+            self.message_bytes.get_or_insert_with(|| message_bytes(config, raft));
+        }
         for (id, progress) in raft.progress() {
             if self.matched.get(&id).is_none_or(|(matched, _)| *matched != progress.matched) {
                 self.matched.insert(id, (progress.matched, self.ticks));
@@ -57,17 +63,17 @@ impl Stall {
     /// Whether Raft snapshots have made no progress for the timeout.
     pub(super) fn has_snapshot_stalled(&self, config: &Config, raft: &Raft) -> bool {
         let chunk_time = sending_time(config.snapshot_piece_bytes, 1);
-        timeout(config, raft) + chunk_time <= config.heartbeat_interval * self.snapshot_silence.1
+        self.timeout(config, raft) + chunk_time <= config.heartbeat_interval * self.snapshot_silence.1
     }
 
     /// Whether nothing has been committed for the timeout.
     pub(super) fn has_lasted(&self, config: &Config, raft: &Raft) -> bool {
-        0 < self.ticks && timeout(config, raft) <= config.heartbeat_interval * (self.ticks - 1)
+        0 < self.ticks && self.timeout(config, raft) <= config.heartbeat_interval * (self.ticks - 1)
     }
 
     /// The next index that each follower needs, if the next commit waits for it and it has stored nothing during the timeout.
     pub(super) fn wanted(&self, config: &Config, raft: &Raft) -> BTreeMap<NodeId, Index> {
-        let (tick, timeout) = (config.heartbeat_interval, timeout(config, raft));
+        let (tick, timeout) = (config.heartbeat_interval, self.timeout(config, raft));
         let has_stalled = |id| self.matched.get(&id).is_some_and(|(_, since)| timeout <= tick * (self.ticks - since));
         let stalled =
             raft.progress().filter(|(id, it)| 0 < self.ticks && has_stalled(*id) && is_awaited(raft, it.matched));
@@ -79,12 +85,21 @@ impl Stall {
         });
         wanted.collect()
     }
+
+    fn timeout(&self, config: &Config, raft: &Raft) -> Duration {
+        let message = self.message_bytes.unwrap_or_else(|| message_bytes(config, raft));
+        shortest_timeout(config) + sending_time(message, raft.progress().count())
+    }
 }
 
-fn timeout(config: &Config, raft: &Raft) -> Duration {
+fn shortest_timeout(config: &Config) -> Duration {
+    config.limits.following_patience.max(2 * config.election_timeout)
+}
+
+/// The size of the message with the entry that is committed next.
+fn message_bytes(config: &Config, raft: &Raft) -> usize {
     let next = raft.entry(raft.committed().next()).map_or(0, |entry| entry.payload.size_bytes());
-    let message = raft.uncommitted_bytes().min(next.max(config.limits.append_bytes));
-    config.limits.following_patience.max(2 * config.election_timeout) + sending_time(message, raft.progress().count())
+    raft.uncommitted_bytes().min(next.max(config.limits.append_bytes))
 }
 
 /// The time needed to send one message to each of the other members at the slowest supported rate.

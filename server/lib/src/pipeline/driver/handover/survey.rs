@@ -80,7 +80,13 @@ pub(super) fn voter(config: &Config, report: &VersionsTold) -> Voter {
         () => Condition::Sound,
     };
     let links = fitness.round_trips.iter().map(|it| (NodeId(it.peer), Duration::from_micros(it.duration_us)));
-    Voter { condition, disk, links: links.collect(), last_index: report.last_index }
+    Voter {
+        condition,
+        disk,
+        links: links.collect(),
+        last_index: report.last_index,
+        has_stepped_down: fitness.has_stepped_down,
+    }
 }
 
 /// Whether a follower that does not acknowledge the entry `wanted` has it, and waits for its disk. An earlier release that reports

@@ -146,3 +146,17 @@ fn the_successor_can_win_and_is_beyond_the_fault_if_possible() {
     assert_eq!(electable(&[Some(20), Some(10), Some(10), None], 1), [2, 3, 4], "n5 may be cut off from n1");
     assert_eq!(electable(&[Some(20), Some(10), Some(9), None], 1), [2, 3]);
 }
+
+#[test]
+fn a_voter_that_has_stepped_down_itself_is_the_last_choice() {
+    let mut view = View { unreached: [2, 3, 4, 5].map(NodeId).into(), ..cluster(5, |_, _| 1) };
+    voter(&mut view, 1).condition = Condition::Unfit;
+    let chosen =
+        |view: &View| BTreeSet::from_iter((0..12).filter_map(|random| view.electable(&view.successors(), random)));
+    for id in [2, 3, 4] {
+        voter(&mut view, id).has_stepped_down = true;
+    }
+    assert_eq!(chosen(&view), [NodeId(5)].into());
+    voter(&mut view, 5).has_stepped_down = true;
+    assert_eq!(chosen(&view).len(), 4);
+}
