@@ -1,9 +1,12 @@
 //! A bounded ring buffer with the events of the newest revisions, shared by all watchers.
 
 use crate::event::{Event, RevisionEvents};
+use crate::interval::Interval;
 use crate::revision::Revision;
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
+use alloc::vec::Vec;
+use evenkeel_thresholds::TESTED_EVENTS;
 
 /// The maximum key bytes in the ring, beyond which the oldest revisions are evicted. Events hold no values, but keys
 /// can be large.
@@ -16,6 +19,8 @@ const UNWATCHED_EVENTS_MAX: usize = 4_096;
 /// A ring of the events of the newest revisions, without a gap between them.
 pub(crate) struct EventLog {
     ring: VecDeque<Arc<RevisionEvents>>,
+    /// For each large revision, the positions of its events in key order.
+    by_key: BTreeMap<Revision, Vec<u32>>,
     /// The newest published revision, even if it was evicted from the ring.
     head: i64,
     events: usize,
@@ -26,7 +31,7 @@ pub(crate) struct EventLog {
 impl EventLog {
     /// An empty ring that continues after `head` and holds at most `events_max` events.
     pub fn new(head: Revision, events_max: usize) -> EventLog {
-        EventLog { ring: VecDeque::new(), head: head.0, events: 0, events_max, key_bytes: 0 }
+        EventLog { ring: VecDeque::new(), by_key: BTreeMap::new(), head: head.0, events: 0, events_max, key_bytes: 0 }
     }
 
     pub fn events(&self) -> usize {
@@ -55,7 +60,24 @@ impl EventLog {
             let oldest = self.ring.pop_front().expect("events are counted while they are in the ring");
             self.events -= oldest.events.len();
             self.key_bytes -= key_bytes(&oldest);
+            self.by_key.remove(&oldest.revision);
         }
+        if let Some(newest) = self.ring.back().filter(|newest| TESTED_EVENTS.get() < newest.events.len()) {
+            let mut places = Vec::from_iter(0..newest.events.len() as u32);
+            places.sort_by_key(|at| &*newest.events[*at as usize].row.key);
+            self.by_key.insert(newest.revision, places);
+        }
+    }
+
+    /// Returns the positions of those events of a revision that may be in `interval`, in no particular order.
+    pub fn candidates(&self, source: &RevisionEvents, interval: &Interval) -> impl Iterator<Item = u32> + use<'_> {
+        let by_key = self.by_key.get(&source.revision).map(|places| {
+            let key = |at: &u32| &*source.events[*at as usize].row.key;
+            let later = &places[places.partition_point(|at| *key(at) < *interval.start)..];
+            &later[..later.partition_point(|at| interval.contains(key(at)))]
+        });
+        let all = 0..if by_key.is_some() { 0 } else { source.events.len() as u32 };
+        all.chain(by_key.into_iter().flatten().copied())
     }
 
     /// The revisions from `revision` on, which the ring must still hold.
@@ -77,4 +99,34 @@ impl EventLog {
 
 fn key_bytes(events: &RevisionEvents) -> usize {
     events.events.iter().map(|event| event.row.key.len()).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{EventKind, Key, LeaseId, Row, ValueRef};
+
+    fn key(number: u32) -> Key {
+        Key::from(number.to_be_bytes().to_vec())
+    }
+
+    #[test]
+    fn a_watcher_examines_only_its_own_events_of_a_large_revision() {
+        for count in [1_000, 10_000] {
+            let (revision, value) = (Revision(2), ValueRef::EMPTY);
+            let row = |key| Row { key, create: revision, modified: revision, version: 1, lease: LeaseId::NONE, value };
+            let event = |number| Event { kind: EventKind::Put, row: row(key(number)), prev: None };
+            let source = Arc::new(RevisionEvents { revision, events: (0..count).rev().map(event).collect() });
+            let mut log = EventLog::new(Revision(1), count as usize);
+            log.append(Arc::clone(&source), true);
+            let examined = |end| Vec::from_iter(log.candidates(&source, &Interval { start: key(7), end }));
+            assert_eq!(examined(crate::End::Single), [count - 8]);
+            assert_eq!(examined(crate::End::Before(key(9))), [count - 8, count - 9]);
+            assert!(examined(crate::End::Before(key(3))).is_empty());
+            assert_eq!(examined(crate::End::Open).len() as u32, count - 7);
+
+            log.append(Arc::new(RevisionEvents { revision: Revision(3), events: [event(0)].into() }), true);
+            assert!(log.by_key.is_empty(), "the order leaves the ring with its revision");
+        }
+    }
 }

@@ -18,12 +18,13 @@
 
 use crate::event::{Event, EventKind, RevisionEvents};
 use crate::eventlog::EventLog;
-use crate::interval::Interval;
+use crate::interval::{End, Interval};
 use crate::revision::Revision;
 use crate::slots::Slots;
 use crate::store::Store;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use evenkeel_thresholds::RESUMED_REVISIONS;
 
 mod batch;
 mod history;
@@ -89,12 +90,23 @@ struct Watcher<O> {
     spec: WatchSpec,
     /// The next revision to look at.
     cursor: i64,
+    /// No later revision has an event for the watcher.
+    last_match: i64,
+    /// The revisions up to this one are read from the revision history, even if the ring holds them.
+    history_until: i64,
     /// A matching event may be waiting. If this is false, the watcher has seen every published event that matches, even
     /// those at or after its cursor.
     behind: bool,
     /// The watcher has been synced before. It gets later events even if they were compacted, while they are in the
     /// ring.
     live: bool,
+}
+
+impl<O> Watcher<O> {
+    /// The oldest revision that the watcher reads from the ring.
+    fn ring_start(&self, log: &EventLog) -> i64 {
+        log.first().max(self.history_until + 1)
+    }
 }
 
 /// The result of pulling events for a watcher.
@@ -116,12 +128,12 @@ pub enum Pull {
     Gone,
 }
 
-/// Revisions that a watcher needs and the ring no longer holds. Read them from the revision history with a [`Slice`].
+/// Revisions that a watcher needs and does not get from the ring. Read them from the revision history with a [`Slice`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Missed {
     /// The watcher's cursor.
     pub from: Revision,
-    /// The last revision that the ring does not hold.
+    /// The last of these revisions.
     pub to: Revision,
 }
 
@@ -157,10 +169,23 @@ impl<O> Watchers<O> {
         let cursor = if spec.start_revision == 0 { head + 1 } else { spec.start_revision };
         let behind = cursor <= head;
         let interval = spec.interval.clone();
-        let id = WatcherId(self.watchers.insert(Watcher { owner, spec, cursor, behind, live: !behind }));
+        let history_until = if self.is_rare_and_far(&spec, cursor) { head } else { 0 };
+        let watcher = Watcher { owner, spec, cursor, last_match: head, history_until, behind, live: !behind };
+        let id = WatcherId(self.watchers.insert(watcher));
         self.index.insert(&interval, id);
         self.behind += usize::from(behind);
         id
+    }
+
+    /// Whether a watcher would search much of the ring for few events. The watchers of a busy key share the ring's encodings instead.
+    fn is_rare_and_far(&self, spec: &WatchSpec, cursor: i64) -> bool {
+        let recent = self.log.head() + 1 - RESUMED_REVISIONS.get() as i64;
+        let matches = |source: &Arc<RevisionEvents>| {
+            self.log.candidates(source, &spec.interval).any(|at| spec.wants(&source.events[at as usize]))
+        };
+        spec.interval.end == End::Single
+            && cursor.max(self.log.first()) < recent
+            && !self.log.since(recent).any(matches)
     }
 
     /// Removes a watcher. False when there is none.
@@ -189,6 +214,7 @@ impl<O> Watchers<O> {
         for event in &events.events {
             self.index.each(&event.row.key, |id| {
                 let watcher = self.watchers.get_mut(id.0).expect("the index names watchers that exist");
+                watcher.last_match = revision;
                 if !watcher.behind && watcher.cursor <= revision && watcher.spec.admits(event.kind) {
                     watcher.behind = true;
                     watcher.cursor = revision; // No earlier revision matched.
@@ -231,14 +257,16 @@ impl<O> Watchers<O> {
         let head = self.log.head();
         let Some(watcher) = self.watchers.get_mut(id.0) else { return Ok(Pull::Gone) };
         if watcher.behind {
-            let in_ring = self.log.first() <= watcher.cursor;
+            let ring_start = watcher.ring_start(&self.log);
+            let in_ring = ring_start <= watcher.cursor;
             if watcher.cursor < compacted.0 && !(watcher.live && in_ring) {
                 return Ok(Pull::Compacted { compact_revision: compacted });
             }
             if !in_ring {
-                return Err(Missed { from: Revision(watcher.cursor), to: Revision(self.log.first() - 1) });
+                return Err(Missed { from: Revision(watcher.cursor), to: Revision(ring_start - 1) });
             }
-            let (revisions, next) = batch::from_log(&self.log, &watcher.spec, watcher.cursor, limit, compacted.0);
+            let unseen = (watcher.cursor, watcher.last_match);
+            let (revisions, next) = batch::from_log(&self.log, &watcher.spec, unseen, limit, compacted.0);
             assert!(watcher.cursor <= next, "a cursor never goes back");
             watcher.cursor = next;
             if !revisions.is_empty() {
@@ -260,9 +288,9 @@ impl<O> Watchers<O> {
         compacted: Revision,
         events: usize,
     ) -> Option<impl Iterator<Item = (&Arc<RevisionEvents>, usize)>> {
-        let Watcher { spec, cursor, .. } = self.watchers.get(id.0).filter(|watcher| watcher.behind)?;
+        let watcher @ Watcher { spec, cursor, .. } = self.watchers.get(id.0).filter(|watcher| watcher.behind)?;
         let few = |left: usize, source: &Arc<RevisionEvents>| left.checked_sub(source.events.len());
-        let is_in_ring = self.log.first() <= *cursor && compacted.0 < *cursor;
+        let is_in_ring = watcher.ring_start(&self.log) <= *cursor && compacted.0 < *cursor;
         let is_near = is_in_ring && self.log.since(*cursor).try_fold(events, few).is_some();
         is_near.then(|| {
             let all = self.log.since(*cursor).flat_map(|source| (0..source.events.len()).map(move |at| (source, at)));

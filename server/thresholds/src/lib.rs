@@ -73,6 +73,10 @@ thresholds! {
     FED_LAG "fed_lag" = 512, least 1;
     /// Recently encoded batches that the fast path searches for one with the same events.
     FED_BATCHES "fed_batches" = 4, least 0;
+    /// Events of a revision that each watcher tests one by one. A larger revision is searched by key.
+    TESTED_EVENTS "tested_events" = 64, least 1;
+    /// A watcher that resumes before this many revisions without its only key reads the key's history instead of the ring.
+    RESUMED_REVISIONS "resumed_revisions" = 256, least 0;
     /// Watchers whose events a stream pulls at once.
     PULLED_WATCHERS "pulled_watchers" = 64, least 1;
     /// Bytes of events at which such a pull ends.

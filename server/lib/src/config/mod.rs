@@ -304,7 +304,7 @@ pub struct WatchLimits {
     pub slice_events: usize,
     /// Keys of the history that are scanned before yielding to other tasks.
     pub keys_per_turn: usize,
-    /// Large slices that one member keeps at a time.
+    /// One member keeps at most the events of this many slices of the full size.
     pub large_slices: usize,
 }
 

@@ -2,8 +2,8 @@
 //! time and without the hub's lock, so that neither the apply task nor other streams wait for it.
 //!
 //! The key index is ordered by key, but watchers need events by revision, so a scan costs the same for one batch as for many.
-//! A stream therefore keeps a *slice* of events for its next batches, for one of its watchers at a time. Large slices are
-//! limited in number and need free memory; without one, a stream scans once for each batch. An index by revision would make
+//! A stream therefore keeps a *slice* of events for its next batches, for one of its watchers at a time. The more streams
+//! keep one, the smaller new slices are; without free memory, a stream scans once for each batch. An index by revision would make
 //! each scan cheap, but would take memory for every stored version.
 //!
 //! Memory is reserved before a scan begins. A revision is never split, so a scan may find more events than were reserved for.
@@ -15,12 +15,15 @@ use evenkeel_mvcc::{Batch, Missed, PullLimit, Slice, Store, WatchSpec, WatcherId
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::hub::Hub;
+use crate::config::WatchLimits;
 use crate::member::budget::{Account, Pool, Reservation};
 
 /// The memory of an event, apart from its key and value, while it is found and encoded.
 pub(super) const EVENT_BYTES: usize = 256;
 /// A large slice may take the connection's share of the budget divided by this.
 const LARGE_SHARE_DIVISOR: usize = 4;
+/// The memory of the largest slice is handed out in this many parts.
+pub const PARTS_PER_SLICE: usize = 16;
 /// A repeated scan reserves this many times the memory that the abandoned one had reached.
 const GROWTH_FACTOR: usize = 4;
 
@@ -58,7 +61,7 @@ pub enum Turn {
 }
 
 impl CatchUp {
-    /// Creates an idle search. `large` limits the number of large slices on the member.
+    /// Creates an idle search. `large` has the parts of the large slices on the member.
     pub fn new(large: Arc<Semaphore>, account: Arc<Account>) -> CatchUp {
         CatchUp { account, large, search: None }
     }
@@ -99,7 +102,7 @@ impl CatchUp {
                         return Turn::NeedsMemory;
                     }
                 };
-                let large = PullLimit { events: limits.slice_events, bytes: usize::MAX };
+                let large = PullLimit { events: memory.bytes() / EVENT_BYTES, bytes: usize::MAX };
                 let (limit, store) = (if permit.is_some() { large } else { limits.batch }, view());
                 if missed.from < store.compacted() {
                     return Turn::Nothing; // A compaction has just passed the watcher, and the hub will report that.
@@ -134,6 +137,18 @@ impl CatchUp {
         }
     }
 
+    /// Takes a share of the free parts, so that some are left for the next streams. Returns `None` if that is less than a batch.
+    fn try_large(&self, limits: &WatchLimits) -> Option<(Reservation, OwnedSemaphorePermit)> {
+        let parts = self.large.available_permits().div_ceil(limits.large_slices.max(1));
+        let affordable = self.account.budget().share() / LARGE_SHARE_DIVISOR / EVENT_BYTES;
+        let events = affordable.min(limits.slice_events.saturating_mul(parts) / PARTS_PER_SLICE);
+        if events < limits.batch.events.min(limits.slice_events).max(1) {
+            return None;
+        }
+        let permit = self.large.clone().try_acquire_many_owned(parts as u32).ok()?;
+        Some((self.account.charge(events * EVENT_BYTES), permit))
+    }
+
     /// The memory for a new scan, with a permit if its slice may be large. The error is the number of bytes to wait for.
     fn try_reserve(
         &self,
@@ -144,11 +159,8 @@ impl CatchUp {
             Some(Search::Granted(memory)) => return Ok((memory, None)),
             Some(Search::Wanting(bytes)) => bytes,
             Some(Search::Scanning(_)) | None => {
-                let large_bytes = hub.limits().slice_events.saturating_mul(EVENT_BYTES);
-                if large_bytes <= self.account.budget().share() / LARGE_SHARE_DIVISOR
-                    && let Ok(permit) = self.large.clone().try_acquire_owned()
-                {
-                    return Ok((self.account.charge(large_bytes), Some(permit)));
+                if let Some((memory, permit)) = self.try_large(hub.limits()) {
+                    return Ok((memory, Some(permit)));
                 }
                 hub.limits().batch.events.saturating_mul(EVENT_BYTES).min(self.account.budget().largest())
             }

@@ -24,6 +24,7 @@ use evenkeel_types::thresholds;
 use futures_util::task::AtomicWaker;
 use tokio::sync::Semaphore;
 
+use super::catch_up::PARTS_PER_SLICE;
 use super::encodings::Encodings;
 use crate::config::WatchLimits;
 use crate::config::capacity::Capacity;
@@ -181,7 +182,8 @@ impl Hub {
             streams: Slots::default(),
             feeds: Slots::default(),
         };
-        let large_slices = Arc::new(Semaphore::new(limits.large_slices));
+        let large_slices =
+            Arc::new(Semaphore::new(limits.large_slices.saturating_mul(PARTS_PER_SLICE).min(Semaphore::MAX_PERMITS)));
         Hub { inner: Mutex::new(inner), encodings: Encodings::default(), large_slices, limits, capacity, clock }
     }
 
@@ -190,7 +192,7 @@ impl Hub {
         &self.limits
     }
 
-    /// Returns the semaphore that limits how many streams may hold a large slice of the history.
+    /// Returns the semaphore with the parts of the large slices of the history.
     pub fn large_slices(&self) -> Arc<Semaphore> {
         Arc::clone(&self.large_slices)
     }

@@ -99,20 +99,20 @@ impl Meter {
     }
 }
 
-/// Collects a watcher's events from the ring, starting at `cursor`. Returns them with the next cursor.
+/// Collects a watcher's events from the ring, from `cursor` to `last_match`. Returns them with the next cursor.
 pub(super) fn from_log(
     log: &EventLog,
     spec: &WatchSpec,
-    cursor: i64,
+    (cursor, last_match): (i64, i64),
     limit: PullLimit,
     compacted: i64,
 ) -> (Vec<BatchRevision>, i64) {
     let mut meter = Meter::new(limit);
     let mut batch = Vec::new();
-    for source in log.since(cursor) {
-        let wanted = || (0u32..).zip(&source.events).filter(|(_, event)| spec.wants(event));
+    for source in log.since(cursor).take_while(|source| source.revision.0 <= last_match) {
+        let wanted = || log.candidates(source, &spec.interval).filter(|at| spec.wants(&source.events[*at as usize]));
         let before = meter.events;
-        for (_, event) in wanted() {
+        for event in wanted().map(|at| &source.events[at as usize]) {
             meter.events += 1;
             meter.bytes = meter.bytes.saturating_add(event.size_bytes(spec.prev_kv));
         }
@@ -122,7 +122,8 @@ pub(super) fn from_log(
         if meter.is_over() && !batch.is_empty() {
             return (batch, source.revision.0);
         }
-        let wanted = (meter.events - before < source.events.len()).then(|| wanted().map(|(at, _)| at).collect());
+        let mut wanted = (meter.events - before < source.events.len()).then(|| Vec::from_iter(wanted()));
+        wanted.iter_mut().for_each(|places| places.sort_unstable());
         batch.push(BatchRevision { source: without_compacted_prev(source, compacted), wanted });
     }
     (batch, log.head().max(cursor - 1) + 1)

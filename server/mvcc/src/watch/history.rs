@@ -91,15 +91,16 @@ impl Slice {
         let mut revisions: Vec<RevisionEvents> = Vec::new();
         while let Some((at, _)) = self.kept.events.first_key_value() {
             let revision = at.main;
-            let later = self.kept.events.split_off(&At::start_of(revision + 1));
-            let events = core::mem::replace(&mut self.kept.events, later);
-            meter.events += events.len();
-            meter.bytes += events.values().map(|event| event.size_bytes(self.spec.prev_kv)).sum::<usize>();
+            let mut count = 0;
+            for (_, event) in self.kept.events.iter().take_while(|(at, _)| at.main == revision) {
+                count += 1;
+                meter.bytes += event.size_bytes(self.spec.prev_kv);
+            }
+            meter.events += count;
             if meter.is_over() && !revisions.is_empty() {
-                self.kept.events.extend(events);
                 break;
             }
-            let events = events.into_values().collect();
+            let events = (0..count).map(|_| self.kept.events.pop_first().expect("it was counted").1).collect();
             revisions.push(RevisionEvents { revision: Revision(revision), events });
         }
         self.cursor = self.kept.events.first_key_value().map_or(self.kept.end, |(at, _)| at.main);
@@ -139,7 +140,8 @@ impl Kept {
                 return; // A revision is never split.
             }
             self.end = last.expect("there are two revisions");
-            for event in self.events.split_off(&At::start_of(self.end)).values() {
+            while let Some(newest) = self.events.last_entry().filter(|newest| self.end <= newest.key().main) {
+                let event = newest.remove();
                 self.meter.events -= 1;
                 self.meter.bytes -= event.size_bytes(with_prev);
             }

@@ -294,3 +294,30 @@ fn without_watchers_the_ring_keeps_some_thousand_events() {
         assert_eq!(matches!(pulled, Ok(Pull::Batch(_))), is_recent, "{back} revisions back: {pulled:?}");
     }
 }
+
+#[test]
+fn a_watcher_of_a_quiet_key_resumes_from_its_history_and_continues_in_the_ring() {
+    let mut store = Store::new();
+    let mut watchers = Watchers::new(store.revision(), 32_768);
+    let (quiet, busy) = (Key::from(&b"quiet"[..]), Key::from(&b"busy"[..]));
+    let put = |store: &mut Store, watchers: &mut Watchers, key: &Key| {
+        let (key, value, lease) = (key.clone(), ValueRef::EMPTY, LeaseId::NONE);
+        let put = Put { key, value, lease, prev_kv: false, ignore_value: false, ignore_lease: false };
+        let outcome = store.apply(store.applied().0 + 1, 1, &Command::Put(put), &Pool::default());
+        watchers.publish(&outcome.ok().and_then(|outcome| outcome.events).expect("a put is an event"));
+    };
+    put(&mut store, &mut watchers, &quiet);
+    (0..1_000).for_each(|_| put(&mut store, &mut watchers, &busy));
+    let now = WatchSpec::from_now(Interval { start: quiet.clone(), end: End::Single });
+    let (id, limit) = (watchers.create(WatchSpec { start_revision: 2, ..now }), PullLimit { events: 9, bytes: 99 });
+    put(&mut store, &mut watchers, &quiet);
+    assert_eq!(
+        watchers.pull_recent(id, store.compacted(), limit),
+        Err(Missed { from: Revision(2), to: Revision(1_002) })
+    );
+    let mut received = Vec::new();
+    while let Pull::Batch(batch) = watchers.pull(id, &store, limit) {
+        received.extend(batch.revisions.iter().map(|it| it.revision().0));
+    }
+    assert_eq!(received, [2, 1_003]);
+}

@@ -34,7 +34,7 @@ macro_rules! config_limits {
             "watch_bytes" => watch_limits.batch.bytes, 1 << 20, 1,
                 "maximum bytes of events in one watch response, unless a single revision is larger";
             "watch_slices" => watch_limits.large_slices, 16, 0,
-                "maximum large history slices that watch streams hold at once";
+                "history that watch streams hold at once, in slices of the full size";
         }
     };
 }

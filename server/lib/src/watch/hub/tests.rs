@@ -234,21 +234,20 @@ fn slow_watchers_of_a_stream_catch_up_by_turns() {
     }
     assert_eq!(seen.into_values().collect::<Vec<_>>(), [2_502, 2_502]);
     assert_eq!(batches, 3 + 2);
-    assert_eq!(
-        rig.hub.large_slices().available_permits(),
-        WatchLimits::DEFAULT.large_slices,
-        "nothing is kept that was taken"
-    );
+    assert_eq!(rig.hub.large_slices().available_permits(), ALL_PARTS, "nothing is kept that was taken");
 }
 
+const ALL_PARTS: usize = WatchLimits::DEFAULT.large_slices * PARTS_PER_SLICE;
+
 #[test]
-fn only_some_streams_keep_a_large_part_of_history() {
+fn streams_share_a_bounded_part_of_history() {
     let mut rig = Rig::new();
     (0..2_500).for_each(|key| rig.put(&format!("{key:04}")));
     rig.restart_ring();
     let spec = WatchSpec { start_revision: 1, ..WatchSpec::from_now(Interval::from_wire(b"0", &[0])) };
     let mut catching_up = Vec::new();
-    for number in 0..WatchLimits::DEFAULT.large_slices + 2 {
+    let mut left = ALL_PARTS;
+    for number in 0..100 {
         let (stream, _) = rig.hub.open();
         rig.hub.create(stream, 0, spec.clone()).expect("there is room");
         let mut catch_up = CatchUp::new(rig.hub.large_slices(), Budget::unlimited().account());
@@ -261,14 +260,15 @@ fn only_some_streams_keep_a_large_part_of_history() {
             panic!("few keys are looked at in one turn")
         };
         assert_eq!(batch.revisions.len(), WatchLimits::DEFAULT.batch.events, "stream {number} is served all the same");
-        let left = WatchLimits::DEFAULT.large_slices.saturating_sub(number + 1);
-        assert_eq!(rig.hub.large_slices().available_permits(), left);
+        let before = std::mem::replace(&mut left, rig.hub.large_slices().available_permits());
+        assert!(left < before || 50 < number, "stream {number} scans once for several batches");
         catching_up.push((watcher, catch_up));
     }
+    assert_eq!(left, 0);
     for (watcher, catch_up) in &mut catching_up {
         catch_up.forget(*watcher);
     }
-    assert_eq!(rig.hub.large_slices().available_permits(), WatchLimits::DEFAULT.large_slices);
+    assert_eq!(rig.hub.large_slices().available_permits(), ALL_PARTS);
 }
 
 #[test]
