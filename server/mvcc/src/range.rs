@@ -1,8 +1,8 @@
 //! Range requests: reads an interval of keys at a revision.
 //!
 //! For n keys, of which c changed after the requested revision, the exact count takes O(log n + c) and a plain range
-//! with a limit takes O(log n + limit + c). Sorting and filtering read the entire interval first, because the limit
-//! applies after them.
+//! with a limit takes O(log n + limit + c). Sorting and filtering scan the entire interval, because the limit
+//! applies after them, but keep only the rows that may be in the result. Only a sort by value keeps all.
 //!
 //! These etcd rules may be surprising:
 //!
@@ -14,7 +14,7 @@
 
 use crate::command::{RangeQuery, RangeResult, SortOrder, SortTarget};
 use crate::error::Error;
-use crate::history::Row;
+use crate::history::{KeySummary, Row};
 use crate::interval::{End, Interval};
 use crate::revision::{LeaseId, Revision};
 use crate::store::Store;
@@ -51,9 +51,16 @@ impl Store {
         }
         let limit = usize::try_from(query.limit).ok().filter(|limit| 0 < *limit);
         let fetch = limit.filter(|_| !query.needs_all()).map(|limit| limit.saturating_add(1));
-        let (mut rows, complete) = self.rows(&query.interval, main, fetch.unwrap_or(usize::MAX));
-        result.count = if complete { rows.len() as i64 } else { self.count(&query.interval, main) };
-        rows.retain(|row| query.admits(row));
+        let (mut rows, mut scanned, kept_max) = (Vec::new(), 0, query.kept_rows_max());
+        for row in self.rows(&query.interval, main).take(fetch.unwrap_or(usize::MAX)) {
+            scanned += 1;
+            if rows.len() == kept_max {
+                rows = sort(rows, query, values)?;
+                rows.truncate(kept_max / 2);
+            }
+            rows.extend(query.admits(&row).then_some(row));
+        }
+        result.count = if fetch == Some(scanned) { self.count(&query.interval, main) } else { scanned as i64 };
         let mut rows = sort(rows, query, values)?;
         if let Some(limit) = limit
             && limit < rows.len()
@@ -79,24 +86,18 @@ impl Store {
         let limit = usize::try_from(query.limit).ok().filter(|limit| 0 < *limit && !query.needs_all());
         let reads_values = !query.keys_only || query.target == SortTarget::Value;
         let bytes = |row: Row| row.key.len() as u64 + if reads_values { u64::from(row.value.len) } else { 0 };
-        self.rows(&query.interval, main, limit.unwrap_or(usize::MAX)).0.into_iter().map(bytes).sum()
+        self.rows(&query.interval, main).take(limit.unwrap_or(usize::MAX)).map(bytes).sum()
     }
 
-    /// Returns at most `most` rows of an interval at a readable revision, and whether the interval has no more.
-    fn rows(&self, interval: &Interval, main: i64, most: usize) -> (Vec<Row>, bool) {
-        if interval.end == End::Single {
-            return (Vec::from_iter(self.row(&interval.start, main)), true);
-        }
-        let mut rows = Vec::new();
-        let scan = self.keys.scan(Some(&*interval.start), interval.upper(), |keys| 0 < keys.live || main < keys.newest);
-        for (key, history) in scan {
-            let Some(row) = history.at(main).and_then(|stored| stored.row(key)) else { continue };
-            if rows.len() == most {
-                return (rows, false);
-            }
-            rows.push(row);
-        }
-        (rows, true)
+    /// Returns the rows of an interval at a readable revision.
+    fn rows<'a>(&'a self, interval: &'a Interval, main: i64) -> impl Iterator<Item = Row> + use<'a> {
+        let is_single = interval.end == End::Single;
+        let single = is_single.then(|| self.row(&interval.start, main)).flatten();
+        let admit = move |keys: &KeySummary| 0 < keys.live || main < keys.newest;
+        let many = (!is_single).then(|| self.keys.scan(Some(&*interval.start), interval.upper(), admit));
+        single
+            .into_iter()
+            .chain(many.into_iter().flatten().filter_map(move |(key, history)| history.at(main)?.row(key)))
     }
 
     /// How many keys an interval holds at a readable revision.
@@ -129,20 +130,31 @@ impl RangeQuery {
         !by_key || [self.min_mod, self.max_mod, self.min_create, self.max_create].iter().any(|bound| *bound != 0)
     }
 
+    /// The most rows that the request holds at a time, as far as its limit tells.
+    pub fn kept_rows_max(&self) -> usize {
+        let limit = usize::try_from(self.limit).ok().filter(|limit| 0 < *limit);
+        // One more row shows whether there are more than the limit.
+        match limit.map_or(usize::MAX, |limit| limit.saturating_add(1)) {
+            rows if !self.needs_all() => rows,
+            _ if self.target == SortTarget::Value => usize::MAX,
+            rows => rows.saturating_mul(2),
+        }
+    }
+
     /// Returns whether a row passes the revision filters.
-    fn admits(&self, row: &Row) -> bool {
+    pub fn admits<K>(&self, row: &Row<K>) -> bool {
         let within =
             |revision: Revision, min: i64, max: i64| (max == 0 || revision.0 <= max) && (min == 0 || min <= revision.0);
         within(row.modified, self.min_mod, self.max_mod) && within(row.create, self.min_create, self.max_create)
     }
 }
 
-/// Sorts rows that are in key order. Equal rows stay in key order.
+/// Sorts rows. Equal rows must be in key order, and stay so.
 fn sort<V: Values>(mut rows: Vec<Row>, query: &RangeQuery, values: &V) -> Result<Vec<Row>, V::Error> {
     let descend = query.order == SortOrder::Descend;
     let directed = |ordering: Ordering| if descend { ordering.reverse() } else { ordering };
     match query.target {
-        SortTarget::Key if descend => rows.reverse(),
+        SortTarget::Key if descend => rows.sort_by(|a, b| b.key.cmp(&a.key)),
         SortTarget::Key => {}
         SortTarget::Version => rows.sort_by(|a, b| directed(a.version.cmp(&b.version))),
         SortTarget::Create => rows.sort_by(|a, b| directed(a.create.cmp(&b.create))),

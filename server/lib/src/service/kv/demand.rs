@@ -54,10 +54,14 @@ impl<'a> Demand<'a> {
         if query.count_only || self.most < self.bytes || query.interval.end == End::Single && !holds_values {
             return self;
         }
-        let limit = usize::try_from(query.limit).ok().filter(|limit| 0 < *limit && !query.needs_all());
-        let limit = limit.map_or(usize::MAX, |limit| limit.saturating_add(1));
+        // It is not known yet which values a sorted or filtered range returns.
+        let limit = if holds_values && query.needs_all() { usize::MAX } else { query.kept_rows_max() };
         let all = RangeQuery { revision: query.revision, ..RangeQuery::all(query.interval.clone()) };
-        let rows = if limit <= thresholds::UNCOUNTED_ROWS.get() { limit } else { limit.min(self.count(&all)) };
+        let mut rows = if limit <= thresholds::UNCOUNTED_ROWS.get() { limit } else { limit.min(self.count(&all)) };
+        let is_filtered = [query.min_mod, query.max_mod, query.min_create, query.max_create] != [0; 4];
+        if is_filtered && !holds_values && QUICKLY_WALKED_KEYS < rows {
+            rows = rows.min(self.count_admitted(&all, query));
+        }
         self.bytes += rows * ROW_BYTES;
         if holds_values && self.bytes <= self.most {
             self.bytes += rows * ROW_BYTES + VALUE_COPIES * self.value_bytes(&all, rows);
@@ -100,6 +104,11 @@ impl<'a> Demand<'a> {
             0 < all.revision && all.revision.saturating_add(QUICKLY_WALKED_KEYS as i64) < self.store().revision().0;
         let count = || self.store().list(all).map_or(0, |list| list.count(usize::MAX).0 as usize);
         block_in_place(&*self.context.env.clock, is_old, count)
+    }
+
+    fn count_admitted(&self, all: &RangeQuery, query: &RangeQuery) -> usize {
+        let count = || self.store().list(all).map_or(0, |list| list.rows().filter(|row| query.admits(row)).count());
+        block_in_place(&*self.context.env.clock, true, count)
     }
 
     fn value_bytes(&self, all: &RangeQuery, rows: usize) -> usize {
