@@ -43,6 +43,13 @@ impl ValueLog {
         lock(&self.hot).insert((place.segment, place.offset), value);
     }
 
+    /// Records that these values were read from their files. Those that are read repeatedly are cached.
+    #[doc(hidden)]
+    pub fn offer_hot<'v>(&self, values: impl Iterator<Item = (ValueLocation, &'v [u8])>) {
+        let mut hot = lock(&self.hot);
+        values.for_each(|(place, value)| hot.offer((place.segment, place.offset), value));
+    }
+
     /// Appends the values to `out`, and calls `before` with each value's position in `wanted` to append what precedes it.
     /// Values that are read repeatedly are cached.
     ///
@@ -79,10 +86,7 @@ impl ValueLog {
             let segments = lock(&self.segments);
             gaps.extend(read.extract_if(.., |(number, _)| !segments.contains_key(&wanted[*number].place.segment)));
             drop(segments);
-            let mut hot = lock(&self.hot);
-            for (number, range) in read {
-                hot.offer((wanted[number].place.segment, wanted[number].place.offset), &out[range]);
-            }
+            self.offer_hot(read.into_iter().map(|(number, range)| (wanted[number].place, &out[range])));
         }
         gaps
     }
