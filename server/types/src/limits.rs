@@ -157,9 +157,9 @@ limits! {
     /// Interval between checks for expired leases.
     lease_look: Duration = Duration::from_millis(500), least 10;
     /// Leases revoked after one check. With a lower limit, leases outlive their TTL when many expire at once.
-    revoked_per_look: usize = 500, least 100;
-    /// Concurrent lease revocations. Each takes as long as a write.
-    revoking: usize = 16, least 8;
+    revoked_per_look: usize = 100_000, least 100;
+    /// Concurrent lease revocations. The next ones are proposed when these have been applied.
+    revoking: usize = 256, least 8;
     /// Leases whose remaining TTL is checkpointed in one Raft entry (as in etcd).
     lease_checkpoints: usize = 1_000, least 1;
 

@@ -1,9 +1,9 @@
 //! The leader's background work on leases: it revokes expired leases and periodically checkpoints the remaining TTL of
 //! long-lived ones.
 //!
-//! Both run in rounds with a bounded number of leases. If thousands of leases expire at once, their revocation is
-//! spread over several seconds, which leaves capacity for other requests. An idle round reads only the first element of
-//! an ordered index.
+//! Both run in rounds with a bounded number of leases. If thousands of leases expire at once, a few hundred revocations
+//! are in flight at a time, so another request waits behind no more than those. An idle round reads only the first element
+//! of an ordered index.
 
 use std::sync::Arc;
 
@@ -22,9 +22,13 @@ use crate::member::failpoint;
 use crate::release::Release;
 use crate::state::feature_gates;
 
-/// The maximum number of leases revoked per second.
-pub fn revoked_per_second(limits: &Limits) -> usize {
-    limits.revoked_per_look * 1_000 / limits.lease_look.as_millis() as usize
+/// A new leader expects to revoke no more leases per second than this, as in etcd.
+const PLANNED_PER_SECOND_MAX: usize = 1_000;
+
+/// The number of leases per second that a new leader lets expire, with a margin for those that are granted later.
+pub fn planned_per_second(limits: &Limits) -> usize {
+    let allowed = limits.revoked_per_look.saturating_mul(1_000) / limits.lease_look.as_millis() as usize;
+    3 * allowed.min(PLANNED_PER_SECOND_MAX) / 4
 }
 
 /// Revokes expired leases and checkpoints long-lived ones, until this member loses leadership.

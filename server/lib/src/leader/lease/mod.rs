@@ -77,7 +77,7 @@ impl Leases {
         let terms = LeaseTiming {
             grace: config.election_timeout,
             // Stay below the revocation rate, so that a backlog leaves capacity for leases that expire on schedule.
-            ending_per_second: 3 * expiry::revoked_per_second(&config.limits) / 4,
+            ending_per_second: expiry::planned_per_second(&config.limits),
             checkpoint_interval: config.lease_checkpoint_interval,
             hold: self.context.request_timeout(),
             mutants: config.mutants,
