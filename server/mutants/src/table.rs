@@ -549,6 +549,11 @@ after_known_bugs! {
     DisputedMemberForwards = 258, "disputed-member-forwards", Own,
         "a member forwards calls to a leader whose data differ from its own, although no majority has confirmed either",
         scenario("corrupt-leader-without-a-majority", "linearizable");
+    OldPasswordRemembered = 260, "old-password-remembered", Own,
+        "a password that a member has verified still works there after it was changed";
+    OnlyWritesFreeSpace = 261, "only-writes-free-space", Own,
+        "the checkpoint that would free WAL segments waits for further entries",
+        scenario("quiet-cluster-frees-space", "the space is freed");
     CheckpointNameNotSynced = 185, "checkpoint-name-not-synced", Own,
         "a restart relies on a checkpoint whose directory entry may not be durable";
     RejoinExitsWhenFull = 186, "rejoin-exits-when-full", Own,

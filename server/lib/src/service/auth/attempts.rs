@@ -7,8 +7,11 @@
 //! A client that retries one wrong password is not guessing. Such repeats have a budget of their own, so they never use
 //! up the attempts that a client with the correct password needs. A repeat is recognized by 32 bits of a digest whose
 //! key exists only in this process; no password is kept.
+//!
+//! A correct password is remembered by the whole digest, so further logins need no hash. A slow response then reveals
+//! that a guess is wrong. The limits therefore apply first, and an attempt must never be dropped before its end.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
@@ -27,9 +30,13 @@ const FAILURES_FREE: u32 = 10;
 const FAILURE_DECAY_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of wrong passwords that are remembered for each user and address.
 const WRONG_PASSWORDS_MAX: usize = 16;
+/// The number of correct passwords at which all of them are forgotten.
+const VERIFIED_MAX: usize = 16_384;
 
-/// Identifies a password without revealing it.
-pub type PasswordTag = [u8; 4];
+/// Identifies a password, together with the hash that it is compared with.
+pub type PasswordDigest = [u8; 32];
+/// A part of that, which is too short to reveal a mistyped password.
+type PasswordTag = [u8; 4];
 
 /// The login rate limiter of one member.
 pub struct Attempts {
@@ -40,6 +47,7 @@ pub struct Attempts {
     /// Each entry costs a hash and is removed when its failures expire, so the hashing rate bounds the number of
     /// entries.
     failures: Mutex<BTreeMap<(Option<IpAddr>, Fingerprint), Failures>>,
+    verified: Mutex<BTreeSet<PasswordDigest>>,
 }
 
 /// The recent failures of one user from one address.
@@ -83,6 +91,7 @@ impl Attempts {
             waiting: Semaphore::new(WAITING_MAX),
             queues: Mutex::default(),
             failures: Mutex::default(),
+            verified: Mutex::default(),
         }
     }
 
@@ -91,17 +100,17 @@ impl Attempts {
         WAITING_MAX - self.waiting.available_permits()
     }
 
-    /// The tag of `password` while the user has the password hash `hash`: a wrong password may become the correct one.
-    pub fn tag(&self, password: &str, hash: &[u8]) -> PasswordTag {
+    /// The digest of `password` while the user has the password hash `hash`. A password change thus ends all that is remembered.
+    pub fn digest(&self, password: &str, hash: &[u8]) -> PasswordDigest {
         let keyed = Sha256::new().chain_update(self.tag_key.to_le_bytes()).chain_update(fingerprint(hash));
-        *keyed.chain_update(password).finalize().first_chunk().expect("a digest has 32 bytes")
+        keyed.chain_update(password).finalize().into()
     }
 
-    /// Waits for this attempt's turn and returns the result of `matches`. Fails if the attempt exceeds a limit.
+    /// Waits for this attempt's turn and returns whether the password is correct. Fails if the attempt exceeds a limit.
     pub async fn attempt(
         &self,
         name: &str,
-        password: PasswordTag,
+        digest: PasswordDigest,
         from: Option<IpAddr>,
         now: impl Fn() -> Duration,
         matches: impl Future<Output = bool>,
@@ -109,12 +118,21 @@ impl Attempts {
         let _waits = self.waiting.try_acquire().map_err(|_| RequestError::TooManyRequests)?;
         let queue = self.queue(from).ok_or(RequestError::TooManyRequests)?;
         let _turn = queue.acquire().await.expect("never closed");
-        let who = (from, fingerprint(name.as_bytes()));
+        let (who, password) = ((from, fingerprint(name.as_bytes())), *digest.first_chunk().expect("a tag is shorter"));
         if self.failures.lock().expect("not poisoned").get(&who).is_some_and(|known| known.throttles(password, now())) {
             return Err(RequestError::TooManyRequests);
         }
+        if self.verified.lock().expect("not poisoned").contains(&digest) {
+            return Ok(true);
+        }
         let matches = matches.await;
-        if !matches {
+        if matches {
+            let mut verified = self.verified.lock().expect("not poisoned");
+            if verified.len() == VERIFIED_MAX {
+                verified.clear();
+            }
+            verified.insert(digest);
+        } else {
             let (mut failures, now) = (self.failures.lock().expect("not poisoned"), now());
             failures.retain(|_, known| now < known.guesses_until.max(known.repeats_until));
             failures.entry(who).or_default().add(password, now);
@@ -149,7 +167,7 @@ mod tests {
         host: u8,
         second: u64,
     ) -> Option<Result<bool, RequestError>> {
-        let (tag, from) = (attempts.tag(password, b"hash"), Some([10, 0, 0, host].into()));
+        let (tag, from) = (attempts.digest(password, b"hash"), Some([10, 0, 0, host].into()));
         attempts.attempt(name, tag, from, || Duration::from_secs(second), ready(password == "right")).now_or_never()
     }
 
@@ -200,14 +218,30 @@ mod tests {
         assert_eq!(remembered(), [WRONG_PASSWORDS_MAX]);
         guess(attempts, "app", 1, 1_000);
         assert_eq!(remembered(), [1]);
-        assert_ne!(attempts.tag("next", b"old hash"), attempts.tag("next", b"new hash"));
+        assert_ne!(attempts.digest("next", b"old hash"), attempts.digest("next", b"new hash"));
+    }
+
+    #[test]
+    fn only_a_correct_password_for_the_same_hash_needs_no_further_hash() {
+        let attempts = &Attempts::new(1, 7);
+        assert_eq!(
+            [log_in(attempts, "root", "right", 1, 0), guess(attempts, "root", 1, 0)],
+            [true, false].map(Ok).map(Some)
+        );
+        let without_hashing = |password, hash: &[u8]| {
+            attempts.attempt("root", attempts.digest(password, hash), None, Duration::default, pending()).now_or_never()
+        };
+        assert_eq!(without_hashing("right", b"hash"), Some(Ok(true)));
+        assert_eq!([without_hashing("wrong", b"hash"), without_hashing("right", b"new hash")], [None, None]);
+        (0..FAILURES_FREE).for_each(|n| drop(log_in(attempts, "root", &n.to_string(), 1, 0)));
+        assert_eq!(log_in(attempts, "root", "right", 1, 0), REFUSED, "the throttle comes first");
     }
 
     #[test]
     fn an_address_that_floods_waits_behind_itself() {
         let attempts = &Attempts::new(1, 7);
         let waits =
-            |_| Box::pin(attempts.attempt("root", [0; 4], Some([10, 0, 0, 1].into()), Duration::default, pending()));
+            |_| Box::pin(attempts.attempt("root", [0; 32], Some([10, 0, 0, 1].into()), Duration::default, pending()));
         let mut flood: Vec<_> = (0..WAITING_OF_ONE_MAX).map(waits).collect();
         assert!(flood.iter_mut().all(|attempt| attempt.now_or_never().is_none()));
         assert_eq!([guess(attempts, "root", 1, 0), guess(attempts, "root", 2, 0)], [REFUSED, Some(Ok(false))]);

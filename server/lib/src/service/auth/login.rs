@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use evenkeel_auth::{Caller, NoLeases, Operation, Proof};
 use evenkeel_proto::etcdserverpb as pb;
+use evenkeel_raft::mutant;
 use tonic::Status;
 
 use super::{AuthService, jwt};
@@ -22,7 +23,7 @@ const PASSWORD_BYTES_MAX: usize = 72;
 const PASSWORD_CHARS_MIN: usize = 8;
 /// The maximum number of tries for a login whose password changes concurrently.
 const ROUNDS_MAX: usize = 3;
-/// User names from unauthenticated clients are truncated to this length in the logs.
+/// User names from unauthenticated clients are truncated to this length in the logs and for the rate limits.
 const LOGGED_NAME_BYTES: usize = 128;
 
 impl AuthService {
@@ -88,17 +89,42 @@ impl AuthService {
             Ok(_) => "invalid password",
             Err(_) => "there is no such user",
         };
-        let hash = hash.unwrap_or_default();
-        let tag = self.attempts.tag(password, &hash);
-        let matches = async { self.context.env.secrets.matches(password.clone(), hash).await && !password.is_empty() };
-        if self.attempts.attempt(name, tag, from, || self.context.now(), matches).await? {
+        if self.attempt(name, password, hash.unwrap_or_default(), from, reason).await? {
             return Ok(users.revision());
         }
-        let (user, remote_addr) =
-            (&name[..name.floor_char_boundary(LOGGED_NAME_BYTES)], from.map(tracing::field::display));
-        tracing::warn!(user, remote_addr, reason, "invalid authentication was requested");
-        self.context.metrics.logins_failed.inc();
         Err(RequestError::AuthFailed)
+    }
+
+    /// Returns whether the password matches the hash. This continues if the caller cancels, so that every guess counts.
+    async fn attempt(
+        &self,
+        name: &str,
+        password: &Password,
+        hash: Vec<u8>,
+        from: Option<IpAddr>,
+        reason: &'static str,
+    ) -> Result<bool, RequestError> {
+        let (context, attempts) = (self.context.clone(), self.attempts.clone());
+        let digest = attempts.digest(password, &hash);
+        mutant!(context.config.mutants, OldPasswordRemembered => let digest = attempts.digest(password, name.as_bytes()));
+        // The task outlives the call's share of the memory budget, so it keeps only what it needs.
+        let user = name[..name.floor_char_boundary(LOGGED_NAME_BYTES)].to_owned();
+        let password = Password::new(password[..password.ceil_char_boundary(PASSWORD_BYTES_MAX + 1)].to_owned());
+        let attempt = tokio::spawn(async move {
+            let matches = async { context.env.secrets.matches(password.clone(), hash).await && !password.is_empty() };
+            let matches = tokio::select! {
+                biased;
+                () = context.lifecycle.stopped() => return Err(RequestError::Stopped),
+                matches = attempts.attempt(&user, digest, from, || context.now(), matches) => matches?,
+            };
+            if !matches {
+                let remote_addr = from.map(tracing::field::display);
+                tracing::warn!(user, remote_addr, reason, "invalid authentication was requested");
+                context.metrics.logins_failed.inc();
+            }
+            Ok(matches)
+        });
+        attempt.await.unwrap_or(Err(RequestError::Stopped))
     }
 
     /// Issues a token. Fails with `InvalidAuthToken` if the password has changed since it was verified.
