@@ -33,6 +33,7 @@ use evenkeel_types::thresholds;
 
 use super::checkpointer::size_factor;
 use super::log::{Log, WeakLog};
+use super::reclaim::{Reclaimer, free_segments};
 use super::stored::Checkpoints;
 use crate::env::Event;
 use crate::member::failpoint;
@@ -56,36 +57,83 @@ const DELAY_MAX: Duration = Duration::from_secs(2);
 
 /// Runs garbage collection until the member stops.
 pub async fn run(stored: Arc<Checkpoints>, log: WeakLog) {
-    let (pace, mut unreadable) = (RateLimiter::default(), BTreeSet::new());
-    let mut backoff = Backoff::default();
-    let mut has_backlog = false;
-    loop {
-        let is_behind = std::mem::take(&mut has_backlog);
-        let speedup = if is_behind { BACKLOG_SPEEDUP } else { 1 };
-        let Ok(()) = stored.context.sleep(stored.context.config.limits.collect_look / speedup).await else { return };
-        mutant!(stored.context.config.mutants, CollectorSleepsOnGarbage => if backoff.skips(0, 1) { continue });
-        mutant!(stored.context.config.mutants, NoCollection => continue);
-        let Some(log) = log.upgrade() else { return };
-        let round = Round { stored: &stored, log, pace: &pace, unreadable: &unreadable, is_behind };
-        tokio::select! {
-            biased;
-            () = stored.context.lifecycle.stopped() => return,
-            outcome = round.run(&mut backoff) => match outcome {
-                Ok(Found::Nothing) | Err(Stuck::Stops) => {}
-                Ok(Found::Vain { garbage_bytes }) => backoff = Backoff { rounds: SKIPPED_ROUNDS, garbage_bytes },
-                Ok(Found::Moved { values, bytes, is_at_limit }) => {
-                    has_backlog = is_at_limit;
-                    tracing::info!(values, bytes, "garbage collection moved live values out of WAL segments");
-                    stored.want_checkpoint();
+    let (pace, unreadable, backoff) = Default::default();
+    let collector = Collector { stored: &stored, log, pace, unreadable, backoff, has_backlog: false };
+    tokio::select! {
+        biased;
+        () = stored.context.lifecycle.stopped() => {}
+        () = collector.run() => {}
+    }
+}
+
+struct Collector<'a> {
+    stored: &'a Checkpoints,
+    log: WeakLog,
+    pace: RateLimiter,
+    unreadable: BTreeSet<u32>,
+    backoff: Backoff,
+    /// Whether the last round has left work undone.
+    has_backlog: bool,
+}
+
+impl Collector<'_> {
+    async fn run(mut self) {
+        let (stored, mut reclaimer) = (self.stored, Reclaimer::default());
+        loop {
+            let speedup = if self.has_backlog { BACKLOG_SPEEDUP } else { 1 };
+            tokio::select! {
+                biased;
+                request = stored.defragmentations.next() => {
+                    self.defragment().await;
+                    stored.defragmentations.mark_served(request);
                 }
-                // This is not fatal: the value may never be read, and the rest of the segment is intact.
-                Err(Stuck::Unreadable(segment, error)) => {
-                    tracing::error!(segment, %error, "a value cannot be read; garbage collection skips its segment");
-                    stored.context.observe(Event::Distrusted { reason: &error.to_string() });
-                    unreadable.insert(segment);
+                () = stored.context.timer(stored.context.config.limits.collect_look / speedup) => {
+                    self.round().await;
                 }
             }
+            mutant!(stored.context.config.mutants, OnlyWritesFreeSpace => continue);
+            if reclaimer.is_overdue(stored) {
+                free_segments(stored, &self.log).await;
+            }
         }
+    }
+
+    /// Frees all the space that it can. Values can be moved only out of segments that a checkpoint covers.
+    async fn defragment(&mut self) {
+        free_segments(self.stored, &self.log).await;
+        self.backoff = Backoff::default();
+        while self.round().await {
+            free_segments(self.stored, &self.log).await;
+            if !self.has_backlog {
+                return;
+            }
+        }
+    }
+
+    /// Returns whether values were moved.
+    async fn round(&mut self) -> bool {
+        let (stored, is_behind) = (self.stored, std::mem::take(&mut self.has_backlog));
+        mutant!(stored.context.config.mutants, CollectorSleepsOnGarbage => if self.backoff.skips(0, 1) { return false });
+        mutant!(stored.context.config.mutants, NoCollection => return false);
+        let Some(log) = self.log.upgrade() else { return false };
+        let round = Round { stored, log, pace: &self.pace, unreadable: &self.unreadable, is_behind };
+        match round.run(&mut self.backoff).await {
+            Ok(Found::Nothing) | Err(Stuck::Stops) => {}
+            Ok(Found::Vain { garbage_bytes }) => self.backoff = Backoff { rounds: SKIPPED_ROUNDS, garbage_bytes },
+            Ok(Found::Moved { values, bytes, is_at_limit }) => {
+                self.has_backlog = is_at_limit;
+                tracing::info!(values, bytes, "garbage collection moved live values out of WAL segments");
+                stored.want_checkpoint();
+                return true;
+            }
+            // This is not fatal: the value may never be read, and the rest of the segment is intact.
+            Err(Stuck::Unreadable(segment, error)) => {
+                tracing::error!(segment, %error, "a value cannot be read; garbage collection skips its segment");
+                stored.context.observe(Event::Distrusted { reason: &error.to_string() });
+                self.unreadable.insert(segment);
+            }
+        }
+        false
     }
 }
 

@@ -3,8 +3,8 @@
 //! Start reading at [`checkpoint`], which writes the state as a stream of [`records`] when the [`checkpointer`]
 //! schedules it. [`delta`] makes most checkpoints of a large store incremental.
 //! [`stored`] tracks the newest checkpoint, and [`migrate`] changes its storage version. [`log`] is the
-//! handle to the WAL task, and [`gc`] garbage-collects WAL segments. [`backup`] reads and writes etcd's snapshot
-//! file format.
+//! handle to the WAL task, and [`gc`] garbage-collects WAL segments, which `reclaim` also frees on a quiet
+//! member. [`backup`] reads and writes etcd's snapshot file format.
 //!
 //! Imports `state` and `env`.
 
@@ -18,5 +18,6 @@ pub mod migrate;
 #[cfg(feature = "mutants")]
 pub(crate) mod mutants;
 mod pauses;
+mod reclaim;
 pub mod records;
 pub mod stored;

@@ -7,6 +7,7 @@ use evenkeel_raft::Index;
 
 use super::delta::Chain;
 use super::pauses::Pauses;
+use super::reclaim::Requests;
 use crate::member::Context;
 use crate::release::Release;
 use crate::state::shared::Shared;
@@ -22,6 +23,7 @@ pub struct Checkpoints {
     /// Set when a checkpoint would free WAL segments.
     pub(super) wanted: AtomicBool,
     pub(super) pauses: Pauses,
+    pub(crate) defragmentations: Requests,
     /// The oldest segment with spooled entries, or `u32::MAX`.
     pub(super) first_spooled: AtomicU32,
     level: StorageLevel,
@@ -38,6 +40,7 @@ impl Checkpoints {
             chain: Mutex::default(),
             wanted: AtomicBool::new(false),
             pauses: Pauses::default(),
+            defragmentations: Requests::default(),
             first_spooled: AtomicU32::new(u32::MAX),
             level: StorageLevel::new(level, newest),
         })

@@ -255,7 +255,7 @@ families! {
         snapshot_save_duration: Histogram = histogram("etcd_debugging_snap_save_total_duration_seconds", 0.001, 14);
     "Seconds to receive and store a Raft snapshot."
         snapshot_store_duration: Histogram = histogram("etcd_snap_db_save_total_duration_seconds", 0.1, 10);
-    "Seconds that a Defragment call took. There is nothing to defragment."
+    "Seconds that a Defragment call took."
         defrag_duration: Histogram = histogram("etcd_disk_backend_defrag_duration_seconds", 0.1, 13);
     "Keys that exist at the latest revision." keys: IntGauge = gauge("etcd_debugging_mvcc_keys_total");
     "The latest revision that this member has applied."

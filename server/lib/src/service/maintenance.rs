@@ -228,15 +228,23 @@ impl Maintenance for MaintenanceService {
         rpc::unary(&self.gate, method, request, |_| self.answer_status()).await
     }
 
-    /// Succeeds immediately, because there is nothing to defragment.
+    /// Frees unused disk space. The call succeeds before its deadline even if that work continues, because jobs for etcd have short ones.
     async fn defragment(
         &self,
         request: Request<pb::DefragmentRequest>,
     ) -> Result<Response<pb::DefragmentResponse>, Status> {
         let method = Method::unary(SERVICE, "Defragment").judged(AuthConsistency::Locally);
+        let remaining = CallInfo::of(&request).deadline.map(|deadline| deadline.saturating_sub(self.context.now()));
         rpc::unary(&self.gate, method, request, |_| async {
-            mutant!(self.context.config.mutants, enabled DefragSkipsCi =>
-                crate::disk::mutants::defragment(&self.stored).await);
+            mutant!(self.context.config.mutants, enabled DefragSkipsCi => {
+                crate::disk::mutants::defragment(&self.stored).await;
+                return Ok(pb::DefragmentResponse::default());
+            });
+            tokio::select! {
+                biased;
+                () = self.stored.defragmentations.add() => {}
+                _ = self.context.sleep(remaining.unwrap_or(self.context.request_timeout()) / 2) => {}
+            }
             Ok(pb::DefragmentResponse::default())
         })
         .await

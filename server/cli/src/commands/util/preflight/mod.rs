@@ -197,7 +197,7 @@ async fn rehearse(
             "Each lease starts again with its full TTL, as after a leader change ({} now).",
             state.store.lease_count()
         ),
-        "The quota counts the stored data instead of the file size, and defragmentation does nothing.".into(),
+        "The quota counts the stored data instead of the file size, and no defragmentation is needed.".into(),
     ]);
     let has_authentication = state.auth().is_some_and(|auth| auth.is_enabled());
     report.differences.extend(older::differences(release, has_authentication));
