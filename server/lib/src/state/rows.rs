@@ -250,8 +250,10 @@ async fn append_directly(
     let purpose = if gaps.len() <= thresholds::CACHED_MISSES.get() { Purpose::List } else { Purpose::PassOn };
     let gathered = shared.values().gather(&wanted, purpose).await;
     // Some file systems, such as tmpfs and overlayfs, refuse every read that must not wait. All their values arrive here.
-    let read = wanted.iter().enumerate().filter_map(|(number, it)| Some((it.place, gathered.get(number).ok()?)));
-    shared.values().log().offer_hot(read);
+    if purpose == Purpose::PassOn {
+        let read = wanted.iter().enumerate().filter_map(|(number, it)| Some((it.place, gathered.get(number).ok()?)));
+        shared.values().log().offer_hot(read);
+    }
     for (number, (row, gap)) in gaps.into_iter().enumerate() {
         match gathered.get(number) {
             Ok(value) => out[gap].copy_from_slice(value),
