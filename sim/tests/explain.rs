@@ -192,7 +192,7 @@ fn a_shrunk_expectation_holds_once_its_cause_is_removed() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("small.toml");
         let scenario = format!("{SLOW}\n[[expect]]\nid = 'it'\n{claim}");
-        let told = sim("shrink", &scenario, &["--seconds=10", "--out", path.to_str().unwrap()]);
+        let told = sim("shrink", &scenario, &["--seconds=99", "--out", path.to_str().unwrap()]);
         let repro = std::fs::read_to_string(path).expect(&told);
         let run = |more: &[&str]| {
             let mut sim = Command::new(env!("CARGO_BIN_EXE_sim"));

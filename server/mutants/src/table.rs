@@ -317,7 +317,7 @@ after_known_bugs! {
         gate(236, "access");
     AlarmAllowsGrants = 84, "alarm-allows-grants", Own,
         "leases are granted although the NOSPACE alarm is active",
-        gate(581, "rejections");
+        gate(551, "rejections");
     BacklogTooEarly = 85, "backlog-too-early", Own,
         "writes are rejected with `too many requests` although the backlog is small",
         gate(32, "rejections");

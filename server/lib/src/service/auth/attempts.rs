@@ -233,7 +233,7 @@ mod tests {
         };
         assert_eq!(without_hashing("right", b"hash"), Some(Ok(true)));
         assert_eq!([without_hashing("wrong", b"hash"), without_hashing("right", b"new hash")], [None, None]);
-        (0..FAILURES_FREE).for_each(|n| drop(log_in(attempts, "root", &n.to_string(), 1, 0)));
+        (0..FAILURES_FREE).for_each(|n| _ = log_in(attempts, "root", &n.to_string(), 1, 0));
         assert_eq!(log_in(attempts, "root", "right", 1, 0), REFUSED, "the throttle comes first");
     }
 
