@@ -81,7 +81,7 @@ macro_rules! after_known_bugs { ($($rest:tt)*) => { crate::row::mutant_table! {
         scenario("space-runs-out-among-faults", "ledger").seed(1);
     MidlogAsTorn = 52, "midlog-as-torn", known("FAST 2018"),
         "corruption in the middle of the WAL is truncated like a torn write",
-        gate(123, "ledger");
+        gate(178, "ledger");
     SnapWalOrder = 53, "snap-wal-order", adapted("etcd 10219",
             "renaming the checkpoint installs the snapshot, so the mutant writes the WAL marker first"),
         "the WAL records a Raft snapshot as installed before its checkpoint exists",
