@@ -17,7 +17,7 @@
 //!   requests are sent, which could otherwise overlap with the voters' fsyncs. A single voter follows the same steps.
 //! - **Check-quorum.** A leader steps down if it has not heard from a quorum for `election_ticks`.
 //!
-//! Learners and non-members do not campaign. The caller decides whether an eligible member campaigns normally, after a
+//! Learners and non-members do not campaign, but forget a silent leader too. The caller decides whether an eligible member campaigns normally, after a
 //! back-off, or not at all ([`Candidacy`]).
 
 use crate::Raft;
@@ -118,13 +118,11 @@ impl Raft {
         if matches!(self.state, RoleState::Leader(_)) {
             return;
         }
-        if self.missing.is_some() && !self.may_campaign() {
-            mutant!(self.config.mutants, LossKeepsDeadLeader => return self.reset_election_timer());
-            // Forget the silent leader, because only a member without one asks whether its loss was harmless.
-            return self.become_follower(self.hard_state.term);
-        }
         if !self.may_campaign() {
-            return self.reset_election_timer();
+            mutant!(self.config.mutants, LossKeepsDeadLeader, when self.missing.is_some() => return self.reset_election_timer());
+            // Forget the silent leader. Clients must learn that they have none, and only a member without one asks whether
+            // the loss of its entries was harmless.
+            return self.become_follower(self.hard_state.term);
         }
         if self.config.pre_vote { self.become_pre_candidate() } else { self.become_candidate(false) }
     }
