@@ -94,6 +94,14 @@ pub async fn send(connection: &mut HttpConnection, operation: Operation, number:
     if response.contains(expected) { Ok(()) } else { Err(format!("unexpected response: {response}").into()) }
 }
 
+/// Returns the upper bound and the cumulative count of each bucket of a histogram without other labels.
+pub async fn histogram(address: &str, name: &str) -> Result<Vec<(f64, f64)>, Error> {
+    let page = HttpConnection::open(address).await?.send("GET", "/metrics", "").await?;
+    let prefix = format!("{name}_bucket{{le=\"");
+    let buckets = page.lines().filter_map(|line| line.strip_prefix(&prefix)?.split_once("\"} "));
+    buckets.map(|(bound, count)| Ok((bound.parse()?, count.parse()?))).collect()
+}
+
 /// Returns the value of a metric without labels.
 pub async fn metric(address: &str, name: &str) -> Result<f64, Error> {
     let page = HttpConnection::open(address).await?.send("GET", "/metrics", "").await?;

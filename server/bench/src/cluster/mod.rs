@@ -56,6 +56,7 @@ impl Member {
         for flag in ["listen-peer-urls", "initial-advertise-peer-urls"] {
             command.arg(format!("--{flag}={}", url(2 * index + 1)));
         }
+        command.arg(format!("--listen-metrics-urls=http://{}", metrics_address(options, index)));
         let peers = Vec::from_iter((0..size).map(|index| format!("n{index}={}", url(2 * index + 1))));
         let log_level = if options.large_store.is_some() { "info" } else { "warn" };
         command.arg(format!("--initial-cluster={}", peers.join(","))).arg(format!("--log-level={log_level}"));
@@ -321,6 +322,13 @@ impl Cluster {
     pub fn cpu_micros_of(&self, member: usize) -> Result<f64, Error> {
         Ok(process_ticks(&self.members[member].process.id().to_string())? as f64 * TICK_MICROS)
     }
+}
+
+/// Returns the host and port on which a member serves its metrics, always without TLS.
+pub fn metrics_address(options: &Options, index: usize) -> String {
+    /// Above the client and peer ports of the largest cluster and of a proxy.
+    const FIRST_OFFSET: usize = 50;
+    address(options, FIRST_OFFSET + index)
 }
 
 /// Returns the host and port at an offset from `--port`.

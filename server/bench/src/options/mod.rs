@@ -50,7 +50,7 @@ pub struct Options {
     /// A scratch directory. Its subdirectory `data` is deleted and used for the servers' data and logs
     #[arg(long, value_name = "DIRECTORY")]
     pub data: PathBuf,
-    /// The first of the loopback ports that the servers listen on. Each member uses two
+    /// The first of the loopback ports that the servers listen on. Each member uses two, and one that is 50 higher for metrics
     #[arg(long, default_value_t = 24_000, value_parser = clap::value_parser!(u16).range(1..=65_000))]
     pub port: u16,
     /// How often to repeat each measurement

@@ -31,8 +31,9 @@ const PUT_P50_LABEL: &str = "3 members, 256-byte values, 1 client: p50 latency o
 const VALUES_PER_CALL: f64 = 0.4 + 0.05 * PAGE_KEYS as f64;
 const MIX_CLIENTS: usize = 256;
 const PUT_CLIENTS: usize = 1_000;
-/// How often all objects are read before the measurements.
+/// How often all objects are read before the measurements. Evenkeel caches a value when it is read for the second time.
 const WARM_UP_PASSES: usize = 3;
+const FILLING_PASSES: usize = 2;
 const SMALL_KEYS: u64 = 10_000;
 const SINGLE_PUTS: u64 = 2_000;
 /// The duration of each measurement without `--seconds`.
@@ -51,6 +52,8 @@ pub async fn one_member(run: &mut Run<'_>) -> Result<(), Error> {
     connection.call::<()>(COMPACT, pb::CompactionRequest { revision, physical: true }).await?;
     run.cluster.wait_until_idle(Duration::from_secs(20)).await?;
 
+    let first = passes_cpu_millis(&run.cluster, PODS, objects, FILLING_PASSES).await?;
+    run.compare("The first two ranges of 10,000 objects, while caches fill: CPU time (ms)", Lower, first);
     let range = warm_range_cpu_millis(&run.cluster, PODS, objects, duration).await?;
     run.compare(RANGE_LABEL, Lower, range);
     let page = read_cpu_millis(&run.cluster, PODS, objects, PAGE_KEYS, duration / 2).await?;
@@ -112,12 +115,19 @@ pub async fn warm_range_cpu_millis(
     objects: u64,
     duration: Duration,
 ) -> Result<f64, Error> {
-    let connection = cluster.connect(0).await?;
     // The kernel may have evicted any part of a server's files by now, which would decide the result by chance.
-    for first in (0..WARM_UP_PASSES).flat_map(|_| (0..objects).step_by(RANGE_KEYS as usize)) {
+    passes_cpu_millis(cluster, resource, objects, WARM_UP_PASSES).await?;
+    read_cpu_millis(cluster, resource, objects, RANGE_KEYS, duration).await
+}
+
+/// Reads all objects `passes` times, and returns the CPU time per 10,000 objects.
+async fn passes_cpu_millis(cluster: &Cluster, resource: Resource, objects: u64, passes: usize) -> Result<f64, Error> {
+    let (connection, before) = (cluster.connect(0).await?, cluster.cpu_micros()?);
+    for first in (0..passes).flat_map(|_| (0..objects).step_by(RANGE_KEYS as usize)) {
         resource.read_range(&connection, first, RANGE_KEYS.min(objects - first)).await?;
     }
-    read_cpu_millis(cluster, resource, objects, RANGE_KEYS, duration).await
+    let ranges = (passes as u64 * objects) as f64 / RANGE_KEYS as f64;
+    Ok((cluster.cpu_micros()? - before) / 1e3 / ranges)
 }
 
 /// Reads `rows` consecutive objects at random positions for `duration`, and returns the CPU time per request.

@@ -1,5 +1,6 @@
 //! Generates the store traffic of a Kubernetes cluster, and finds the largest number of nodes that each server holds.
 
+mod fsyncs;
 pub mod model;
 mod search;
 mod traffic;
@@ -62,8 +63,9 @@ pub async fn run(options: &Options, environment: &str) -> Result<String, Error> 
     }
     rows.sort_by_key(|row| row.1);
     Ok(format!(
-        "| Nodes | Server | Calls/s | p99 of calls (ms) | p99 of watch delivery (ms) | Server CPU (cores) | Generator CPU (cores) \
-         | Peak memory (MiB) | Disk writes (MB/s) | Result |\n|--:|---|--:|--:|--:|--:|--:|--:|--:|---|\n\
+        "| Nodes | Server | Calls/s | p99 of calls (ms) | p99 of watch delivery (ms) | Slowest fsync, at most (ms) \
+         | Server CPU (cores) | Generator CPU (cores) | Peak memory (MiB) | Disk writes (MB/s) | Result |\n\
+         |--:|---|--:|--:|--:|--:|--:|--:|--:|--:|---|\n\
          {}\n{capacities}{environment}\nEach trial lasted {} s and had {} compactions. Stored pods per node: {}. \
          Other processes used at most {:.0}% of the CPU time in any trial.\n",
         String::from_iter(rows.iter().map(line)),
@@ -112,6 +114,7 @@ fn line((server, nodes, trial): &Row) -> String {
         trial.calls_per_second,
         trial.call_p99_millis,
         trial.watch_p99_millis,
+        trial.slowest_fsync_millis,
         trial.server_cores,
         trial.generator_cores,
         trial.mebibytes,

@@ -10,6 +10,7 @@ use pb::request_op::Request;
 use tokio::task::JoinSet;
 use tokio::time::{sleep_until, timeout};
 
+use super::fsyncs::Fsyncs;
 use super::model::{self, Action, COMPACTION_INTERVAL, EVENTS, LEASES, NODES, PODS, Size, WATCHED};
 use super::watches::{Timeline, Watches};
 use crate::client::connection::{COMPACT, Connection};
@@ -100,6 +101,7 @@ pub struct Trial {
     pub calls_per_second: f64,
     pub call_p99_millis: f64,
     pub watch_p99_millis: f64,
+    pub slowest_fsync_millis: f64,
     pub server_cores: f64,
     pub generator_cores: f64,
     pub mebibytes: f64,
@@ -114,6 +116,7 @@ impl Trial {
         calls_per_second: f64::NAN,
         call_p99_millis: f64::NAN,
         watch_p99_millis: f64::NAN,
+        slowest_fsync_millis: f64::NAN,
         server_cores: f64::NAN,
         generator_cores: f64::NAN,
         mebibytes: f64::NAN,
@@ -160,7 +163,7 @@ pub async fn run(cluster: &Cluster, size: Size, duration: Duration, options: &Op
     cluster.wait_until_idle(SETTLE_TIME_MAX).await?;
     cluster.reset_peak_memory()?;
 
-    let bytes_before = device_bytes(&options.data);
+    let (bytes_before, fsyncs_before) = (device_bytes(&options.data), Fsyncs::read(options).await?);
     let (before, own_before, start) = (CpuCounters::read(cluster)?, process_ticks("self")?, Instant::now());
     let agent =
         options.backup_agent.as_ref().map(|program| cluster.start_backup_agent(program, options)).transpose()?;
@@ -186,6 +189,10 @@ pub async fn run(cluster: &Cluster, size: Size, duration: Duration, options: &Op
         eprintln!("  the backup agent used {cores:.3} cores and at most {mebibytes:.0} MiB");
     }
 
+    let fsyncs = Fsyncs::read(options).await?;
+    let [p50, p99, slowest] = [0.5, 0.99, 1.0].map(|quantile| fsyncs.quantile_millis(&fsyncs_before, quantile));
+    eprintln!("  fsyncs took at most {p50} ms at the median, {p99} ms at p99, and {slowest} ms in all");
+
     let State { calls, writes, .. } = std::mem::take(&mut *traffic.state());
     // An overloaded trial can end during its warm-up.
     let begin = if is_overloaded { start } else { begin };
@@ -196,6 +203,7 @@ pub async fn run(cluster: &Cluster, size: Size, duration: Duration, options: &Op
         calls_per_second: sample.operations_per_second,
         call_p99_millis: sample.p99_millis,
         watch_p99_millis: quantile_millis(&mut watches.finish(writes, begin).await?, 0.99)?,
+        slowest_fsync_millis: slowest,
         server_cores: sample.cpu_micros * sample.operations_per_second / 1e6,
         generator_cores: own_ticks as f64 * TICK_MICROS / elapsed_micros,
         mebibytes: cluster.max_mebibytes("VmHWM")?,
