@@ -154,6 +154,9 @@ impl UserPermissions<'_> {
 
     /// Returns the greatest end of any permitted range that contains `key`, or `None` if no role covers the key.
     fn reach(&self, side: Side, key: &[u8]) -> Option<End<&[u8]>> {
+        if let Some(all) = self.auth.merged.get(self.name) {
+            return side(all).reach(key);
+        }
         self.user?.roles.iter().filter_map(|role| side(self.auth.role(role).ok()?).reach(key)).max()
     }
 

@@ -41,7 +41,7 @@ impl Auth {
         let mut next = Auth { revision: self.revision + u64::from(counts), ..self.clone() };
         next.change(change)?;
         assert!(!next.enabled || next.has_root().is_ok(), "root must exist while authentication is enabled");
-        if BYTES_MAX < next.bytes() { Err(Error::TooLarge) } else { Ok(next) }
+        if BYTES_MAX < next.bytes() { Err(Error::TooLarge) } else { Ok(next.with_merged_roles()) }
     }
 
     fn change(&mut self, change: &Change<'_>) -> Result<(), Error> {

@@ -61,6 +61,7 @@ impl Union {
 
     /// The end of the range that holds `key`, if one does.
     pub(crate) fn reach(&self, key: &[u8]) -> Option<End<&[u8]>> {
+        evenkeel_thresholds::steps::count();
         let begun = self.0.partition_point(|(start, _)| start[..] <= *key);
         Some(borrowed(&self.0[begun.checked_sub(1)?].1)).filter(|end| End::Before(key) < *end)
     }

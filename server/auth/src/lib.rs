@@ -13,6 +13,7 @@ mod authorise;
 mod change;
 mod error;
 mod keys;
+mod merged;
 mod role;
 
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -24,6 +25,7 @@ pub use authorise::{Caller, Leases, NoLeases, Operation, Proof};
 pub use change::{BYTES_MAX, Change};
 pub use error::Error;
 pub use keys::Keys;
+use merged::Merged;
 pub use role::{Access, Permission, Role};
 
 /// The name of the root role and the root user. The role permits everything, even if it was never added. The user must
@@ -51,11 +53,13 @@ pub struct Auth {
     users: BTreeMap<Arc<str>, Arc<User>>,
     roles: BTreeMap<Arc<str>, Arc<Role>>,
     is_imported: bool,
+    merged: Merged,
 }
 
 impl Default for Auth {
     fn default() -> Auth {
-        Auth { enabled: false, revision: 1, users: BTreeMap::new(), roles: BTreeMap::new(), is_imported: false }
+        let (users, roles, merged) = Default::default();
+        Auth { enabled: false, revision: 1, users, roles, is_imported: false, merged }
     }
 }
 
@@ -69,11 +73,15 @@ impl Auth {
     ) -> Result<Auth, Error> {
         let users = users.into_iter().map(|(name, user)| (name.into(), Arc::new(user))).collect();
         let roles = roles.into_iter().map(|(name, role)| (name.into(), Arc::new(role))).collect();
-        let auth = Auth { enabled, revision: revision.max(1), users, roles, is_imported: false };
+        let auth = Auth { enabled, revision: revision.max(1), users, roles, ..Auth::default() };
         if enabled {
             auth.has_root()?;
         }
-        if BYTES_MAX < auth.bytes() || i64::try_from(revision).is_err() { Err(Error::TooLarge) } else { Ok(auth) }
+        if BYTES_MAX < auth.bytes() || i64::try_from(revision).is_err() {
+            Err(Error::TooLarge)
+        } else {
+            Ok(auth.with_merged_roles())
+        }
     }
 
     /// Returns whether authentication is enabled.
@@ -105,7 +113,7 @@ impl Auth {
         };
         let users = self.users.iter().map(|(name, it)| (name.clone(), Arc::new(user(it)))).collect();
         let roles = self.roles.iter().map(|(name, it)| (name.clone(), Arc::new(role(it)))).collect();
-        Auth { users, roles, is_imported: true, ..*self }
+        Auth { users, roles, is_imported: true, merged: Merged::default(), ..*self }.with_merged_roles()
     }
 
     /// Returns the auth revision, which counts changes and starts at 1.
@@ -131,6 +139,10 @@ impl Auth {
     /// All roles, by name.
     pub fn roles(&self) -> impl Iterator<Item = (&str, &Role)> {
         self.roles.iter().map(|(name, role)| (&**name, &**role))
+    }
+
+    fn with_merged_roles(self) -> Auth {
+        Auth { merged: Merged::of(&self), ..self }
     }
 
     fn has_root(&self) -> Result<(), Error> {

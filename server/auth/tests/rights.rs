@@ -59,8 +59,13 @@ proptest! {
         granted in collection::btree_map((0..3usize, range()), sample::select(&[Access::Read, Access::Write, Access::ReadWrite]), 0..16),
         (key, range_end) in range(),
         leased in collection::btree_set(sample::select(keys(3)), 0..4),
+        // With more than three roles, a user's permissions are merged.
+        empty_roles in sample::subsequence(&["a", "b", "c"], 0..=3),
     ) {
         let mut auth = enabled();
+        for role in empty_roles {
+            auth = after(&auth, &[Change::AddRole { name: role }, Change::GrantRole { user: "app", role }]);
+        }
         for ((role, (key, end)), access) in &granted {
             let next = auth.apply(&grant(ROLES[*role], *access, key, end));
             prop_assert_eq!(next.is_err(), Interval::from_wire(key, end).is_empty());

@@ -6,6 +6,9 @@
 
 #![no_std]
 
+#[doc(hidden)]
+pub mod steps;
+
 use core::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 /// The usual number of entries in a full leaf of the index. It is small because copying a leaf updates the reference count
@@ -75,7 +78,7 @@ thresholds! {
     FED_BATCHES "fed_batches" = 4, least 0;
     /// Events of a revision that each watcher tests one by one. A larger revision is searched by key.
     TESTED_EVENTS "tested_events" = 64, least 1;
-    /// A watcher that resumes before this many revisions without its only key reads the key's history instead of the ring.
+    /// A watcher that resumes before this many revisions without an event for it reads the history of its keys instead of the ring.
     RESUMED_REVISIONS "resumed_revisions" = 256, least 0;
     /// Watchers whose events a stream pulls at once.
     PULLED_WATCHERS "pulled_watchers" = 64, least 1;
@@ -107,8 +110,8 @@ thresholds! {
     LARGE_VALUE_BYTES "large_value_bytes" = 1_536, least 1;
     /// Rows with small values from which a batch is read like large values if they are scattered.
     SCATTERED_ROWS "scattered_rows" = 64, least 1;
-    /// Bytes of large values to read before yielding to other tasks. This takes about a millisecond.
-    LARGE_BYTES_PER_TURN "large_bytes_per_turn" = 2_560 << 10, least 1;
+    /// Bytes of large values to read before yielding to other tasks. This takes less than half a millisecond.
+    LARGE_BYTES_PER_TURN "large_bytes_per_turn" = 1 << 20, least 1;
     /// Large values of a batch that miss the page cache before the others are not tried. A failed attempt starts a disk
     /// read, which belongs on the disk's threads.
     LARGE_MISSES "large_misses" = 32, least 1;
