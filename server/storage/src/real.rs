@@ -25,6 +25,8 @@ use crate::file_system::LOCK_FILE;
 use crate::wal::{END_FILE, WAL_DIR};
 use crate::wal_dir::{self, Placement};
 
+#[cfg(target_os = "linux")]
+mod direct;
 mod file;
 mod file_system;
 mod pool;
@@ -92,6 +94,9 @@ struct Shared {
     jobs: SyncSender<Job>,
     pool: Pool,
     read_ahead: Arc<ReadAhead>,
+    /// Only the I/O thread uses it.
+    #[cfg(target_os = "linux")]
+    direct: std::sync::Mutex<direct::DirectWriter>,
     unsafe_no_fsync: bool,
     /// The directory lock, which is held as long as any write is possible.
     _lock: Option<fs::File>,
@@ -160,7 +165,16 @@ impl RealDisk {
         let (jobs, queue) = sync_channel(JOBS_MAX);
         thread::Builder::new().name("disk".to_owned()).spawn(move || run(queue)).map_err(failed)?;
         let pool = Pool::start(WAITING_THREADS).map_err(failed)?;
-        let shared = Shared { root, jobs, pool, read_ahead: Arc::default(), unsafe_no_fsync, _lock: lock };
+        let shared = Shared {
+            root,
+            jobs,
+            pool,
+            read_ahead: Arc::default(),
+            #[cfg(target_os = "linux")]
+            direct: Default::default(),
+            unsafe_no_fsync,
+            _lock: lock,
+        };
         Ok(RealDisk { shared: Arc::new(shared), log: None })
     }
 

@@ -133,7 +133,7 @@ impl RealFile {
         &self,
         range: Range<u64>,
         sync: bool,
-        work: impl FnOnce(&fs::File) -> io::Result<()> + Send + 'static,
+        work: impl FnOnce(&Arc<fs::File>) -> io::Result<()> + Send + 'static,
     ) -> Pending {
         self.inner.queued().push(range.clone());
         let (shared, inner) = (self.shared.clone(), self.inner.clone());
@@ -225,8 +225,17 @@ impl File for RealFile {
 
     fn write_both_and_sync(&self, first: (u64, Bytes), second: (u64, Bytes)) -> Pending {
         let end = |(offset, data): &(u64, Bytes)| offset + data.len() as u64;
+        let shared = self.shared.clone();
         self.change(first.0.min(second.0)..end(&first).max(end(&second)), true, move |file| {
-            [first, second].iter().try_for_each(|(offset, data)| write_in_chunks(file, *offset, data))
+            write_in_chunks(file, first.0, &first.1)?;
+            #[cfg(target_os = "linux")]
+            if !shared.unsafe_no_fsync {
+                let mut direct = shared.direct.lock().unwrap_or_else(PoisonError::into_inner);
+                if direct.write(file, first.0..end(&first), second.0, &second.1)? {
+                    return Ok(());
+                }
+            }
+            write_in_chunks(file, second.0, &second.1)
         })
     }
 
