@@ -15,12 +15,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_history::table::{self, Start, Startup};
-use evenkeel_mvcc::Store;
+use evenkeel_mvcc::{Store, ValueRef};
 use evenkeel_raft::types::SnapshotMeta;
-use evenkeel_raft::{Entry, HardState, Index, MissingEntries, Raft, Restored, Term, mutant};
+use evenkeel_raft::{Entry, HardState, Index, Raft, Restored, Term, mutant};
 use evenkeel_storage::checkpoint::{CHECKPOINT_DIR, remove_leftovers, retain_deltas, stored_identity};
 use evenkeel_storage::wal::{END_FILE, Identity, LossKind, Options, Repair, Survey};
-use evenkeel_storage::{LogStart, Recovered, ValueLocation, Wal, WalError, guard, is_out_of_space, without_advice};
+use evenkeel_storage::{
+    LogStart, Recovered, ValueLocation, ValueRequest, Wal, WalError, guard, is_out_of_space, without_advice,
+};
 use evenkeel_types::thresholds;
 
 use crate::cluster::join::{self, Others};
@@ -38,7 +40,7 @@ use crate::member::incarnation::{Record, files, random};
 use crate::member::{Ids, failpoint, space};
 use crate::offline::older_copy::OlderCopy;
 use crate::release::{self, Release};
-use crate::state::{Cluster, State};
+use crate::state::{Cluster, State, evicted};
 
 /// How often a new member whose disk is full tries to create its files.
 const FULL_DISK_PAUSE: Duration = Duration::from_secs(1);
@@ -61,6 +63,8 @@ pub struct Booted {
     pub storage: Release,
     /// The WAL location of the payload of each Raft entry.
     pub places: Vec<(Index, ValueLocation)>,
+    /// The entries whose payloads are only in the WAL.
+    pub evicted: Vec<(Index, ValueRef)>,
     /// Whether it has just rejoined the cluster as the replacement for a corrupt member.
     pub has_rejoined: bool,
 }
@@ -250,7 +254,7 @@ async fn recover(
         env.observer.observe(Event::Distrusted { reason });
     }
     failpoint!(env, "boot.before_wal");
-    let survey = Wal::survey(Arc::clone(disk), options(config, ids), found.start).await;
+    let survey = survey(config, env, ids, found.start).await;
     if survey.is_err() {
         refuse_older_copy(config, env).await?;
     }
@@ -266,7 +270,8 @@ async fn recover(
         false => (force_check::Left::default(), Index(1) < survey.last().index),
     };
     let has_peers = !config.force_new_cluster && wal::has_other_voters(&before.configuration, ids.member);
-    let (mut wal, mut recovered, missing) = open_wal(config, env, ids, survey, &found, has_peers).await?;
+    let (mut wal, mut recovered, mut evicted) = open_wal(config, env, ids, survey, &found, has_peers).await?;
+    let missing = wal.missing_entries().filter(|_| has_peers);
     failpoint!(env, "boot.wal_read");
     if repairs_incarnation
         && let Err(error) = files::write(&**disk, &incarnation).await
@@ -316,13 +321,26 @@ async fn recover(
         applied: found.start.index,
     };
     let mut raft = Raft::new(core_config(config, ids, env.seed), restored);
+    evicted.retain(|(index, _)| (raft.first_index()..=raft.last_index()).contains(index));
+    evicted.iter().for_each(|(index, payload)| raft.mark_evicted(*index, payload.len as usize));
     missing.into_iter().for_each(|missing| raft.set_missing_entries(missing));
     note_if_only_member(&raft, ids, &mut wal);
     let samples = LogSamples::load(&**disk, &raft).await;
     let committed = samples.newest();
     mutant!(config.mutants, enabled LogSamplesIgnored | RestartForgetsCommits => let committed = Index(0));
     raft.protect_committed(committed);
-    Ok(Booted { ids, incarnation, samples, raft, wal, state: found.state, storage, places, has_rejoined: false })
+    Ok(Booted {
+        ids,
+        incarnation,
+        samples,
+        raft,
+        wal,
+        state: found.state,
+        storage,
+        places,
+        evicted,
+        has_rejoined: false,
+    })
 }
 
 /// The membership at the end of the Raft log.
@@ -331,7 +349,16 @@ fn cluster_after(state: &State, entries: &[(Entry, ValueLocation)]) -> Cluster {
     logged.last().expect("there is at least the applied configuration")
 }
 
-/// Opens the WAL, unless it has lost too much. Also returns the entries that the member must get back from the other voters.
+async fn survey(config: &Config, env: &Env, ids: Ids, start: LogStart) -> Result<Survey, WalError> {
+    let limit = evicted::limit(config);
+    mutant!(config.mutants, enabled StartLoadsAllEntries => let limit = evenkeel_storage::wal::PayloadLimit::NONE);
+    Wal::survey_within(Arc::clone(&env.disk), options(config, ids), start, limit).await
+}
+
+/// A WAL that is open for writing, its contents, and the entries whose payloads are evicted.
+type Opened = (Wal, Recovered, Vec<(Index, ValueRef)>);
+
+/// Opens the WAL, unless it has lost too much.
 async fn open_wal(
     config: &Config,
     env: &Env,
@@ -339,7 +366,7 @@ async fn open_wal(
     survey: Survey,
     found: &checkpoint::Loaded,
     has_peers: bool,
-) -> Result<(Wal, Recovered, Option<MissingEntries>), ServeError> {
+) -> Result<Opened, ServeError> {
     let refusal = wal::refusal(&survey, found, has_peers).await;
     if refusal.is_some() || OlderCopy::is_possible(&survey) {
         refuse_older_copy(config, env).await?;
@@ -373,14 +400,13 @@ async fn open_wal(
             _ => tracing::error!(problem, "the last write of the WAL is corrupt; nothing is lost. Check the disk"),
         }
     }
-    let (wal, mut recovered) = Box::pin(open_when_there_is_room(config, env, survey, found.start, ids))
+    let (wal, mut recovered, evicted) = Box::pin(open_when_there_is_room(config, env, survey, found.start, ids))
         .await
         .map_err(|e| bad_wal(config, e))?;
     if let Some(Repair { file, offset, bytes }) = recovered.repaired.take().filter(|_| !has_loss) {
         tracing::warn!(file, offset, bytes, "removed a torn, unacknowledged write at the end of the log");
     }
-    let missing = wal.missing_entries().filter(|_| has_peers);
-    Ok((wal, recovered, missing))
+    Ok((wal, recovered, evicted))
 }
 
 /// Opening may add a record for which the last segment has no room. The member then waits for space, as a running one does.
@@ -390,16 +416,19 @@ async fn open_when_there_is_room(
     mut survey: Survey,
     start: LogStart,
     ids: Ids,
-) -> Result<(Wal, Recovered), WalError> {
+) -> Result<Opened, WalError> {
+    let located =
+        |ValueRequest { place: ValueLocation { segment, offset, len }, crc }| ValueRef { segment, offset, len, crc };
     loop {
+        let evicted = survey.evicted().map(|(index, request)| (index, located(request))).collect();
         match survey.open().await {
             Err(error @ WalError::NoRoom { .. }) => {
                 tracing::error!(%error, "the disk is full, so this member cannot start yet")
             }
-            opened => return opened,
+            opened => return opened.map(|(wal, recovered)| (wal, recovered, evicted)),
         }
         env.clock.sleep(FULL_DISK_PAUSE).await;
-        survey = Wal::survey(Arc::clone(&env.disk), options(config, ids), start).await?;
+        survey = self::survey(config, env, ids, start).await?;
     }
 }
 
@@ -445,6 +474,7 @@ async fn initialise(
         state,
         storage,
         places: Vec::new(),
+        evicted: Vec::new(),
         has_rejoined: false,
     })
 }
@@ -477,7 +507,12 @@ async fn create_files(
     let disk = &env.disk;
     // A WAL without a checkpoint is left over from an interrupted initialization. Nothing in it was ever acknowledged.
     Wal::discard(&**disk).await.map_err(|e| (bad_data(config, e), false))?;
-    let wal = Wal::create(Arc::clone(disk), options(config, ids)).await.map_err(|error| {
+    let is_joining = state.cluster().configuration.members().is_empty();
+    let wal = match is_joining {
+        true => Wal::create_for_large_commits(Arc::clone(disk), options(config, ids)).await,
+        false => Wal::create(Arc::clone(disk), options(config, ids)).await,
+    };
+    let wal = wal.map_err(|error| {
         let is_full = matches!(&error, WalError::NoRoom { .. })
             || matches!(&error, WalError::Io { source, .. } if is_out_of_space(source));
         (bad_data(config, error), is_full)

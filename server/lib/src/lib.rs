@@ -121,7 +121,7 @@ fn boxed_boot<'a>(config: &'a Config, env: &'a Env) -> BoxFuture<'a, Result<Boot
 
 /// Creates the components from the lowest layer up, and starts the tasks.
 fn start(context: &Arc<Context>, booted: Booted, mut listeners: Listeners) -> Result<Server, ValueError> {
-    let Booted { raft, wal, state, storage, places, samples, has_rejoined, .. } = booted;
+    let Booted { raft, wal, state, storage, places, evicted, samples, has_rejoined, .. } = booted;
     let write_samples = samples.writer(context.clone());
     context.metrics.repairs.inc_by(has_rejoined.into());
     context.metrics.cluster_id.with_label_values(&[format!("{:x}", context.ids.cluster)]).set(1);
@@ -174,7 +174,7 @@ fn start(context: &Arc<Context>, booted: Booted, mut listeners: Listeners) -> Re
             leases,
             leader_tasks,
         },
-        Owned { raft, wal, places, samples, writer, inputs, answer },
+        Owned { raft, wal, places, evicted, samples, writer, inputs, answer },
     );
     listeners.serve_metrics(services.inspector.clone());
     let serving = serve_clients(

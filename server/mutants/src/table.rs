@@ -654,6 +654,13 @@ after_known_bugs! {
         "an undo overwrites a key that has changed since its preview";
     ProxyLoginNotRepeated = 223, "proxy-login-not-repeated", Own,
         "the gRPC proxy leaves a login on a member that has gone silent";
+    StartLoadsAllEntries = 262, "start-loads-all-entries", Own,
+        "a start keeps the payloads of all entries since the checkpoint in memory",
+        test("no_cost_grows_faster_than_its_input_and_result");
+    EvictedEntryAppliedEmpty = 263, "evicted-entry-applied-empty", Own,
+        "an entry whose payload a start has left in the WAL is applied without it";
+    SharedSliceIgnoresFilter = 264, "shared-slice-ignores-filter", Own,
+        "a watcher that catches up gets the events that were collected for a watcher with another filter";
     BenignSmallBatches = 54, "benign-small-batches", Benign,
         "a group commit omits the one pending write that is queued behind it";
     BenignExtraHeartbeat = 55, "benign-extra-heartbeat", Benign,

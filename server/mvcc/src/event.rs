@@ -4,7 +4,9 @@ use crate::history::{Row, Stored};
 use crate::interval::Key;
 use crate::revision::{LeaseId, Revision};
 use crate::value::ValueRef;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::hint::black_box;
 
 /// What happened to the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,4 +64,17 @@ pub struct RevisionEvents {
     pub revision: Revision,
     /// The changes. Never empty.
     pub events: Vec<Event>,
+}
+
+impl RevisionEvents {
+    /// Loads what dropping these revisions touches into the CPU's cache. Each loop overlaps its cache misses.
+    #[doc(hidden)]
+    pub fn prefetch<'a>(all: impl Iterator<Item = &'a Arc<RevisionEvents>> + Clone) {
+        black_box(all.clone().fold(0, |sum, one| sum ^ Arc::strong_count(one) ^ one.events.len()));
+        let first_events = all.filter_map(|one| one.events.first());
+        black_box(
+            first_events.clone().fold(0, |sum, event| sum ^ event.row.key.len() ^ usize::from(event.prev.is_some())),
+        );
+        black_box(first_events.fold(0, |sum, event| sum ^ Arc::strong_count(&event.row.key)));
+    }
 }

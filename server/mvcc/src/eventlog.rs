@@ -16,6 +16,9 @@ const KEY_BYTES_MAX: usize = 32 << 20;
 /// would be read and encoded separately for each watcher.
 const UNWATCHED_EVENTS_MAX: usize = 4_096;
 
+/// The oldest revisions have left the CPU's cache, so this many are loaded together before they are evicted.
+const PREFETCHED_REVISIONS: usize = 16;
+
 /// A ring of the events of the newest revisions, without a gap between them.
 pub(crate) struct EventLog {
     ring: VecDeque<Arc<RevisionEvents>>,
@@ -56,6 +59,9 @@ impl EventLog {
         self.ring.push_back(events);
         // Even the newest revision is evicted if it is too large by itself. It remains in the revision history.
         let events_max = if is_watched { self.events_max } else { self.events_max.min(UNWATCHED_EVENTS_MAX) };
+        if events_max < self.events && self.head % PREFETCHED_REVISIONS as i64 == 0 {
+            RevisionEvents::prefetch(self.ring.iter().take(PREFETCHED_REVISIONS));
+        }
         while events_max < self.events || KEY_BYTES_MAX < self.key_bytes {
             let oldest = self.ring.pop_front().expect("events are counted while they are in the ring");
             self.events -= oldest.events.len();

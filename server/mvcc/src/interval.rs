@@ -50,6 +50,7 @@ impl Interval {
 
     /// True when `key` is inside.
     pub fn contains(&self, key: &[u8]) -> bool {
+        evenkeel_thresholds::steps::count();
         match &self.end {
             End::Single => *key == *self.start,
             End::Open => *self.start <= *key,

@@ -24,6 +24,7 @@ fn name(serial: u32, place: u32) -> u64 {
 }
 
 fn split(name: u64) -> (u32, usize) {
+    evenkeel_thresholds::steps::count();
     ((name >> 32) as u32, name as u32 as usize)
 }
 

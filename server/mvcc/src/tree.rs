@@ -116,6 +116,7 @@ impl<K, V: Summarize> Node<K, V> {
 fn child_of<K: Borrow<Q>, V: Summarize, Q: Ord + ?Sized>(children: &[Child<K, V>], key: &Q) -> usize {
     // The first child holds all keys below the second child's separator, regardless of its own `first`. The search is
     // linear instead of binary, because the CPU can then load several keys at once.
+    evenkeel_thresholds::steps::count();
     let others = &children[1..];
     others.iter().position(|child| key < child.first.borrow()).unwrap_or(others.len())
 }

@@ -18,13 +18,13 @@
 
 use crate::event::{Event, EventKind, RevisionEvents};
 use crate::eventlog::EventLog;
-use crate::interval::{End, Interval};
+use crate::interval::Interval;
 use crate::revision::Revision;
 use crate::slots::Slots;
 use crate::store::Store;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use evenkeel_thresholds::RESUMED_REVISIONS;
+use evenkeel_thresholds::{RESUMED_REVISIONS, TESTED_EVENTS};
 
 mod batch;
 mod history;
@@ -177,15 +177,13 @@ impl<O> Watchers<O> {
         id
     }
 
-    /// Whether a watcher would search much of the ring for few events. The watchers of a busy key share the ring's encodings instead.
+    /// Whether a watcher would search much of the ring for few events. The watchers of busy keys share the ring's encodings instead.
     fn is_rare_and_far(&self, spec: &WatchSpec, cursor: i64) -> bool {
         let recent = self.log.head() + 1 - RESUMED_REVISIONS.get() as i64;
         let matches = |source: &Arc<RevisionEvents>| {
             self.log.candidates(source, &spec.interval).any(|at| spec.wants(&source.events[at as usize]))
         };
-        spec.interval.end == End::Single
-            && cursor.max(self.log.first()) < recent
-            && !self.log.since(recent).any(matches)
+        cursor.max(self.log.first()) < recent && !self.log.since(recent).any(matches)
     }
 
     /// Removes a watcher. False when there is none.
@@ -281,7 +279,7 @@ impl<O> Watchers<O> {
 
     /// Returns the waiting events of a watcher without consuming them, each as its revision and its position in it.
     /// Returns `None` unless all of them are in the ring, above the compact revision, and within the newest `events`
-    /// events. After sending them all, call [`Watchers::caught_up`].
+    /// events of small revisions. After sending them all, call [`Watchers::caught_up`].
     pub fn peek(
         &self,
         id: WatcherId,
@@ -289,7 +287,10 @@ impl<O> Watchers<O> {
         events: usize,
     ) -> Option<impl Iterator<Item = (&Arc<RevisionEvents>, usize)>> {
         let watcher @ Watcher { spec, cursor, .. } = self.watchers.get(id.0).filter(|watcher| watcher.behind)?;
-        let few = |left: usize, source: &Arc<RevisionEvents>| left.checked_sub(source.events.len());
+        // A large revision is left to a pull, which searches it by key.
+        let few = |left: usize, source: &Arc<RevisionEvents>| {
+            left.checked_sub(source.events.len()).filter(|_| source.events.len() <= TESTED_EVENTS.get())
+        };
         let is_in_ring = watcher.ring_start(&self.log) <= *cursor && compacted.0 < *cursor;
         let is_near = is_in_ring && self.log.since(*cursor).try_fold(events, few).is_some();
         is_near.then(|| {

@@ -25,7 +25,7 @@ pub(crate) struct Log {
     entries: VecDeque<Entry>,
     /// Payload bytes of `entries`.
     bytes: usize,
-    /// The size of the evicted data of each of the oldest entries. It is 0 for an entry that is not a command.
+    /// The size of the evicted data of each of the oldest entries. It is 0 for an entry that has kept its payload.
     evicted: VecDeque<usize>,
 }
 
@@ -98,6 +98,16 @@ impl Log {
         }
     }
 
+    /// Records that a command, which has empty data, had `bytes` before. Calls must be in log order.
+    pub(crate) fn mark_evicted(&mut self, index: Index, bytes: usize) {
+        assert!(self.last_evicted() < index, "entry {index} is out of order");
+        let position = self.position(index).expect("it is after the base");
+        let is_empty = matches!(&self.entries[position].payload, Payload::Data(data) if data.is_empty());
+        assert!(is_empty, "entry {index} is not a command with empty data");
+        self.evicted.resize(position, 0);
+        self.evicted.push_back(bytes);
+    }
+
     /// `None` outside `base..=last`.
     pub(crate) fn term_at(&self, index: Index) -> Option<Term> {
         if index == self.base {
@@ -135,9 +145,10 @@ impl Log {
     /// Removes all entries after `keep`.
     pub(crate) fn truncate(&mut self, keep: Index) {
         assert!(self.base <= keep, "cannot truncate to {keep}: the log is compacted up to {}", self.base);
-        assert!(self.last_evicted() <= keep, "cannot truncate to {keep}: evicted entries are committed");
         self.bytes -= self.size_bytes(keep.next(), self.last());
-        self.entries.truncate((keep.0 - self.base.0) as usize);
+        let count = (keep.0 - self.base.0) as usize;
+        self.entries.truncate(count);
+        self.evicted.truncate(count);
     }
 
     /// Removes all entries up to and including `upto`, which becomes the base.
@@ -276,6 +287,21 @@ mod tests {
         assert_eq!(log.bytes(), 3);
         log.reset(Index(40), Term(6));
         assert_eq!((log.bytes(), log.newest_within(0)), (0, Index(40)));
+    }
+
+    #[test]
+    fn an_entry_that_replaces_an_evicted_one_has_its_own_data() {
+        let entry = |index, term, data: &[u8]| Entry {
+            term: Term(term),
+            index: Index(index),
+            payload: Payload::Data(data.into()),
+        };
+        let mut log = Log::new(Index(0), Term(0), [entry(1, 1, b"kept"), entry(2, 1, b""), entry(3, 1, b"")].into());
+        [2, 3].into_iter().for_each(|index| log.mark_evicted(Index(index), 10));
+        log.truncate(Index(2));
+        log.push(entry(3, 2, b"new"));
+        assert_eq!([1, 2, 3].map(|index| log.get(Index(index)).is_some()), [true, false, true]);
+        assert_eq!((log.last_evicted(), log.slice(Index(1), Index(3), 100).1), (Index(2), 17));
     }
 
     #[test]

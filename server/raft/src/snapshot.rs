@@ -79,6 +79,16 @@ impl Raft {
         self.log.evict(upto);
     }
 
+    /// Declares that a [restored](crate::Restored) command has empty data in place of `bytes` that are still on the disk. It is
+    /// then [evicted](Raft::evict), and the caller must also restore its data before it applies it.
+    ///
+    /// # Panics
+    ///
+    /// Panics unless the entry is such a command, and follows all that are evicted.
+    pub fn mark_evicted(&mut self, index: Index, bytes: usize) {
+        self.log.mark_evicted(index, bytes);
+    }
+
     /// Returns the index up to which data is [evicted](Raft::evict), or `first_index() - 1` if none is.
     pub fn last_evicted(&self) -> Index {
         self.log.last_evicted()

@@ -25,8 +25,6 @@ const FOLLOWING: [Following; 4] = [
 /// Proposals stay queued after their clients have given up, so the queues need their own bound. Each queue gets half of
 /// the memory budget, but at least this many bytes.
 const QUEUE_BYTES_MIN: usize = 32 << 20;
-/// A start loads the entries since the last checkpoint, so the next one is due at the cgroup's limit divided by this.
-const REPLAY_CGROUP_DIVISOR: u64 = 8;
 /// By default, the read cache gets the machine's memory or the cgroup's limit divided by these, whichever is less.
 const CACHE_MACHINE_DIVISOR: u64 = 16;
 const CACHE_CGROUP_DIVISOR: u64 = 8;
@@ -51,7 +49,6 @@ impl Settings {
         self.memory_limit = Some(memory_limit);
         fit_capacity(&mut self.config.capacity, memory_limit, &self.fixed_limits);
         fit_queues(&mut self.config.limits, &self.config.capacity);
-        self.config.checkpoint_log_bytes = self.config.checkpoint_log_bytes.min(memory_limit / REPLAY_CGROUP_DIVISOR);
     }
 
     /// Sizes the read cache for a machine with this much memory. Call it after [`Settings::fit_into_memory`].

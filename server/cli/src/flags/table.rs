@@ -287,7 +287,7 @@ const MAINTENANCE: &[Flag] = &[
 #[rustfmt::skip]
 const LIMITS: &[Flag] = &[
     flag("max-watchers", Uint, "1048576", Own, "Maximum number of watchers on this member. The default is lower under a small cgroup memory limit."),
-    flag("max-watchers-per-stream", Uint, "131072", Own, "Maximum number of watchers on one watch stream."),
+    flag("max-watchers-per-stream", Uint, "1048576", Own, "Maximum number of watchers on one watch stream."),
     flag("max-watch-streams", Uint, "1048576", Own, "Maximum number of watch streams on this member. The default is lower under a small cgroup memory limit."),
     flag("max-leases", Uint, "33554432", Own, "Maximum number of leases in the cluster. At the limit, this member rejects lease grants."),
     flag("max-calls-in-flight", Uint, "65536", Own, "Number of concurrent unary requests at which this member counts as overloaded. Each connection is then limited to 1/16 of --max-calls-per-connection."),

@@ -31,7 +31,7 @@ impl Capacity {
     /// The defaults.
     pub const DEFAULT: Capacity = Capacity {
         watchers: 1 << 20,
-        watchers_per_stream: 1 << 17,
+        watchers_per_stream: 1 << 20,
         watch_streams: 1 << 20,
         leases: 1 << 25,
         long_reads: 4,

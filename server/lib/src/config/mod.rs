@@ -300,7 +300,7 @@ pub struct WatchLimits {
     pub log_events: usize,
     /// The size limit of one response. A single revision is never split to meet it.
     pub batch: PullLimit,
-    /// Events in a large slice of history that is read for a lagging watcher, unless one revision has more.
+    /// Events in a large slice of history that is read for a lagging watcher, unless one revision has more. It grows with a large store.
     pub slice_events: usize,
     /// Keys of the history that are scanned before yielding to other tasks.
     pub keys_per_turn: usize,

@@ -63,15 +63,15 @@ pub(super) fn size_factor(versions: u64, bytes: u64) -> u64 {
     (versions / FACTOR_VERSIONS).min(bytes / FACTOR_BYTES).max(1)
 }
 
-/// The payload bytes after which a checkpoint is due. A restart loads all entries after the last checkpoint into memory, so
-/// the [`size_factor`] raises the `configured` limit only up to half of the memory `budget`. The other half is for the
+/// The payload bytes after which a checkpoint is due. After a rollback, 0.4.0 loads all entries after the last checkpoint
+/// into memory, so the [`size_factor`] raises the `configured` limit only up to half of the memory `budget`. The other half is for the
 /// entries that arrive while the checkpoint is written.
 fn log_bytes_max(configured: u64, factor: u64, budget: usize) -> u64 {
     configured.saturating_mul(factor).min(budget as u64 / 2).max(configured)
 }
 
-/// The size of the WAL that deltas may cover. A member that cannot use them loads those entries too, so they must fit into memory
-/// that is unused at startup.
+/// The size of the WAL that deltas may cover. An earlier release that cannot use them loads those entries too, so they must fit
+/// into memory that is unused at startup.
 fn delta_log_bytes_max(config: &Config, factor: u64) -> u64 {
     let unused = config.read_cache_bytes.unwrap_or(0).max(config.capacity.bytes_in_flight / 2);
     config.checkpoint_log_bytes.saturating_mul(factor).min(unused as u64)

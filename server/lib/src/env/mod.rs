@@ -60,6 +60,8 @@ pub trait Clock: Send + Sync {
     fn block_in_place(&self, wait: &mut dyn FnMut()) {
         self.blocked(wait);
     }
+    /// Lets other threads that wait for this CPU run first.
+    fn yield_cpu(&self) {}
     /// The name under which a clock written for release 0.1 implements [`Clock::block_in_place`].
     #[doc(hidden)]
     fn blocked(&self, wait: &mut dyn FnMut()) {

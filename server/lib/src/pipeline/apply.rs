@@ -35,7 +35,7 @@ use crate::state::format::Unreadable;
 use crate::state::lookup::{self, Absent, Memory};
 use crate::state::received::ReceivedSnapshot;
 use crate::state::shared::{Shared, Writer};
-use crate::state::{State, auth, feature_gates, format, from_wire};
+use crate::state::{State, auth, evicted, feature_gates, format, from_wire};
 use crate::watch::hub::Hub;
 
 mod ahead;
@@ -145,8 +145,24 @@ impl Applier {
         self.checkpointer.stop().await;
     }
 
-    async fn apply_all(&mut self, entries: Vec<Entry>) -> Result<(), String> {
+    /// Reads the payloads that the start has left in the WAL.
+    async fn restore_evicted(&self, entries: &mut [Entry]) -> Result<(), String> {
+        let began = self.context.now();
+        loop {
+            let evicted = self.places.evicted_among(entries);
+            let Some(first) = evicted.first().map(|(entry, _)| entry.index) else { return Ok(()) };
+            mutant!(self.context.config.mutants, EvictedEntryAppliedEmpty => return Ok(()));
+            if let Err(error) = Box::pin(evicted::restore(evicted, self.shared.values())).await
+                && !self.waited_for_repair(began).await
+            {
+                return Err(format!("entry {first} needs a value that cannot be read: {error}"));
+            }
+        }
+    }
+
+    async fn apply_all(&mut self, mut entries: Vec<Entry>) -> Result<(), String> {
         failpoint!(self.context, "apply.before_batch");
+        self.restore_evicted(&mut entries).await?;
         mutant!(self.context.config.mutants, BenignYield => tokio::task::yield_now().await);
         self.context.background.note_request();
         let last = entries.last().map(|e| e.index);

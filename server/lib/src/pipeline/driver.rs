@@ -8,6 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_mvcc::ValueRef;
 use evenkeel_raft::message::{Body, Message};
 use evenkeel_raft::ready::{Input as RaftInput, ProposeError, Role, WriteSeq};
 use evenkeel_raft::{ChangeError, Data, Index, Raft, Term, mutant};
@@ -127,7 +128,7 @@ impl Driver {
         parts: &Parts<'_>,
         raft: Raft,
         samples: LogSamples,
-        locations: &Arc<PayloadLocations>,
+        (locations, evicted): (&Arc<PayloadLocations>, Vec<(Index, ValueRef)>),
         queues: Queues,
         answer: AnswerPeer,
     ) -> Driver {
@@ -149,7 +150,7 @@ impl Driver {
             loss: Loss::new(context, raft.missing_entries()),
             position_report: PositionReport::new(parts, locations),
             prober: Prober::default(),
-            spool: Spool::new(parts),
+            spool: Spool::new(parts, evicted),
             first_start: FirstStart::begin(context, shared, consensus, &raft),
             raft,
             samples,

@@ -3,7 +3,8 @@
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard};
 
-use evenkeel_raft::Index;
+use evenkeel_mvcc::ValueRef;
+use evenkeel_raft::{Entry, Index, Payload};
 use evenkeel_storage::ValueLocation;
 use tokio::sync::Notify;
 
@@ -15,6 +16,8 @@ const CAPACITY_MIN: usize = 4_096;
 pub struct PayloadLocations {
     /// In log order.
     known: Mutex<VecDeque<(Index, ValueLocation)>>,
+    /// The payloads that the start has [evicted](crate::state::evicted), in log order.
+    evicted: Mutex<VecDeque<(Index, ValueRef)>>,
     filled: Notify,
 }
 
@@ -35,8 +38,40 @@ impl PayloadLocations {
         }
     }
 
+    /// Records the payloads that the start has left in the WAL.
+    pub fn set_evicted(&self, evicted: impl Iterator<Item = (Index, ValueRef)>) {
+        *self.evicted() = evicted.collect();
+    }
+
+    /// The location of the payload that the start has evicted at this index. Another entry may have replaced that one since.
+    pub fn evicted_at(&self, index: Index) -> Option<ValueRef> {
+        let evicted = self.evicted();
+        evicted.binary_search_by_key(&index, |(index, _)| *index).ok().map(|at| evicted[at].1)
+    }
+
+    /// Returns those of `entries` whose payloads are evicted, and forgets the payloads of earlier entries.
+    pub fn evicted_among<'a>(&self, entries: &'a mut [Entry]) -> Vec<(&'a mut Entry, ValueRef)> {
+        let Some(first) = entries.first() else { return Vec::new() };
+        if !self.forget_evicted(first.index.prev()) {
+            return Vec::new();
+        }
+        let empty = entries.iter_mut().filter(|entry| matches!(&entry.payload, Payload::Data(data) if data.is_empty()));
+        empty.filter_map(|entry| self.evicted_at(entry.index).map(|payload| (entry, payload))).collect()
+    }
+
+    /// Returns whether any evicted payloads remain.
+    fn forget_evicted(&self, upto: Index) -> bool {
+        let mut evicted = self.evicted();
+        while evicted.pop_front_if(|(index, _)| *index <= upto).is_some() {}
+        if evicted.is_empty() {
+            evicted.shrink_to_fit();
+        }
+        !evicted.is_empty()
+    }
+
     /// Drops the entries that a snapshot at `index` covers.
     pub fn forget_upto(&self, index: Index) {
+        self.forget_evicted(index);
         self.known().retain(|(known, _)| index < *known);
     }
 
@@ -72,6 +107,10 @@ impl PayloadLocations {
     /// Resolves when new locations may have been recorded.
     pub async fn filled(&self) {
         self.filled.notified().await;
+    }
+
+    fn evicted(&self) -> MutexGuard<'_, VecDeque<(Index, ValueRef)>> {
+        self.evicted.lock().expect("not poisoned")
     }
 
     fn known(&self) -> MutexGuard<'_, VecDeque<(Index, ValueLocation)>> {

@@ -21,6 +21,7 @@ mod retention;
 
 use std::sync::Arc;
 
+use evenkeel_mvcc::ValueRef;
 use evenkeel_proto::peer::Ask;
 use evenkeel_raft::{Index, NodeId, Raft};
 use evenkeel_storage::{ValueLocation, Wal};
@@ -80,6 +81,8 @@ pub struct Owned {
     pub wal: Wal,
     /// The WAL locations of the recovered entries' payloads.
     pub places: Vec<(Index, ValueLocation)>,
+    /// The entries whose payloads are only in the WAL.
+    pub evicted: Vec<(Index, ValueRef)>,
     /// The samples of the committed entries.
     pub samples: LogSamples,
     /// Write access to the state.
@@ -107,7 +110,7 @@ impl Pipeline {
     /// Connects the tasks, and starts the delivery of peer messages to the driver.
     pub fn new(
         parts: &Parts<'_>,
-        Owned { raft, wal, places: found, samples, writer, inputs, answer }: Owned,
+        Owned { raft, wal, places: found, evicted, samples, writer, inputs, answer }: Owned,
     ) -> Pipeline {
         let Context { ids, config, env, .. } = &**parts.context;
         let limits = config.limits;
@@ -122,13 +125,20 @@ impl Pipeline {
         let weak_log = log.downgrade();
         let (places, applied) = (Arc::new(PayloadLocations::default()), parts.shared.applied_index());
         places.restore(found.into_iter().filter(|(index, _)| applied < *index));
+        places.set_evicted(evicted.iter().copied().filter(|(index, _)| applied < *index));
         parts.context.resources.track(&places, |places| [Usage::of("payload_locations", places.count())]);
         env.network.start(NodeId(ids.member), ids.cluster, to_driver);
 
         let log_task = LogTask::new(parts, wal, &places, log_works, has_persisted, apply.clone());
         let applier = Applier::new(parts, writer, &places, apply_works, &log);
-        let driver =
-            Driver::new(parts, raft, samples, &places, Queues { inputs, inbox, log, apply, persisted }, answer);
+        let driver = Driver::new(
+            parts,
+            raft,
+            samples,
+            (&places, evicted),
+            Queues { inputs, inbox, log, apply, persisted },
+            answer,
+        );
         let [driver_pulse, log_pulse, apply_pulse] = task_probes.clone();
         Pipeline {
             tasks: [

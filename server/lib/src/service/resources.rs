@@ -5,7 +5,6 @@ use crate::config::REQUEST_OVERHEAD_BYTES;
 use crate::member::resources::Usage;
 use crate::metrics::limits::{WATCH_STREAM_BYTES, WATCHER_BYTES};
 use crate::state::shared::Shared;
-use crate::watch::catch_up::PARTS_PER_SLICE;
 
 pub(super) fn track(parts: &Dependencies<'_>) {
     let (resources, config) = (&parts.context.resources, &parts.context.config);
@@ -20,10 +19,6 @@ pub(super) fn track(parts: &Dependencies<'_>) {
     resources.track(parts.peer_rpcs, move |rpcs| [Usage::of("open_asks", rpcs.count()).at_most(limits.open_asks)]);
     resources.track(parts.leases, |leases| leases.deadlines().usage());
     resources.track(parts.shared, Shared::usage);
-    resources.track(parts.hub, |hub| {
-        let (all, free) = (hub.limits().large_slices, hub.large_slices().available_permits() / PARTS_PER_SLICE);
-        [Usage::of("watch_slices", all - free).at_most(all)]
-    });
     resources.track(parts.hub, |hub| hub.usage());
     let budget = parts.context.budget.clone();
     resources.track(parts.hub, move |hub| {

@@ -193,6 +193,11 @@ impl Buffer {
     }
 
     fn trim(&mut self, limit: usize, now: Duration) {
+        /// The oldest changes have left the CPU's cache, so this many are loaded together.
+        const PREFETCHED: usize = 16;
+        if limit < self.memory && self.start.index.is_multiple_of(PREFETCHED as u64) {
+            RevisionEvents::prefetch(self.changes.iter().take(PREFETCHED).filter_map(|change| change.keys.as_ref()));
+        }
         while let Some(oldest) = self.changes.pop_front_if(|oldest| limit < self.memory || oldest.at + AGE_MAX < now) {
             (self.start, self.memory) = (oldest.position, self.memory - oldest.memory);
         }

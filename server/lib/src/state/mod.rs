@@ -16,6 +16,7 @@ pub mod changes;
 mod cluster;
 pub mod entry;
 pub(crate) mod events;
+pub mod evicted;
 pub mod feature_gates;
 pub mod format;
 pub mod from_wire;

@@ -11,7 +11,7 @@
 //! Lock order: the member's state first, then the hub. The apply task publishes while it modifies the state, so no code
 //! here may lock the state while it holds the hub's lock.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll};
@@ -22,10 +22,9 @@ use evenkeel_mvcc::{
 use evenkeel_raft::{Mutants, mutant};
 use evenkeel_types::thresholds;
 use futures_util::task::AtomicWaker;
-use tokio::sync::Semaphore;
 
-use super::catch_up::PARTS_PER_SLICE;
 use super::encodings::Encodings;
+use super::slices::LargeSlices;
 use crate::config::WatchLimits;
 use crate::config::capacity::Capacity;
 use crate::env::{Clock, block_in_place};
@@ -37,6 +36,9 @@ mod census;
 pub mod feed;
 #[cfg(feature = "mutants")]
 mod mutants;
+mod ready_queue;
+
+use ready_queue::ReadyQueue;
 
 /// Work on more watchers than this runs in `block_in_place`, so that it does not delay other tasks.
 const MANY: usize = 16_384;
@@ -45,7 +47,7 @@ const MANY: usize = 16_384;
 pub struct Hub {
     inner: Mutex<Inner>,
     pub(super) encodings: Encodings,
-    large_slices: Arc<Semaphore>,
+    pub(super) large_slices: LargeSlices,
     limits: WatchLimits,
     capacity: Capacity,
     clock: Arc<dyn Clock>,
@@ -74,7 +76,7 @@ pub struct StreamId(pub u64);
 struct Stream {
     watchers: BTreeSet<WatcherId>,
     /// Exactly those of `watchers` that are not synced.
-    ready: VecDeque<WatcherId>,
+    ready: ReadyQueue,
     signal: Arc<Signal>,
     /// Set when the stream first delegates to the fast path.
     subscription: Option<feed::Subscription>,
@@ -182,19 +184,13 @@ impl Hub {
             streams: Slots::default(),
             feeds: Slots::default(),
         };
-        let large_slices =
-            Arc::new(Semaphore::new(limits.large_slices.saturating_mul(PARTS_PER_SLICE).min(Semaphore::MAX_PERMITS)));
+        let large_slices = LargeSlices::new(limits);
         Hub { inner: Mutex::new(inner), encodings: Encodings::default(), large_slices, limits, capacity, clock }
     }
 
     /// Returns the limits on buffering, batching and history scans.
     pub fn limits(&self) -> &WatchLimits {
         &self.limits
-    }
-
-    /// Returns the semaphore with the parts of the large slices of the history.
-    pub fn large_slices(&self) -> Arc<Semaphore> {
-        Arc::clone(&self.large_slices)
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
@@ -210,6 +206,7 @@ impl Hub {
 
     /// Resets the hub after a Raft snapshot has replaced the store.
     pub fn reset(&self, store: &Store, mutants: Mutants) {
+        self.large_slices.clear();
         let mut inner = self.inner();
         mutant!(let seen = inner.watchers.head());
         let ready = inner.watchers.reset(store);
@@ -259,7 +256,7 @@ impl Hub {
         (inner.watchers.len(), inner.streams.len())
     }
 
-    pub(crate) fn usage(&self) -> [Usage; 6] {
+    pub(crate) fn usage(&self) -> [Usage; 7] {
         let encodings = self.encodings.usage();
         let Inner { watchers, streams, feeds } = &*self.inner();
         [
@@ -269,6 +266,7 @@ impl Hub {
             Usage::of("watch_feeds", feeds.len()),
             Usage::of("recent_events", watchers.ring_events()).at_most(self.limits.log_events),
             encodings,
+            self.large_slices.usage(),
         ]
     }
 
@@ -373,10 +371,12 @@ impl Inner {
     }
 
     fn cancel(&mut self, stream: StreamId, watcher: WatcherId) {
-        self.watchers.cancel(watcher);
+        let was_ready = !self.watchers.synced(watcher);
         let stream = self.streams.get_mut(stream.0).expect("the stream is open");
         stream.watchers.remove(&watcher);
-        stream.ready.retain(|ready| *ready != watcher);
+        if self.watchers.cancel(watcher) && was_ready {
+            stream.ready.remove(watcher);
+        }
     }
 
     fn pull(

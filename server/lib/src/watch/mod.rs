@@ -12,4 +12,5 @@ pub mod fragment;
 pub mod hub;
 mod permission;
 pub mod response;
+mod slices;
 pub mod stream;

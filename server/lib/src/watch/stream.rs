@@ -142,7 +142,7 @@ impl WatchStream {
             next_auto_id: 0,
             outbox: VecDeque::new(),
             requests_turn: false,
-            catch_up: CatchUp::new(hub.large_slices(), account.clone()),
+            catch_up: CatchUp::new(account.clone(), context.config.mutants),
             account: account.clone(),
             progress_asked: false,
             progress_interval,
@@ -341,11 +341,11 @@ impl WatchStream {
                 self.context.config.mutants,
             ) {
                 let (batch, _found) = match delivery {
-                    Delivery::Batch(batch) => (batch, Reservation::default()),
+                    Delivery::Batch(batch) => (batch, None),
                     // This is always the last delivery of a pull.
                     Delivery::Missed(spec, missed) => {
                         match self.catch_up.turn(&self.hub, watcher, (spec, missed), || self.shared.view()) {
-                            Turn::Found(batch, memory) => (batch, memory),
+                            Turn::Found(batch, scan) => (batch, Some(scan)),
                             Turn::Pause => return Ok(Delivered::Pause),
                             // Responses in the outbox hold memory of later pools, so they must leave first.
                             Turn::NeedsMemory if self.outbox.is_empty() => {

@@ -51,6 +51,7 @@ impl Iterator for Unpacked<'_> {
         if self.rest.is_empty() {
             return None;
         }
+        evenkeel_thresholds::steps::count();
         let next = take(&mut self.rest, self.first.as_ref().unwrap_or(&ZERO)).expect("packs are well-formed");
         self.first.get_or_insert(next);
         Some(next)

@@ -32,6 +32,7 @@ impl Halves {
 /// Binary search: returns the last index below `len` for which `is_above` is false, or 0 if there is none. `is_above`
 /// is never called for index 0.
 pub(super) fn binary_search(len: usize, is_above: impl Fn(usize) -> bool) -> usize {
+    evenkeel_thresholds::steps::count();
     let mut halves = Halves { start: 0, len };
     while let Some(middle) = halves.middle() {
         halves.keep(middle, is_above(middle));

@@ -60,6 +60,7 @@ fn fold<K: Borrow<Q>, V: Summarize, Q: Ord + ?Sized, B>(
                 if is_past(key.borrow(), to) {
                     return;
                 }
+                evenkeel_thresholds::steps::count();
                 entry(state, key, value);
             }
         }
@@ -132,6 +133,7 @@ impl<'a, K: Borrow<Q>, V: Summarize, Q: Ord + ?Sized, F: Fn(&V::Summary) -> bool
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
+            evenkeel_thresholds::steps::count();
             if let Some((key, value)) = self.leaf.next() {
                 return Some((key, value));
             }

@@ -56,6 +56,7 @@ pub use end::{END_FILE, RecordedEnd};
 pub use error::{WalError, is_out_of_space};
 pub use loss::{Loss, LossKind};
 pub use release::{Release, Released};
+pub use replay::PayloadLimit;
 pub use salvage::Salvage;
 pub use segment::path as segment_path;
 pub use space::{segment_capacity, space_for_values};

@@ -13,6 +13,7 @@ use evenkeel_raft::{HardState, Index, MissingEntries, Term};
 use super::end::{END_FILE, EndFile, EndRecord};
 use super::format::{SECTOR, SegmentHeader};
 use super::scan::BatchReader;
+use super::spares::Zeros;
 use super::{
     Batch, Current, FIRST_SEGMENT, Health, LogStart, LossKind, Options, Recovered, Repair, Spares, Survey, WAL_DIR,
     Wal, WalError, segment,
@@ -28,6 +29,16 @@ const REPAIR_BYTES: u64 = 4 << 20;
 impl Wal {
     /// Creates a new WAL. Fails with [`WalError::Exists`] if there already is one.
     pub async fn create(disk: Arc<dyn Disk>, options: Options) -> Result<Wal, WalError> {
+        Wal::create_with(disk, options, Zeros::Written).await
+    }
+
+    /// Like [`Wal::create`], for a WAL that is expected to begin with large commits, such as those of a Raft snapshot. The space of its
+    /// first segment is reserved instead of written.
+    pub async fn create_for_large_commits(disk: Arc<dyn Disk>, options: Options) -> Result<Wal, WalError> {
+        Wal::create_with(disk, options, Zeros::Reserved).await
+    }
+
+    async fn create_with(disk: Arc<dyn Disk>, options: Options, zeros: Zeros) -> Result<Wal, WalError> {
         options.check();
         disk.create_dir_all(WAL_DIR).await.map_err(WalError::io(WAL_DIR, "creating"))?;
         let listing = segment::list(&*disk).await?;
@@ -41,7 +52,7 @@ impl Wal {
         }
         segment::remove_spares(&*disk, &listing).await?;
         disk.sync_dir("").await.map_err(WalError::io(WAL_DIR, "syncing the parent directory"))?;
-        let mut wal = Wal::create_at(disk, options, LogStart::BEGINNING, HardState::default()).await?;
+        let mut wal = Wal::create_at(disk, options, LogStart::BEGINNING, HardState::default(), zeros).await?;
         wal.has_fence = listing.has_fence;
         wal.write_end_file().await?;
         Ok(wal)
@@ -53,9 +64,11 @@ impl Wal {
         options: Options,
         start: LogStart,
         hard_state: HardState,
+        zeros: Zeros,
     ) -> Result<Wal, WalError> {
         let values = Arc::new(ValueLog::new(disk.clone(), options.cache_bytes));
         let mut spares = Spares::new(options.segment_bytes);
+        spares.zeros = zeros;
         let spare = spares.take(&*disk, u64::from(options.segment_bytes)).await?;
         let current = Wal::activate(&*disk, &values, spare, SegmentHeader::first(&options, start, hard_state)).await?;
         let wal = Wal::new(disk, options, values, spares, current);

@@ -1,10 +1,32 @@
 //! Rebuilds the Raft log from a sequence of WAL records.
 
+use std::collections::VecDeque;
+use std::sync::Arc;
+
 use evenkeel_raft::{Entry, HardState, Index, Payload, Term};
 
 use super::format::{Record, SegmentHeader};
 use super::scan::{BatchReader, RawBatch};
 use super::{LogStart, ValueLocation, WalError, config_bytes};
+use crate::value_log::{ValueRequest, value_crc};
+
+/// Limits the memory for the entries that are read from a WAL. The oldest payloads are *evicted*: they are replaced with
+/// empty data, and the caller reads them again when it needs them.
+#[derive(Clone, Copy, Debug)]
+pub struct PayloadLimit {
+    bytes: usize,
+    may_evict: fn(&[u8]) -> bool,
+}
+
+impl PayloadLimit {
+    /// Keeps all payloads.
+    pub const NONE: PayloadLimit = PayloadLimit { bytes: usize::MAX, may_evict: |_| false };
+
+    /// Of the payloads for which `may_evict` is true, keeps only the newest `bytes`.
+    pub fn new(bytes: usize, may_evict: fn(&[u8]) -> bool) -> PayloadLimit {
+        PayloadLimit { bytes, may_evict }
+    }
+}
 
 /// The Raft log, as far as it has been replayed.
 pub(super) struct Log {
@@ -13,12 +35,45 @@ pub(super) struct Log {
     /// segment that was read.
     pub base: (Index, Option<Term>),
     pub entries: Vec<(Entry, ValueLocation)>,
+    limit: PayloadLimit,
+    /// The payloads that count against the limit, oldest first. Some may belong to entries that have been replaced.
+    counted: VecDeque<(Index, ValueLocation)>,
+    counted_bytes: usize,
+    /// The evicted payloads, in the order of the WAL.
+    evicted: Vec<ValueRequest>,
+    empty: Arc<[u8]>,
 }
 
 impl Log {
-    pub fn begin(header: &SegmentHeader) -> Log {
+    pub fn begin(header: &SegmentHeader, limit: PayloadLimit) -> Log {
         let base = (header.next_index.prev(), Some(header.previous_term));
-        Log { hard_state: header.hard_state, base, entries: Vec::new() }
+        let (entries, counted, counted_bytes, evicted, empty) = Default::default();
+        Log { hard_state: header.hard_state, base, entries, limit, counted, counted_bytes, evicted, empty }
+    }
+
+    /// Returns the entries whose payloads are evicted, each with the request that reads its payload.
+    pub fn evicted(&self) -> impl Iterator<Item = (Index, ValueRequest)> {
+        self.entries.iter().filter_map(|(entry, place)| {
+            let position = self.evicted.binary_search_by_key(place, |request| request.place).ok()?;
+            Some((entry.index, self.evicted[position]))
+        })
+    }
+
+    /// Counts the payload of a new entry against the limit, and evicts the oldest ones beyond it.
+    fn count(&mut self, index: Index, place: ValueLocation) {
+        self.counted.push_back((index, place));
+        self.counted_bytes += place.len as usize;
+        while let Some((index, place)) = self.counted.pop_front_if(|_| self.limit.bytes < self.counted_bytes) {
+            self.counted_bytes -= place.len as usize;
+            let position = index.0.checked_sub(self.base.0.next().0);
+            if let Some((entry, current)) = position.and_then(|position| self.entries.get_mut(position as usize))
+                && *current == place
+                && let Payload::Data(data) = &mut entry.payload
+            {
+                self.evicted.push(ValueRequest { place, crc: value_crc(data) });
+                *data = self.empty.clone();
+            }
+        }
     }
 
     pub fn last(&self) -> Index {
@@ -59,7 +114,11 @@ impl Log {
                         self.base = (index.prev(), None);
                     }
                     self.entries.truncate((index.0 - self.base.0.0 - 1) as usize);
+                    let may_evict = matches!(&payload, Payload::Data(data) if (self.limit.may_evict)(data));
                     self.entries.push((Entry { term, index, payload }, place));
+                    if may_evict && 0 < place.len {
+                        self.count(index, place);
+                    }
                 }
                 Record::Value(_) => {}
             }

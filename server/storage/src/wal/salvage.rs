@@ -138,7 +138,8 @@ impl Salvage {
             (header.file_bytes, header.previous_end) = (end, previous_bytes);
             previous_bytes = make_readable(&**disk, header).await?;
         }
-        let mut wal = Wal::create_at(disk.clone(), options, start, self.hard_state).await?;
+        let mut wal =
+            Wal::create_at(disk.clone(), options, start, self.hard_state, super::spares::Zeros::Written).await?;
         wal.has_fence = listing.has_fence;
         wal.commit(Batch { entries: &self.entries, ..Batch::default() }).await?;
         wal.sync_end_file().await?;

@@ -28,7 +28,7 @@ const CHUNK_BYTES_MAX: u64 = 1 << 20;
 
 /// How a chunk is allocated.
 #[derive(Clone, Copy)]
-enum Zeros {
+pub(super) enum Zeros {
     Written,
     Reserved,
 }
@@ -59,6 +59,8 @@ pub(crate) struct Spares {
     filling: Option<Filling>,
     /// The bytes of zeros that are still to be written for the commits so far.
     owed: u64,
+    /// What suits the latest commit.
+    pub(super) zeros: Zeros,
     /// The disk had no space for the next chunk, and no spare has been completed since.
     short: bool,
 }
@@ -66,7 +68,15 @@ pub(crate) struct Spares {
 impl Spares {
     pub fn new(segment_bytes: u32) -> Spares {
         let segment_bytes = u64::from(segment_bytes);
-        Spares { segment_bytes, next_number: 0, ready: Vec::new(), filling: None, owed: 0, short: false }
+        Spares {
+            segment_bytes,
+            next_number: 0,
+            ready: Vec::new(),
+            filling: None,
+            owed: 0,
+            zeros: Zeros::Written,
+            short: false,
+        }
     }
 
     pub fn bytes(&self) -> u64 {
@@ -103,17 +113,17 @@ impl Spares {
 
     /// Continues to fill a new spare after a commit of `bytes`, unless a complete spare exists.
     pub async fn advance(&mut self, disk: &dyn Disk, bytes: u64) -> Result<(), WalError> {
+        self.zeros = if bytes < LARGE_COMMIT_BYTES.get() as u64 { Zeros::Written } else { Zeros::Reserved };
         if !self.ready.is_empty() || self.short {
             return Ok(());
         }
         self.owed = self.owed.saturating_add(2 * bytes);
-        let zeros = if bytes < LARGE_COMMIT_BYTES.get() as u64 { Zeros::Written } else { Zeros::Reserved };
         // A large commit needs several chunks. Otherwise the segment would end before the next is ready, and a full
         // disk would be detected late.
         while CHUNK_BYTES_MIN.min(self.segment_bytes / 4) <= self.owed && !self.short {
             let chunk = self.owed.min(CHUNK_BYTES_MAX);
             self.owed -= chunk;
-            let filled = self.fill(disk, chunk, zeros).await;
+            let filled = self.fill(disk, chunk, self.zeros).await;
             self.noted(filled)?;
         }
         Ok(())
@@ -157,7 +167,7 @@ impl Spares {
     pub async fn take(&mut self, disk: &dyn Disk, file_bytes: u64) -> Result<Spare, WalError> {
         if file_bytes != self.segment_bytes {
             let mut own = self.start(disk).await?;
-            let finished = own.finish(file_bytes).await;
+            let finished = own.finish(file_bytes, self.zeros).await;
             if matches!(finished, Err(WalError::NoRoom { .. })) {
                 disk.remove(&own.name).await.map_err(WalError::io(&own.name, "removing"))?;
             }
@@ -170,7 +180,7 @@ impl Spares {
             if self.filling.is_none() {
                 self.filling = Some(self.start(disk).await?);
             }
-            self.filling.as_mut().expect("started above").finish(file_bytes).await
+            self.filling.as_mut().expect("started above").finish(file_bytes, self.zeros).await
         };
         let finished = finished.await;
         self.short = matches!(finished, Err(WalError::NoRoom { .. }));
@@ -229,10 +239,10 @@ impl Filling {
         }
     }
 
-    async fn finish(&mut self, file_bytes: u64) -> Result<(), WalError> {
+    async fn finish(&mut self, file_bytes: u64, zeros: Zeros) -> Result<(), WalError> {
         self.wait().await?;
         while self.filled < file_bytes {
-            self.write((file_bytes - self.filled).min(CHUNK_BYTES_MAX), Zeros::Written);
+            self.write((file_bytes - self.filled).min(CHUNK_BYTES_MAX), zeros);
             self.wait().await?;
         }
         Ok(())

@@ -13,12 +13,12 @@ use evenkeel_raft::{Entry, HardState, Index, MissingEntries, Position, Term, mut
 
 use super::end::{EndRecord, newer_vote};
 use super::loss::Loss;
-use super::replay::Log;
+use super::replay::{Log, PayloadLimit};
 use super::scan::{BatchReader, RawBatch};
 use super::segment::{self, Listing};
 use super::{LogStart, Options, ValueLocation, Wal, WalError, older};
 use crate::disk::{Disk, OpenMode};
-use crate::value_log::{SegmentEntry, ValueLog};
+use crate::value_log::{SegmentEntry, ValueLog, ValueRequest};
 
 /// The readable contents of a WAL.
 pub struct Survey {
@@ -51,6 +51,17 @@ impl Wal {
     /// Reads a WAL from the checkpoint's start position, without changing it. Corruption after the header of the first
     /// segment is not an error here; [`Survey::loss`] reports it.
     pub async fn survey(disk: Arc<dyn Disk>, options: Options, start: LogStart) -> Result<Survey, WalError> {
+        Wal::survey_within(disk, options, start, PayloadLimit::NONE).await
+    }
+
+    /// Like [`Wal::survey`], with limited memory. The entries that [`Survey::evicted`] lists have empty data, also after
+    /// [`Survey::open`].
+    pub async fn survey_within(
+        disk: Arc<dyn Disk>,
+        options: Options,
+        start: LogStart,
+        limit: PayloadLimit,
+    ) -> Result<Survey, WalError> {
         options.check();
         let listing = segment::list(&*disk).await?;
         let Ok(first) = listing.segments.binary_search(&start.segment) else {
@@ -73,7 +84,7 @@ impl Wal {
             start,
             listing,
             values,
-            log: Log::begin(reader.header()),
+            log: Log::begin(reader.header(), limit),
             reader,
             newest: None,
             last_logged: Default::default(),
@@ -108,6 +119,11 @@ impl Survey {
     /// Returns the readable entries, each with the location of its payload. The checkpoint may cover the first ones.
     pub fn entries(&self) -> &[(Entry, ValueLocation)] {
         &self.log.entries
+    }
+
+    /// Returns the entries whose payloads exceeded the [`PayloadLimit`], each with the request that reads its payload.
+    pub fn evicted(&self) -> impl Iterator<Item = (Index, ValueRequest)> {
+        self.log.evicted()
     }
 
     /// Returns the position of the newest entry in the WAL or the checkpoint.

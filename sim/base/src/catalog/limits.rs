@@ -25,7 +25,7 @@ macro_rules! config_limits {
                 "maximum number of leases";
             "watchers" => capacity.watchers, 1 << 20, 3,
                 "maximum number of watchers on a member";
-            "watchers_per_stream" => capacity.watchers_per_stream, 1 << 17, 1,
+            "watchers_per_stream" => capacity.watchers_per_stream, 1 << 20, 1,
                 "maximum number of watchers on one stream";
             "watch_streams" => capacity.watch_streams, 1 << 20, 3,
                 "maximum number of watch streams on a member";

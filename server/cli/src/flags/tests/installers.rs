@@ -164,11 +164,6 @@ fn limits_follow_the_memory_limit_unless_a_flag_sets_them() {
     assert_eq!(fitted("", 12 << 30), (3 << 30, Capacity::DEFAULT.watchers));
     assert_eq!(fitted("--max-bytes-in-flight=1073741824", 512 << 20), (1 << 30, 65_536));
     assert_eq!(fitted("--max-watchers=900000", 512 << 20), (128 << 20, 900_000));
-    for (memory_limit, replayed_bytes) in [(192 << 20, 24 << 20), (12 << 30, 256 << 20)] {
-        let mut settings = serve("");
-        settings.fit_into_memory(memory_limit);
-        assert_eq!(settings.config.checkpoint_log_bytes, replayed_bytes);
-    }
 }
 
 #[test]

@@ -40,6 +40,10 @@ impl Clock for RealClock {
         Box::pin(tokio::time::sleep(duration))
     }
 
+    fn yield_cpu(&self) {
+        std::thread::yield_now();
+    }
+
     fn blocked(&self, wait: &mut dyn FnMut()) {
         self.block_in_place(wait);
     }

@@ -90,11 +90,10 @@ impl<'a, I: Iterator<Item = Record<'a>>> Stream<'a, I> {
                 encoder.push(kind, &self.scratch);
                 if 0 < encoder.ready_bytes() {
                     self.ready.extend_from_slice(&encoder.take());
-                    // Yield to other tasks after encoding each block.
-                    tokio::task::yield_now().await;
                 }
             }
         }
+        tokio::task::yield_now().await;
         let data = self.ready.split_to(self.piece_bytes.min(self.ready.len())).freeze();
         let (offset, last) = (self.offset, self.encoder.is_none() && self.ready.is_empty());
         self.offset += data.len() as u64;

@@ -36,7 +36,7 @@ impl Driver {
         }
         self.samples.prepare_messages(&self.context, &self.raft);
         messages.iter().for_each(|(to, message)| self.handover.sent(*to, message));
-        self.spool.send(messages);
+        self.spool.send(&self.raft, messages);
         failpoint!(self.context, "node.sent");
         if let Some(write) = write {
             self.submit_write(write).await?;

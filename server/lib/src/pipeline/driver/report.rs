@@ -3,18 +3,24 @@
 
 use std::sync::Arc;
 
+use evenkeel_mvcc::{Revision, ValueRef};
 use evenkeel_raft::{Entry, Index, Payload, Position, Raft};
 use evenkeel_storage::ValueLocation;
+use evenkeel_types::thresholds;
 
 use crate::cluster::apply::logged;
 use crate::member::Context;
 use crate::pipeline::Parts;
 use crate::pipeline::locations::PayloadLocations;
-use crate::state::replay::replay;
 use crate::state::shared::Shared;
+use crate::state::values::{ValueReader, wanted};
+use crate::state::{State, evicted, replay};
 
 /// A member reports after this many election timeouts without a leader.
 const LEADERLESS_ELECTIONS: u32 = 2;
+
+/// An entry, the location of its payload, and that location with its checksum if the payload is evicted.
+type Unapplied = (Entry, ValueLocation, Option<ValueRef>);
 
 /// Publishes the log position as metrics, and logs it when there is no quorum.
 pub(super) struct PositionReport {
@@ -50,20 +56,24 @@ impl PositionReport {
     fn report_without_quorum(&self, raft: &Raft, last: Position) -> Option<()> {
         let (state, hold) = self.shared.held_state();
         let entry = |index| {
-            let entry = raft.entry(Index(index))?;
+            let Some(entry) = raft.entry(index) else {
+                let (term, payload) = (raft.term_at(index)?, self.locations.evicted_at(index)?);
+                let entry = Entry { term, index, payload: Payload::Data(Arc::default()) };
+                return Some((entry, wanted(&payload).place, Some(payload)));
+            };
             let has_data = matches!(entry.payload, Payload::Data(_));
-            let location = if has_data { self.locations.get(entry.index)? } else { ValueLocation::default() };
-            Some((entry.clone(), location))
+            let location = if has_data { self.locations.get(index)? } else { ValueLocation::default() };
+            Some((entry.clone(), location, None))
         };
         let is_durable = last.index <= raft.persisted();
-        let entries: Vec<(Entry, ValueLocation)> =
-            (state.store.applied().0 + 1..=last.index.0).map(entry).collect::<Option<_>>().filter(|_| is_durable)?;
+        let unapplied = (state.store.applied().0 + 1..=last.index.0).map(Index);
+        let entries: Vec<Unapplied> = unapplied.map(entry).collect::<Option<_>>().filter(|_| is_durable)?;
         let (context, shared, term) = (self.context.clone(), self.shared.clone(), raft.soft_state().term);
         tokio::spawn(async move {
-            let cluster = logged(state.members(), entries.iter().map(|(entry, _)| entry)).last().unwrap_or_default();
+            let cluster = logged(state.members(), entries.iter().map(|(entry, ..)| entry)).last().unwrap_or_default();
             let members: Vec<String> = cluster.members.keys().map(|id| format!("{id:x}")).collect();
             let data_format = state.format();
-            let revision = replay(state, &entries, shared.values()).await.map(|state| state.store.revision());
+            let revision = revision_after(state, entries, shared.values()).await;
             drop(hold);
             context.metrics.log_last_revision.set(revision.as_ref().map_or(0, |revision| revision.0));
             tracing::warn!(
@@ -82,4 +92,18 @@ impl PositionReport {
         });
         Some(())
     }
+}
+
+/// Applies the entries to a copy of the state, with only one evicted payload in memory at a time.
+async fn revision_after(mut state: State, entries: Vec<Unapplied>, values: &ValueReader) -> Result<Revision, String> {
+    for (count, (mut entry, location, payload)) in (1_usize..).zip(entries) {
+        if let Some(payload) = payload {
+            evicted::restore(vec![(&mut entry, payload)], values).await.map_err(|error| error.to_string())?;
+        }
+        replay::apply(&mut state, &entry, location, values).await.map_err(|error| error.to_string())?;
+        if count.is_multiple_of(thresholds::REPLAYED_ENTRIES_PER_TURN.get()) {
+            tokio::task::yield_now().await;
+        }
+    }
+    Ok(state.store.revision())
 }

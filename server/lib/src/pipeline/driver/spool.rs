@@ -5,6 +5,8 @@
 //! pinned value records, and evicted from the core. An append with such entries waits here until their data has been read
 //! back and verified. To Raft that is only a delayed message, and the follower sees no difference.
 //!
+//! The payloads that a start has [evicted](crate::state::evicted) are sent in the same way, from their own WAL records.
+//!
 //! The spool is not needed for safety. A restart forgets it, and so does a full disk or a failed read, after which the
 //! follower gets another snapshot. It stops growing at the size of the store, because another snapshot would then be cheaper,
 //! or at the limit `retained_bytes` if that is larger.
@@ -29,7 +31,7 @@ use crate::member::space::FreeSpace;
 use crate::peers::message;
 use crate::pipeline::Parts;
 use crate::state::shared::Shared;
-use crate::state::values::{Pin, ValueReader};
+use crate::state::values::{Pin, ValueReader, wanted};
 
 /// The maximum size of one write to the spool. A single larger entry is not split.
 const BATCH_BYTES: usize = 2 << 20;
@@ -70,8 +72,11 @@ pub(super) enum Outcome {
 }
 
 impl Spool {
-    pub fn new(parts: &Parts<'_>) -> Spool {
-        let (places, pins, bytes, delayed, writing, reading, is_paused) = Default::default();
+    pub fn new(parts: &Parts<'_>, evicted: Vec<(Index, ValueRef)>) -> Spool {
+        let locations = Vec::from_iter(evicted.iter().map(|(_, payload)| wanted(payload).place));
+        let pins = evicted.last().map(|(last, _)| (*last, parts.shared.values().pin(&locations))).into_iter().collect();
+        let bytes = locations.iter().map(|location| u64::from(location.len)).sum();
+        let (places, (delayed, writing, reading, is_paused)) = (evicted.into(), Default::default());
         let (context, shared, stored) = (parts.context.clone(), parts.shared.clone(), parts.stored.clone());
         Spool { context, shared, stored, places, pins, bytes, delayed, writing, reading, is_paused }
     }
@@ -95,7 +100,7 @@ impl Spool {
     /// Gives up the spooled entries if the disk needs their space.
     pub fn tick(&mut self, raft: &mut Raft) {
         self.is_paused = false;
-        if !self.places.is_empty() && !self.has_disk_space() {
+        if self.places.front().is_some_and(|(first, _)| *first <= raft.applied()) && !self.has_disk_space() {
             tracing::warn!(
                 "the disk is full, so the entries for a snapshot receiver are dropped; it will need another snapshot"
             );
@@ -111,7 +116,11 @@ impl Spool {
         while let Some((_, place)) = self.places.pop_front_if(|(index, _)| *index < raft.first_index()) {
             self.bytes -= u64::from(place.len);
         }
-        while self.pins.pop_front_if(|(last, _)| *last < raft.first_index()).is_some() {}
+        // A leader may replace entries that were evicted at startup.
+        while let Some((_, place)) = self.places.pop_back_if(|(index, _)| raft.last_evicted() < *index) {
+            self.bytes -= u64::from(place.len);
+        }
+        while self.pins.pop_front_if(|(last, _)| *last < raft.first_index() || self.places.is_empty()).is_some() {}
         self.stored.set_first_spooled(self.places.front().map(|(_, place)| place.segment));
         if self.places.is_empty() {
             tracing::info!("released the spooled entries");
@@ -150,7 +159,8 @@ impl Spool {
     }
 
     /// Sends the core's messages. An append that needs spooled data is delayed, and so are later ones to the same follower.
-    pub fn send(&mut self, mut messages: Vec<(NodeId, Message)>) {
+    pub fn send(&mut self, raft: &Raft, mut messages: Vec<(NodeId, Message)>) {
+        self.trim(raft);
         if !self.places.is_empty() || self.reading.is_some() {
             messages = messages.into_iter().filter_map(|(to, message)| self.delay(to, message)).collect();
             self.read_next();

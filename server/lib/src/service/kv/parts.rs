@@ -171,6 +171,9 @@ impl Encoder {
             left = left.checked_sub(part.len()).expect("the rows are as long as they were measured");
             reservation.resize(part.capacity());
             slot.send(Ok((self.shared.buffers().lend(part), reservation)));
+            // Without this, a small call could wait for the rest of this thread's time slice, which is several milliseconds.
+            self.context.env.clock.yield_cpu();
+            tokio::task::yield_now().await;
         }
     }
 

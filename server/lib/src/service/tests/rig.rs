@@ -44,7 +44,7 @@ pub struct Rig {
     pub stored: Arc<Checkpoints>,
     pub hub: Arc<Hub>,
     _server: Server,
-    dir: PathBuf,
+    pub dir: PathBuf,
 }
 
 impl Rig {

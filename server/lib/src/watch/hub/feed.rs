@@ -198,9 +198,11 @@ impl Round<'_> {
             let Some(stream) = inner.streams.get_mut(id.0) else { continue };
             let subscription = stream.subscription.as_mut().expect("a queued stream is subscribed to the feed");
             let (end, mut is_simple) = (bytes + thresholds::FED_STREAM_BYTES.get(), may_serve(subscription));
-            while is_simple && let Some(&watcher) = stream.ready.front() {
+            while is_simple && let Some(watcher) = stream.ready.front() {
                 let served = self.serve(&mut inner.watchers, watcher, subscription.call);
-                stream.ready.pop_front_if(|_| served.is_some());
+                if served.is_some() {
+                    stream.ready.pop_front();
+                }
                 (is_simple, bytes) = (served.is_some(), bytes + served.unwrap_or(0));
                 if stream.ready.is_empty() || looks == 0 || end <= bytes {
                     break;

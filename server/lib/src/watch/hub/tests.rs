@@ -1,4 +1,4 @@
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use evenkeel_mvcc::{Command, Interval, Key, LeaseId, Put, ValueRef, Values};
 
@@ -73,7 +73,7 @@ impl Rig {
 
     /// The next delivery of a stream, as its watcher and the revisions in it.
     fn pull(&self, stream: StreamId) -> Option<(WatcherId, Vec<i64>)> {
-        let mut catch_up = CatchUp::new(self.hub.large_slices(), Budget::unlimited().account());
+        let mut catch_up = CatchUp::new(Budget::unlimited().account(), Mutants::NONE);
         let (watcher, delivery) = loop {
             let mut pulled = self.pulled.borrow_mut();
             if pulled.is_empty() {
@@ -219,7 +219,7 @@ fn slow_watchers_of_a_stream_catch_up_by_turns() {
     let (stream, _) = rig.hub.open();
     let all = |start_revision| WatchSpec { start_revision, ..WatchSpec::from_now(Interval::from_wire(b"0", &[0])) };
     let watchers = [1, 1_000].map(|start| rig.hub.create(stream, 0, all(start)).expect("there is room").0);
-    let mut catch_up = CatchUp::new(rig.hub.large_slices(), Budget::unlimited().account());
+    let mut catch_up = CatchUp::new(Budget::unlimited().account(), Mutants::NONE);
     let (mut seen, mut batches) = (BTreeMap::from([(watchers[0], 2), (watchers[1], 1_000)]), 0);
     while let Some((watcher, Delivery::Missed(spec, missed))) =
         rig.hub.pull(stream, || rig.store.compacted(), Mutants::NONE).pop()
@@ -234,23 +234,19 @@ fn slow_watchers_of_a_stream_catch_up_by_turns() {
     }
     assert_eq!(seen.into_values().collect::<Vec<_>>(), [2_502, 2_502]);
     assert_eq!(batches, 3 + 2);
-    assert_eq!(rig.hub.large_slices().available_permits(), ALL_PARTS, "nothing is kept that was taken");
+    assert_eq!(rig.hub.large_slices.used_parts(), 0, "nothing is kept that was taken");
 }
 
-const ALL_PARTS: usize = WatchLimits::DEFAULT.large_slices * PARTS_PER_SLICE;
-
-#[test]
-fn streams_share_a_bounded_part_of_history() {
+/// Gives 100 streams their first batch from the history, and returns the parts of large slices that are in use after each.
+fn parts_while_catching_up(spec_of: impl Fn(usize) -> WatchSpec) -> Vec<usize> {
     let mut rig = Rig::new();
     (0..2_500).for_each(|key| rig.put(&format!("{key:04}")));
     rig.restart_ring();
-    let spec = WatchSpec { start_revision: 1, ..WatchSpec::from_now(Interval::from_wire(b"0", &[0])) };
-    let mut catching_up = Vec::new();
-    let mut left = ALL_PARTS;
+    let (mut catching_up, mut used) = (Vec::new(), Vec::new());
     for number in 0..100 {
         let (stream, _) = rig.hub.open();
-        rig.hub.create(stream, 0, spec.clone()).expect("there is room");
-        let mut catch_up = CatchUp::new(rig.hub.large_slices(), Budget::unlimited().account());
+        rig.hub.create(stream, 0, spec_of(number)).expect("there is room");
+        let mut catch_up = CatchUp::new(Budget::unlimited().account(), Mutants::NONE);
         let Some((watcher, Delivery::Missed(spec, missed))) =
             rig.hub.pull(stream, || rig.store.compacted(), Mutants::NONE).pop()
         else {
@@ -259,16 +255,34 @@ fn streams_share_a_bounded_part_of_history() {
         let Turn::Found(batch, _) = catch_up.turn(&rig.hub, watcher, (spec, missed), || rig.store.clone()) else {
             panic!("few keys are looked at in one turn")
         };
-        assert_eq!(batch.revisions.len(), WatchLimits::DEFAULT.batch.events, "stream {number} is served all the same");
-        let before = std::mem::replace(&mut left, rig.hub.large_slices().available_permits());
-        assert!(left < before || 50 < number, "stream {number} scans once for several batches");
+        let revisions = batch.revisions.iter().map(|revision| revision.revision().0);
+        let expected = (missed.from.0..).take(WatchLimits::DEFAULT.batch.events);
+        assert!(revisions.eq(expected), "stream {number} is served all the same");
+        used.push(rig.hub.large_slices.used_parts());
         catching_up.push((watcher, catch_up));
     }
-    assert_eq!(left, 0);
-    for (watcher, catch_up) in &mut catching_up {
-        catch_up.forget(*watcher);
-    }
-    assert_eq!(rig.hub.large_slices().available_permits(), ALL_PARTS);
+    catching_up.iter_mut().for_each(|(watcher, catch_up)| catch_up.forget(*watcher));
+    assert_eq!(rig.hub.large_slices.used_parts(), 0);
+    used
+}
+
+fn resuming(range_end: &[u8], start_revision: i64) -> WatchSpec {
+    WatchSpec { start_revision, ..WatchSpec::from_now(Interval::from_wire(b"0", range_end)) }
+}
+
+#[test]
+fn streams_with_different_keys_share_a_bounded_part_of_history() {
+    let used = parts_while_catching_up(|number| resuming(&[b'9', number as u8], 2));
+    assert!(used[..50].is_sorted_by(|before, after| before < after), "each scans once for several batches");
+    assert_eq!(used.last(), Some(&256));
+}
+
+#[test]
+fn streams_with_the_same_keys_share_one_slice_unless_their_filters_differ() {
+    let spec = |number| WatchSpec { no_delete: 50 <= number, ..resuming(b"9", 2 + number as i64) };
+    let mut used = parts_while_catching_up(spec);
+    used.dedup();
+    assert_eq!(used, [16, 31]);
 }
 
 #[test]

@@ -71,7 +71,6 @@ fn no_operation_has_become_a_fifth_dearer() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let _entered = runtime.enter();
     // Its part for values just written holds a third of the keys.
-    let counting = |disk, counts| Arc::new(Counting(disk, counts)) as Arc<dyn Disk>;
     let bench = runtime.block_on(Bench::start_on(counting, |config| config.value_cache_bytes = 5 << 20));
     let (mut client, mut watcher) = (bench.connect(WIDE), bench.connect(WIDE));
     let page = |first| pb::RangeRequest { key: key(first), limit: 500, ..list(KEYS) };
@@ -116,6 +115,11 @@ fn no_operation_has_become_a_fifth_dearer() {
         changed.extend(columns.map(|((column, noted), found)| format!("{name}: {found:.3} {column}, not {noted}")));
     }
     assert!(changed.is_empty(), "{changed:#?}");
+}
+
+/// Wraps a disk so that its operations are counted.
+pub fn counting(disk: Arc<dyn Disk>, counts: Arc<Counts>) -> Arc<dyn Disk> {
+    Arc::new(Counting(disk, counts))
 }
 
 struct Counting<T: ?Sized>(Arc<T>, Arc<Counts>);
@@ -164,7 +168,14 @@ impl File for CountedFile {
     }
     fn read(&self, ranges: Vec<Range<u64>>, reader: ReadPriority) -> Reading {
         ranges.iter().for_each(|range| self.file.1.call((range.end - range.start) as usize));
-        self.file.0.read(ranges, reader)
+        let reading = uncounted(|| self.file.0.read(ranges, reader));
+        // Another thread may allocate the buffers. As copies, they are counted on this one, where they are also freed.
+        let copy = |bytes: Bytes| {
+            let copy = Bytes::copy_from_slice(&bytes);
+            uncounted(|| drop(bytes));
+            copy
+        };
+        Box::pin(async move { reading.await.into_iter().map(|read| read.map(copy)).collect() })
     }
     fn write_at(&self, offset: u64, data: Bytes) -> Pending {
         self.count(&data, 0);

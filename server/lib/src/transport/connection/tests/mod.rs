@@ -5,5 +5,6 @@ mod checkpoints;
 mod counted;
 mod events;
 mod lists;
+mod scaling;
 mod stalls;
 mod watchers;
