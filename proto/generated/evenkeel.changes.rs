@@ -60,6 +60,9 @@ pub struct Change {
     /// If this is set, `versions` are those of some keys, in the order of the keys, and the response has no other change.
     #[prost(message, optional, tag = "9")]
     pub part: ::core::option::Option<Part>,
+    /// The user that has requested the change. It is empty without authentication, and from release 0.4.0.
+    #[prost(string, tag = "10")]
+    pub user: ::prost::alloc::string::String,
     #[prost(oneof = "change::Other", tags = "4, 5, 6, 7, 8")]
     pub other: ::core::option::Option<change::Other>,
 }

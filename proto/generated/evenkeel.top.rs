@@ -35,6 +35,76 @@ pub struct SampleResponse {
     /// Whether the requests or the watchers were too many to count individually, and are estimated from a sample.
     #[prost(bool, tag = "8")]
     pub is_estimate: bool,
+    /// The calls of all kinds that have ended during the interval, whatever their keys. The most frequent ones come first.
+    #[prost(message, repeated, tag = "9")]
+    pub calls: ::prost::alloc::vec::Vec<Calls>,
+    /// The state of the member at the end of the interval. Release 0.4.0 has none.
+    #[prost(message, optional, tag = "10")]
+    pub status: ::core::option::Option<MemberStatus>,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Calls {
+    /// The client, the call and the result are empty in the row that sums up the rare ones.
+    #[prost(string, tag = "1")]
+    pub client: ::prost::alloc::string::String,
+    /// A name such as "Put" or "LeaseGrant".
+    #[prost(string, tag = "2")]
+    pub call: ::prost::alloc::string::String,
+    /// "OK", "Limited", or the name of a gRPC code.
+    #[prost(string, tag = "3")]
+    pub result: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub error: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "5")]
+    pub count: u64,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct MemberStatus {
+    /// The release of Evenkeel.
+    #[prost(string, tag = "1")]
+    pub release: ::prost::alloc::string::String,
+    /// The leader's ID, or 0 if the member knows none.
+    #[prost(uint64, tag = "2")]
+    pub leader: u64,
+    /// The commit index at the start of the interval, and the applied index at its end.
+    #[prost(uint64, tag = "3")]
+    pub earlier_commit_index: u64,
+    #[prost(uint64, tag = "4")]
+    pub applied_index: u64,
+    /// The size of the store, and its quota unless that is 0.
+    #[prost(uint64, tag = "5")]
+    pub used_bytes: u64,
+    #[prost(uint64, tag = "6")]
+    pub quota_bytes: u64,
+    #[prost(message, repeated, tag = "7")]
+    pub alarms: ::prost::alloc::vec::Vec<super::super::etcdserverpb::AlarmMember>,
+    #[prost(bool, tag = "8")]
+    pub is_disk_full: bool,
+    #[prost(bool, tag = "9")]
+    pub is_corrupt: bool,
+    /// The average time of the WAL's commits during the interval. Without any, it is that of the pending or the last one.
+    #[prost(uint64, tag = "10")]
+    pub disk_micros: u64,
+    /// The peers that have responded during the interval, each with its shortest round trip.
+    #[prost(message, repeated, tag = "11")]
+    pub round_trips: ::prost::alloc::vec::Vec<RoundTrip>,
+    #[prost(uint64, tag = "12")]
+    pub heartbeat_interval_ms: u64,
+    #[prost(message, repeated, tag = "13")]
+    pub members: ::prost::alloc::vec::Vec<super::super::etcdserverpb::Member>,
+    /// Whether --client-limits-file cannot be used, so that its previous rules apply.
+    #[prost(bool, tag = "14")]
+    pub has_invalid_limits: bool,
+}
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RoundTrip {
+    #[prost(uint64, tag = "1")]
+    pub peer: u64,
+    #[prost(uint64, tag = "2")]
+    pub micros: u64,
 }
 /// The largest rows, in descending order. `other` is the sum of everything else.
 #[allow(clippy::all)]

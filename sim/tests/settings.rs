@@ -37,6 +37,7 @@ const MEMBER: Fixed = &[
         "They configure real sockets, TLS and HTTP ports, which the tests with real processes cover",
     ),
     ("auth.bcrypt_cost auth.by_certificate", "Password hashing and certificates are simulated"),
+    ("audit client_limits", "Every simulated member gets both. The step `limit_clients` sets the rules"),
     ("check_quorum", "No flag turns it off"),
     ("max_request_bytes max_txn_ops", "The workload's requests are valid, or invalid, by these defaults"),
     (

@@ -18,7 +18,7 @@ after_known_bugs! {
         scenario("users-among-faults", "access");
     WaiterWinsWithoutKey = 117, "waiter-wins-without-key", Own,
         "the Lock and Election services report success to a waiter whose key is gone",
-        gate(96, "locks"), scenario("lock-services", "locks");
+        gate(115, "locks"), scenario("lock-services", "locks");
     ProxyReadsLocally = 118, "proxy-reads-locally", Own,
         "the gRPC proxy forwards a linearizable read as a serializable one",
         gate(58, "linearizable"), scenario("proxy-among-faults", "linearizable");
@@ -362,7 +362,7 @@ after_known_bugs! {
         scenario("locks-with-paused-clients", "locks");
     AbandonedProposalStays = 94, "abandoned-proposal-stays", Own,
         "a proposal whose caller has gone stays in the table of waiters",
-        gate(1, "resources");
+        gate(7, "resources");
     FailedSnapshotKeepsHold = 95, "failed-snapshot-keeps-hold", Own,
         "a Raft snapshot transfer that fails never releases its hold on the WAL segments",
         gate(426, "resources");
@@ -610,7 +610,7 @@ after_known_bugs! {
         "a copy of a data directory and its WAL cannot finish an interrupted import";
     Http1ClosesUnannounced = 178, "http1-closes-unannounced", Own,
         "an HTTP/1 connection is closed after a response that has promised to keep it open",
-        gate(281, "rejections");
+        gate(354, "rejections");
     WebSocketMaskRestarts = 179, "websocket-mask-restarts", Own,
         "the mask of a WebSocket frame starts again with each read from the socket",
         gate(25, "answers");
@@ -661,6 +661,12 @@ after_known_bugs! {
         "an entry whose payload a start has left in the WAL is applied without it";
     SharedSliceIgnoresFilter = 264, "shared-slice-ignores-filter", Own,
         "a watcher that catches up gets the events that were collected for a watcher with another filter";
+    AuditOmitsElseBranch = 265, "audit-omits-else-branch", Own,
+        "the audit log has the operations of a transaction's success branch, even if the other branch has run";
+    LimitedCallTakesEffect = 266, "limited-call-takes-effect", Own,
+        "a call that a limit on its client rejects is executed all the same";
+    FailedCheckpointNotRetried = 267, "failed-checkpoint-not-retried", Own,
+        "a member reports a full disk for ever after a checkpoint that no entry has triggered did not fit";
     BenignSmallBatches = 54, "benign-small-batches", Benign,
         "a group commit omits the one pending write that is queued behind it";
     BenignExtraHeartbeat = 55, "benign-extra-heartbeat", Benign,

@@ -2,7 +2,9 @@
 #![cfg(not(madsim))]
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "uses real processes, files and time")]
 
+mod audit;
 mod backup;
+mod client_limits;
 mod compaction;
 mod flags;
 mod integrity;

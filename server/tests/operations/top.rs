@@ -80,15 +80,40 @@ async fn a_report_combines_the_members_and_continues_without_one() {
 }
 
 #[tokio::test]
-async fn a_report_says_so_if_the_other_members_cannot_be_discovered() {
+async fn a_check_names_a_full_quota_a_dead_member_and_a_lost_quorum() {
+    let mut cluster = Cluster::new(3);
+    cluster.nodes.iter_mut().for_each(|node| node.add("--quota-backend-bytes=1000000"));
+    cluster.start();
+    let endpoint = &cluster.nodes[0].endpoint.clone();
+    let says = async |code, words: &str| {
+        until(words, async || {
+            let output = top(endpoint, "--check --interval 300ms").await;
+            output.status.code() == Some(code) && String::from_utf8_lossy(&output.stdout).contains(words)
+        })
+        .await;
+    };
+    says(0, "1 more member may fail").await;
+    let (rpc, put) = (Rpc::to(endpoint), format!("key: 'k' value: '{}'", "v".repeat(300_000)));
+    while rpc.call("KV/Put", &put).await.is_ok() {}
+    says(4, "Failing: writes are refused by the NOSPACE alarm").await;
+    cluster.nodes[1].kill();
+    says(4, &format!("a peer can reach {}", cluster.nodes[1].name)).await;
+    cluster.nodes[2].kill();
+    says(4, "Failing: no leader can be elected, because only 1 of 3 voters").await;
+    cluster.nodes[0].kill();
+    cluster.nodes[0].start();
+    says(4, &format!("Failing: no leader has been reached since the start of {};", cluster.nodes[0].name)).await;
+}
+
+#[tokio::test]
+async fn the_other_members_are_discovered_through_a_learner() {
     let mut cluster = Cluster::serving(1);
     let (learner, voter) = (cluster.join(), cluster.nodes[0].endpoint.clone());
     let peer = &cluster.nodes[learner].peer;
     Rpc::to(&voter).ok("Cluster/MemberAdd", &format!("peer_urls: '{peer}' isLearner: true")).await;
     cluster.nodes[learner].start();
     until("both members report", async || report(&voter, "").await["members"] == 2).await;
-    let shown = text(&cluster.nodes[learner].endpoint, "").await;
-    assert!(shown.contains("Not included: any other members, which cannot be discovered"), "{shown}");
+    assert_eq!(report(&cluster.nodes[learner].endpoint, "").await["members"], 2);
 }
 
 #[tokio::test]

@@ -62,6 +62,8 @@ causes! {
     UnknownOutcome = "unknown outcome",
     /// The request is not part of the history, and has a limit of its own.
     OwnLimit = "own limit",
+    /// The member limits the calls of its clients.
+    ClientLimit = "client limit",
     /// An ordinary client has written or deleted this key of a lock.
     ForeignWrite = "foreign write",
     /// The member has an entry that it has not applied.

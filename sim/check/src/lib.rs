@@ -35,6 +35,7 @@
 //! checker against which the tests cross-check [`linearizable`].
 
 pub mod access;
+pub mod audit;
 pub mod availability;
 pub mod backup;
 pub mod configurations;

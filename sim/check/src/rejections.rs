@@ -7,7 +7,7 @@
 //! | Error | Cause |
 //! |---|---|
 //! | `database space exceeded` | The request exceeds the quota, the NOSPACE alarm is active, or a disk was full |
-//! | `too many requests` | More committed entries wait to be applied than the limit allows |
+//! | `too many requests` | More committed entries wait to be applied than the limit allows, or the member limits its clients |
 //! | `too many leases`, `watchers` or `watch streams` | That limit is reached |
 //! | Too many bytes, or no memory | The store and the requests are large compared with the memory budget |
 //! | `no leader` | The member has no leader, or a full disk |
@@ -327,8 +327,17 @@ impl Rejections {
     }
 
     fn unjustified_cancellation(&self, now: u64, watch: WatchKey, reason: &str) -> Option<String> {
-        let is_limit = ErrorKind::of(reason) == Some(ErrorKind::TooManyWatchers);
-        let (member, stream, _) = *self.watches.get(&watch).filter(|_| is_limit)?;
+        let (member, stream, _) = *self.watches.get(&watch)?;
+        match ErrorKind::of(reason)? {
+            ErrorKind::TooManyWatchers => {}
+            ErrorKind::TooManyRequests => {
+                let limit = self.excuses.find(&[Cause::ClientLimit], member.into(), self.lingering_since(now));
+                return limit
+                    .is_none()
+                    .then(|| format!("{watch} was rejected with \"{reason}\", but {member} has no limit"));
+            }
+            _ => return None,
+        }
         let all = self.watches_on(member, now).count() as u64;
         let own = self.watches_on(member, now).filter(|other| *other == stream).count() as u64;
         (all <= self.limits.watchers && own <= self.limits.watchers_per_stream).then(|| {
@@ -385,7 +394,8 @@ impl Rejections {
             ErrorKind::TooManyRequests => {
                 // Logins, backups and membership changes have limits of their own.
                 excuse = request.is_none().then_some(Cause::OwnLimit);
-                (held(Condition::Backlog, member), "the backlog of committed entries is within its limit")
+                let is_limited = self.excuses.find(&[Cause::ClientLimit], member.into(), sent).is_some();
+                (held(Condition::Backlog, member) || is_limited, "the backlog of committed entries is within its limit")
             }
             ErrorKind::TooManyLeases => {
                 (states().any(|state| self.limits.leases <= state.leases), "there are fewer leases than the limit")

@@ -11,6 +11,7 @@ mod rollback;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::access::{self, Access};
+use crate::audit::{self, Audit};
 use crate::availability::{self, Availability, AvailabilityConfig};
 use crate::backup::{self, Backups};
 use crate::durability::{self, Durability};
@@ -41,7 +42,7 @@ pub const RECOVERY: &str = "recovery";
 /// The check of a member's reaction to a misbehaving client, which the simulator performs itself.
 pub const PROTOCOL: &str = "protocol";
 
-/// The names of all checkers, except for [`read_quorum::NAME`].
+/// The names of all checkers, except for [`read_quorum::NAME`] and [`audit::NAME`].
 pub const NAMES: [&str; 17] = [
     linearizable::NAME,
     watch::NAME,
@@ -164,6 +165,8 @@ pub struct Checkers {
     backups: Backups,
     /// Present once the limits are known.
     rejections: Option<Rejections>,
+    /// Present if the members have audit logs.
+    audit: Option<Audit>,
     locks: Locks,
     /// The most recent `HashKV` responses.
     hashes: Vec<HashKv>,
@@ -180,7 +183,7 @@ impl Checkers {
     pub fn new(config: &Config) -> Result<Self, String> {
         let mut off = BTreeSet::new();
         for name in &config.off {
-            match NAMES.iter().chain([&read_quorum::NAME]).find(|known| *known == name) {
+            match NAMES.iter().chain([&read_quorum::NAME, &audit::NAME]).find(|known| *known == name) {
                 Some(known) => off.insert(*known),
                 None => return Err(format!("unknown checker {name:?}; the checkers are {}", NAMES.join(", "))),
             };
@@ -227,6 +230,7 @@ impl Checkers {
             access: Access::new(white_box),
             backups: Backups::default(),
             rejections: None,
+            audit: None,
             locks: Locks::new(config.fast_ppm),
             hashes: Vec::new(),
             earlier: rollback::Earlier::default(),
@@ -248,6 +252,18 @@ impl Checkers {
     /// Enables the check of errors, which needs the cluster's limits and white-box observations.
     pub fn check_rejections(&mut self, limits: rejections::Limits) {
         self.rejections = (!self.black_box_only).then(|| Rejections::new(limits));
+    }
+
+    /// Enables the check of the audit logs. The caller must announce all of their records.
+    pub fn check_audit_logs(&mut self) {
+        self.audit.get_or_insert_default();
+    }
+
+    /// Announces that a member has written a change to its audit log.
+    pub fn note_audited(&mut self, change: audit::Change) {
+        if let Some(audit) = &mut self.audit {
+            audit.recorded(change);
+        }
     }
 
     /// Records a violation that was found outside the suite, unless the check `name` is disabled.
@@ -556,6 +572,7 @@ impl Checkers {
         self.leases.call(&lease);
         self.headers.call(op, member);
         self.locks.writes.called(op, &request);
+        self.audit.iter_mut().for_each(|audit| audit.called(op, &request));
         let needs_quorum = !self.black_box_only && self.read_quorum.covers(&request) && self.raft.has_several_voters();
         self.calls.insert(op, Called { at, client, member, asked, shows, needs_quorum, lease });
         self.ask(linearizable::NAME, |all| all.linearizable.call(at, op, request));
@@ -575,6 +592,7 @@ impl Checkers {
             }
         }
         self.locks.writes.returned(op, &outcome);
+        self.require_audit_record(at, op, &outcome);
         let read_called = self.calls.get(&op).filter(|call| call.needs_quorum && header.is_some()).map(|call| call.at);
         if let Some(Called { at: called, member, asked, shows, lease, .. }) = self.calls.remove(&op) {
             // A member that enforces its quota is available. The check of errors has verified that the quota was reached.
@@ -600,6 +618,16 @@ impl Checkers {
         if let Some(called) = read_called.filter(|_| self.raft.has_several_voters()) {
             self.excuses.judges(read_quorum::NAME, None);
             self.read_quorum.succeeded(at, op, called);
+        }
+    }
+
+    fn require_audit_record(&mut self, at: Moment, op: OpId, outcome: &Outcome) {
+        let response = if let Outcome::Ok(header, body) = outcome { Some((header.revision, body)) } else { None };
+        let Some(change) = self.audit.as_mut().and_then(|audit| audit.returned(op, response)) else { return };
+        let called = self.calls.get(&op).map_or(0, |call| call.at.nanos);
+        let excuse = self.excuses.find(&[excuses::Cause::OlderBuild], excuses::Scope::Cluster, called);
+        if self.excuses.judges(audit::NAME, excuse) {
+            self.consult(audit::NAME, |all| all.audit.as_mut().map_or(Ok(()), |audit| audit.take(at, op, change)));
         }
     }
 

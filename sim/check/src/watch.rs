@@ -139,6 +139,7 @@ const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
 const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 /// The cancel reason when the member has reached its watcher limit.
 const TOO_MANY: &str = "evenkeel: too many watchers";
+const LIMITED: &str = "rpc error: code = ResourceExhausted desc = etcdserver: too many requests";
 
 /// Returns whether the server may cancel a watch with this request for this reason, without a cancel request.
 fn may_end(request: &WatchRequest, reason: &str) -> bool {
@@ -146,7 +147,8 @@ fn may_end(request: &WatchRequest, reason: &str) -> bool {
     match reason {
         EMPTY_RANGE => !end.is_empty() && !request.keys.is_open() && end <= key,
         COMPACTED => request.start.0 < 0,
-        TOO_MANY => true,
+        // The check of errors verifies that a limit was reached.
+        TOO_MANY | LIMITED => true,
         _ => false,
     }
 }

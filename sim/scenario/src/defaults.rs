@@ -44,6 +44,7 @@ const CHECKS: &[(&str, &[&str])] = &[
     ("hash-kv", &[]),
     ("headers", &[]),
     ("read-quorum", &[]),
+    ("audit", &[]),
     ("access", &[]),
     ("backup", &[]),
     ("rejections", &[]),

@@ -92,6 +92,8 @@ impl Log {
             let mut heading =
                 Some(format!("{:29}  {:>10}  CHANGE  KEY (timeline {})", "TIME", "REVISION", timeline.id));
             let mut show = |point: Point, is_exact: bool, change: &Change| {
+                // No key can imitate this, because its tabs are escaped.
+                let by = if change.user.is_empty() { "" } else { "\tby " };
                 change.versions.iter().filter(|kv| kv.key.starts_with(&prefix)).all(|kv| {
                     let what = match (kv.version, &change.other) {
                         (0, Some(Other::Revoked(_))) => "expire",
@@ -104,11 +106,12 @@ impl Log {
                     has_inexact |= !is_exact;
                     heading.take().is_none_or(|heading| print(&heading))
                         && print(&format!(
-                            "{}{} {:>10}  {what}  {}",
+                            "{}{} {:>10}  {what}  {}{by}{}",
                             time::show(point.time),
                             if is_exact { ' ' } else { '*' },
                             point.revision,
-                            printable(&kv.key)
+                            printable(&kv.key),
+                            printable(change.user.as_bytes())
                         ))
                 })
             };

@@ -93,6 +93,13 @@ impl Login {
     pub async fn connect(&self, connection: &Connection, timeout: Duration) -> Result<Client, String> {
         let (endpoints, options) = (connection.endpoints(), self.options(connection)?.with_timeout(timeout));
         let client = Client::connect(&endpoints, Some(options)).await;
-        client.map_err(|error| format!("cannot connect to {}: {error}", endpoints.join(",")))
+        client.map_err(|error| {
+            let is_outage = matches!(error.code(), tonic::Code::Unavailable | tonic::Code::DeadlineExceeded);
+            let hint = match setting(&self.user, "USER").filter(|_| is_outage) {
+                Some(_) => "; a login needs a leader, so without one use root's client certificate instead of --user",
+                None => "",
+            };
+            format!("cannot connect to {}: {error}{hint}", endpoints.join(","))
+        })
     }
 }

@@ -16,6 +16,19 @@ pub struct LogSettings {
     pub outputs: Vec<LogOutput>,
 }
 
+/// Where the audit log is written, and what it records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AuditSettings {
+    /// The value of `--audit-log-path`.
+    pub path: String,
+    /// How the file is rotated.
+    pub rotation: Rotation,
+    /// Whether reads are recorded.
+    pub reads: bool,
+    /// The prefixes of the recorded keys, or none for all keys.
+    pub prefixes: Vec<String>,
+}
+
 /// The log levels of zap, etcd's logger. Panic and fatal rank above error, so they suppress all other lines.
 #[allow(missing_docs)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -114,7 +127,9 @@ pub(super) fn settings(values: &Values, warnings: &mut Vec<String>) -> Result<Lo
     if outputs.is_empty() {
         outputs.push(LogOutput::Stderr);
     }
+    let has_file = outputs.iter().any(|output| matches!(output, LogOutput::File(..)));
     if values.is_true("enable-log-rotation")
+        && (has_file || values.set("audit-log-path").is_none())
         && let Err(why) = rotate(&mut outputs, values.text("log-rotation-config-json"))
     {
         values.refuse("enable-log-rotation", &why, warnings)?;
@@ -122,11 +137,26 @@ pub(super) fn settings(values: &Values, warnings: &mut Vec<String>) -> Result<Lo
     Ok(LogSettings { level, format, outputs })
 }
 
+pub(super) fn audit(values: &Values) -> Result<Option<AuditSettings>, ConfigError> {
+    let Some(path) = values.set("audit-log-path") else { return Ok(None) };
+    Ok(Some(AuditSettings {
+        path: path.to_owned(),
+        rotation: rotation(values.text("log-rotation-config-json")).map_err(ConfigError::config)?,
+        reads: values.is_true("audit-log-reads"),
+        prefixes: values.list("audit-log-prefixes"),
+    }))
+}
+
 fn rotate(outputs: &mut [LogOutput], json: &str) -> Result<(), String> {
     let mut files = outputs.iter_mut().filter(|output| matches!(output, LogOutput::File(..)));
-    let (Some(LogOutput::File(_, rotation)), None) = (files.next(), files.next()) else {
+    let (Some(LogOutput::File(_, of_file)), None) = (files.next(), files.next()) else {
         return Err("--log-outputs requires a single file path when --log-rotation-config-json is defined".into());
     };
+    *of_file = Some(rotation(json)?);
+    Ok(())
+}
+
+fn rotation(json: &str) -> Result<Rotation, String> {
     let keys: serde_json::Map<_, _> = serde_json::from_str(json).map_err(|error| {
         format!("improperly formatted log rotation config: {error}; check --log-rotation-config-json")
     })?;
@@ -140,12 +170,11 @@ fn rotate(outputs: &mut [LogOutput], json: &str) -> Result<(), String> {
         let number = find(name).map_or(Some(0), |(_, value)| value.as_i64()).ok_or_else(|| wrong(name, "an integer"));
         number.map(|number| (0 < number).then_some(number.unsigned_abs()))
     };
-    *rotation = Some(Rotation {
+    Ok(Rotation {
         bytes: number("maxsize")?.unwrap_or(ROTATED_MEBIBYTES).saturating_mul(1 << 20),
         days: number("maxage")?,
         files: number("maxbackups")?,
         is_local: truth("localtime")?,
         compresses: truth("compress")?,
-    });
-    Ok(())
+    })
 }

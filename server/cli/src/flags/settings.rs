@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::discovery::InitialMembers;
 use super::gates::Gates;
+use super::log::AuditSettings;
 use super::table::Effect;
 use super::values::{Source, Values, without_secrets};
 use super::{ConfigError, LogSettings, limits, urls};
@@ -28,6 +29,10 @@ pub struct Settings {
     pub config: Config,
     /// The logging configuration.
     pub log: LogSettings,
+    /// The audit log, if there is one.
+    pub audit: Option<AuditSettings>,
+    /// The path of the file with the limits on clients.
+    pub client_limits_file: Option<String>,
     /// How a member without data finds the initial members.
     pub initial_members: InitialMembers,
     /// The WAL directory, if it is outside the data directory.
@@ -76,6 +81,8 @@ pub(super) fn settings(mut values: Values, arguments: &[String]) -> Result<Setti
     Ok(Settings {
         config,
         log,
+        audit: super::log::audit(&values)?,
+        client_limits_file: values.set("client-limits-file").map(str::to_owned),
         initial_members,
         wal_dir: values.set("wal-dir").map(str::to_owned),
         import_etcd_data: values.is_true("import-etcd-data"),
@@ -95,9 +102,13 @@ pub(super) fn settings(mut values: Values, arguments: &[String]) -> Result<Setti
 fn without_effect(values: &Values) -> impl Iterator<Item = String> {
     values.iter().filter(|(_, value, _)| !value.is_empty()).filter_map(|(flag, _, source)| {
         let is_of_registry = flag.name.starts_with("discovery-") && !flag.name.starts_with("discovery-srv");
+        let is_audited = values.set("audit-log-path").is_some();
         let why = match (flag.effect, flag.name) {
             (Effect::Noop(why), _) => why,
-            (_, "log-rotation-config-json") if !values.is_true("enable-log-rotation") => "--enable-log-rotation is off",
+            (_, "log-rotation-config-json") if !values.is_true("enable-log-rotation") && !is_audited => {
+                "--enable-log-rotation is off"
+            }
+            (_, "audit-log-reads" | "audit-log-prefixes") if !is_audited => "--audit-log-path is not set",
             (_, "metrics") if !matches!(values.text("metrics"), "basic" | "extensive") => {
                 "the value must be basic or extensive"
             }

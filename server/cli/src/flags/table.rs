@@ -266,6 +266,9 @@ const LOGGING: &[Flag] = &[
     flag("log-format", Text, "json", Used, "Log format: json or console."),
     flag("enable-log-rotation", Bool, "false", Used, "Rotate the log file. Requires exactly one file in --log-outputs."),
     flag("log-rotation-config-json", Text, "{}", Used, "Log rotation settings, as a JSON object with the keys maxsize (MiB, default 100), maxage (days), maxbackups, localtime and compress."),
+    flag("audit-log-path", Text, "", Own, "Write a line of JSON to this file for each change, administrative call, failed login and denied call of this member's clients. The file is rotated as --log-rotation-config-json says. A hyphen means standard output."),
+    flag("audit-log-reads", Bool, "false", Own, "Also record reads and successful logins in the audit log."),
+    flag("audit-log-prefixes", Text, "", Own, "Comma-separated key prefixes. The audit log then records changes and reads only for these keys."),
 ];
 
 #[rustfmt::skip]
@@ -290,6 +293,7 @@ const LIMITS: &[Flag] = &[
     flag("max-watchers-per-stream", Uint, "1048576", Own, "Maximum number of watchers on one watch stream."),
     flag("max-watch-streams", Uint, "1048576", Own, "Maximum number of watch streams on this member. The default is lower under a small cgroup memory limit."),
     flag("max-leases", Uint, "33554432", Own, "Maximum number of leases in the cluster. At the limit, this member rejects lease grants."),
+    flag("client-limits-file", Text, "", Own, "File with limits on the calls and bytes per second of clients, one on each line, such as: user=batch calls-per-second=10. It is read again when it changes."),
     flag("max-calls-in-flight", Uint, "65536", Own, "Number of concurrent unary requests at which this member counts as overloaded. Each connection is then limited to 1/16 of --max-calls-per-connection."),
     flag("max-calls-per-connection", Uint, "4096", Own, "Maximum number of unary requests processed concurrently for one connection. Further requests wait."),
     flag("max-bytes-in-flight", Uint, "1073741824", Own, "Maximum memory, in bytes, for client requests, responses and buffers. Under a cgroup memory limit, the default is a quarter of that limit, up to 4 GiB."),

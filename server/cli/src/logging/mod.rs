@@ -22,6 +22,7 @@ use line::{Fields, Line, now, short};
 use output::{Output, SinkKind};
 use rotation::RotatingFile;
 
+pub mod audit;
 mod journal;
 mod line;
 mod output;
@@ -103,7 +104,7 @@ fn print_to(mut outputs: Vec<Output>, text: &str) {
 /// Flushes the outputs, with a short timeout. Call it when the process exits.
 pub fn finish() {
     if let Some(log) = LOG.get() {
-        settle(log.everywhere(), EXIT_FLUSH_TIMEOUT);
+        settle(log.everywhere().chain(audit::output()), EXIT_FLUSH_TIMEOUT);
     }
 }
 
@@ -163,7 +164,7 @@ impl Log {
         let line = Line { level: "panic", since_epoch: now(), caller: &caller, message: &message, fields: &fields };
         let text = line.render(self.format);
         self.everywhere().for_each(|output| output.write(&text));
-        settle(self.everywhere(), PANIC_FLUSH_TIMEOUT);
+        settle(self.everywhere().chain(audit::output()), PANIC_FLUSH_TIMEOUT);
     }
 }
 

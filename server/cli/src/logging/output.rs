@@ -3,7 +3,7 @@
 //! - Where non-blocking writes are possible (pipes, sockets, terminals), the logging thread writes the line itself, so
 //!   that the last line survives a crash. Lines that would block, and all lines for regular files, are queued for a
 //!   writer thread.
-//! - The queue holds at most [`QUEUE_BYTES_MAX`]. When it is full, the oldest lines are dropped, because the newest
+//! - The queue holds at most [`QUEUE_BYTES_MAX`] by default. When it is full, the oldest lines are dropped, because the newest
 //!   ones explain how the process ended. A line in their place reports how many were dropped.
 //! - A failed write (full disk, closed pipe) is retried every [`RETRY`].
 #![allow(clippy::disallowed_methods, reason = "the thread that may have to wait")]
@@ -77,11 +77,13 @@ enum NonBlockingWrite {
 struct Queue {
     /// The remainder of a partially written line.
     rest: Vec<u8>,
-    lines: VecDeque<Box<[u8]>>,
-    /// The total size of `lines`.
-    bytes: usize,
-    /// The number of dropped lines, all older than `lines`.
+    /// The queued lines, and the length of each. One buffer saves an allocation for each line of the audit log.
+    text: VecDeque<u8>,
+    lengths: VecDeque<usize>,
+    bytes_max: usize,
+    /// The number of dropped lines that have not been reported yet, all older than `text`.
     lost: u64,
+    all_lost: u64,
     /// The writer thread is writing, or has been woken.
     is_busy: bool,
     /// The writer thread is waiting for more lines to batch.
@@ -99,17 +101,34 @@ struct Queue {
 
 impl Queue {
     fn push(&mut self, line: &[u8]) {
-        self.bytes += line.len();
-        self.lines.push_back(line.into());
-        self.limit(QUEUE_BYTES_MAX);
+        self.text.extend(line);
+        self.lengths.push_back(line.len());
+        self.limit(self.bytes_max);
     }
 
     /// Drops the oldest lines until the rest fit into `bytes`.
     fn limit(&mut self, bytes: usize) {
-        while bytes < self.bytes && 1 < self.lines.len() {
-            let oldest = self.lines.pop_front().expect("not empty");
-            self.bytes -= oldest.len();
+        while bytes < self.text.len() && 1 < self.lengths.len() {
+            let oldest = self.lengths.pop_front().expect("not empty");
+            self.text.drain(..oldest);
             self.lost += 1;
+            self.all_lost += 1;
+        }
+    }
+
+    /// Moves the oldest lines to the end of `batch`, as long as they fit into [`BATCH_BYTES`].
+    fn fill(&mut self, batch: &mut Vec<u8>) {
+        let mut end = batch.len();
+        while let Some(length) = self.lengths.pop_front_if(|length| end == 0 || end + *length <= BATCH_BYTES) {
+            end += length;
+        }
+        let bytes = end - batch.len();
+        let (front, back) = self.text.as_slices();
+        batch.extend_from_slice(&front[..bytes.min(front.len())]);
+        batch.extend_from_slice(&back[..bytes.saturating_sub(front.len())]);
+        self.text.drain(..bytes);
+        if self.text.is_empty() {
+            self.text.shrink_to(QUEUE_BYTES_MAX);
         }
     }
 }
@@ -126,7 +145,7 @@ impl Output {
             file,
             at_once,
             loss: Box::new(loss),
-            queue: Mutex::default(),
+            queue: Mutex::new(Queue { bytes_max: QUEUE_BYTES_MAX, ..Queue::default() }),
             called: Condvar::new(),
             settled: Condvar::new(),
         });
@@ -134,6 +153,17 @@ impl Output {
         let own = Arc::clone(&shared);
         thread.spawn(move || own.run(sink_kind))?;
         Ok(Output(shared))
+    }
+
+    /// Sets the maximum total size of the queued lines.
+    pub(super) fn with_queue_bytes(self, bytes: usize) -> Output {
+        self.0.queue().bytes_max = bytes;
+        self
+    }
+
+    /// The number of lines that have been dropped.
+    pub(super) fn all_lost(&self) -> u64 {
+        self.0.queue().all_lost
     }
 
     /// Writes a line, now or later.
@@ -157,7 +187,7 @@ impl Output {
         queue.has_last_line = is_last;
         if queue.is_busy {
             queue.push(line);
-            if queue.is_resting && DELAYED_BYTES_MAX <= queue.bytes {
+            if queue.is_resting && DELAYED_BYTES_MAX <= queue.text.len() {
                 queue.is_resting = false;
                 shared.called.notify_one();
             }
@@ -248,14 +278,11 @@ impl Shared {
         loop {
             let mut batch = std::mem::take(&mut queue.rest);
             let lost = std::mem::take(&mut queue.lost);
-            let mut lines = Vec::new();
-            let mut bytes = batch.len();
-            while let Some(line) = queue.lines.pop_front_if(|line| bytes == 0 || bytes + line.len() <= BATCH_BYTES) {
-                queue.bytes -= line.len();
-                bytes += line.len();
-                lines.push(line);
+            if 0 < lost {
+                batch.extend((self.loss)(lost).bytes());
             }
-            if bytes == 0 && lost == 0 {
+            queue.fill(&mut batch);
+            if batch.is_empty() {
                 (queue.is_busy, queue.is_urgent) = (false, false);
                 self.wake_waiters(&queue);
                 if queue.is_closed {
@@ -270,10 +297,6 @@ impl Shared {
                 continue;
             }
             drop(queue);
-            if 0 < lost {
-                batch.extend((self.loss)(lost).bytes());
-            }
-            lines.iter().for_each(|line| batch.extend(line));
             let file = match &mut sink_kind {
                 SinkKind::Rotated(rotor) => rotor.file_for(batch.len()),
                 SinkKind::Plain | SinkKind::Journal => self.file.as_fd(),

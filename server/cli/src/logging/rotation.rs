@@ -71,6 +71,11 @@ impl RotatingFile {
     fn make_room(&mut self, bytes: u64) -> io::Result<()> {
         let (present, Files { path, directory, around: (before, behind), rotation }) =
             (self.file.metadata()?, &self.files);
+        // Another program, such as logrotate, has renamed or removed the file.
+        if !path.metadata().is_ok_and(|named| (named.dev(), named.ino()) == (present.dev(), present.ino())) {
+            self.file = append(path, present.mode())?;
+            return Ok(());
+        }
         if present.len() == 0 || present.len() + bytes <= rotation.bytes {
             return Ok(());
         }
@@ -78,11 +83,7 @@ impl RotatingFile {
         if old.exists() {
             return Ok(());
         }
-        match fs::rename(path, old) {
-            // The file was removed externally, or the previous attempt already renamed it.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            renamed => renamed?,
-        }
+        fs::rename(path, old)?;
         self.file = append(path, present.mode())?;
         // One pending signal is enough.
         let _ = self.tidy.try_send(());

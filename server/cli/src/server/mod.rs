@@ -42,6 +42,7 @@ use watchdog::Watchdog;
 
 #[cfg(feature = "mutants")]
 mod failpoints;
+mod limits_file;
 mod stuck_detector;
 mod watchdog;
 
@@ -167,6 +168,8 @@ fn unless_removed(reason: String) -> Result<End, String> {
 /// Serves until a signal arrives or the member stops.
 async fn serve(settings: &Settings) -> Result<End, String> {
     let mut config = settings.config.clone();
+    config.client_limits = settings.client_limits_file.as_deref().map(limits_file::follow).transpose()?;
+    config.audit = settings.audit.as_ref().map(|audit| logging::audit::start(audit, &settings.log)).transpose()?;
     machine::advertise_default_host(&mut config, &settings.initial_members);
     let mut signals = Signals::new().map_err(|error| format!("cannot listen for signals: {error}"))?;
     let etcd = match Pending::find(import_staging::start(settings)) {

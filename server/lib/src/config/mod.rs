@@ -3,9 +3,11 @@
 //! Start with [`Config`]. The submodules hold its parts: authentication, TLS, corruption checks and client limits, and
 //! internal limits.
 
+pub mod audit;
 pub mod auth;
 pub mod capacity;
 pub mod checks;
+pub mod client_limits;
 mod old_paths;
 pub mod tls;
 
@@ -58,6 +60,10 @@ pub struct Config {
     pub client_tls: Option<TlsConfig>,
     /// TLS settings for the peer URLs that use TLS.
     pub peer_tls: Option<TlsConfig>,
+    /// The audit log, if there is one.
+    pub audit: Option<audit::AuditConfig>,
+    /// The limits on the calls of each client, if there are any.
+    pub client_limits: Option<client_limits::ClientLimits>,
     /// Passwords and tokens.
     pub auth: AuthConfig,
     /// The client URLs that this member advertises.
@@ -238,6 +244,8 @@ impl Default for Config {
             listen_metrics_urls: Vec::new(),
             client_tls: None,
             peer_tls: None,
+            audit: None,
+            client_limits: None,
             auth: AuthConfig::default(),
             advertise_client_urls: vec!["http://localhost:2379".into()],
             initial_advertise_peer_urls: vec![DEFAULT_PEER_URL.into()],

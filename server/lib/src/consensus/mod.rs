@@ -28,6 +28,7 @@ use tokio::sync::{oneshot, watch};
 
 use crate::env::queue::{Limits, Receiver, Sender, queue};
 use crate::error::RequestError;
+use crate::member::audit::Requester;
 use crate::member::{Context, failpoint};
 use crate::metrics::RequestKind;
 use crate::release::Release;
@@ -51,6 +52,8 @@ pub struct Prepared {
     kind: RequestKind,
     /// The number of bytes that the request would add to the store. See [`quota::cost`].
     pub cost: Option<u64>,
+    /// Set if the audit log records the change.
+    requester: Option<Requester>,
 }
 
 /// The handle for proposing to the Raft log and for reading the current term, role and leader.
@@ -115,7 +118,22 @@ impl Consensus {
 
     /// Like [`Consensus::propose`]. If `only_in_term` is set, this member must be the leader in that term.
     pub async fn propose_in(&self, request: pb::InternalRaftRequest, only_in_term: Option<u64>) -> Answer {
-        self.submit(&self.prepare(&Caller::Member, request), only_in_term).await
+        let request = match request.lease_revoke.is_some() || request.compaction.is_some() {
+            true => self.prepare_change(&Caller::Member, Requester::default, request),
+            false => self.prepare(&Caller::Member, request),
+        };
+        self.submit(&request, only_in_term).await
+    }
+
+    /// Like [`Consensus::prepare`], for a change of the store, which the audit log records when it is applied.
+    pub fn prepare_change(
+        &self,
+        caller: &Caller,
+        requester: impl FnOnce() -> Requester,
+        request: pb::InternalRaftRequest,
+    ) -> Prepared {
+        let requester = self.context.audit.as_ref().map(|_| requester());
+        Prepared { requester, ..self.prepare(caller, request) }
     }
 
     /// Whether so many entries are committed but not yet applied that new proposals are rejected.
@@ -150,7 +168,7 @@ impl Consensus {
             request.encode_raw(&mut Data::get_mut(&mut data).expect("the buffer is not shared yet"));
             data
         });
-        Prepared { id, data, kind: RequestKind::of(&request), cost: quota::cost(&request) }
+        Prepared { id, data, kind: RequestKind::of(&request), cost: quota::cost(&request), requester: None }
     }
 
     /// Proposes a request, and waits until this member has applied it.
@@ -167,9 +185,17 @@ impl Consensus {
         let (first_leader, began) = (self.standing().leader, self.context.now());
         let deadline = began + self.context.request_timeout();
         let mut awaited = self.await_until(id, deadline);
-        self.try_send_input(Input::Propose { data: Data::clone(data), only_in_term, id })?;
+        let audit = self.context.audit.as_ref().zip(request.requester.as_ref());
+        audit.inspect(|(audit, requester)| audit.proposing(id, Requester::clone(requester), began));
+        let forget = || audit.map(|(audit, _)| audit.take(id, ""));
+        self.try_send_input(Input::Propose { data: Data::clone(data), only_in_term, id })
+            .inspect_err(|_| _ = forget())?;
         awaited.is_proposed = true;
         let mut outcome = awaited.await;
+        // Only these errors prove that the request is in no Raft log.
+        if matches!(outcome, Err(RequestError::TooManyRequests | RequestError::NotLeader)) {
+            forget();
+        }
         if matches!(outcome, Err(RequestError::Timeout)) && deadline <= self.context.now() {
             let leader = self.standing().leader;
             if leader.is_none() || leader != first_leader {
@@ -190,6 +216,7 @@ impl Consensus {
         let mut pause = self.context.request_timeout();
         while self.context.sleep(pause).await.is_ok() {
             let now = self.context.now();
+            self.context.audit.iter().for_each(|audit| audit.expire(now));
             pause = (self.waiters.time_out(now) - now).clamp(TIME_OUT_STEP, self.context.request_timeout());
         }
         self.waiters.stop();

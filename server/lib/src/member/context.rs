@@ -8,6 +8,7 @@ use futures_core::future::BoxFuture;
 
 use crate::config::Config;
 use crate::env::{Env, Event, Ids};
+use crate::member::audit::AuditLog;
 use crate::member::budget::Budget;
 use crate::member::corruption::Corruption;
 use crate::member::incarnation::{Incarnation, Record};
@@ -43,6 +44,8 @@ pub struct Context {
     pub damage: Corruption,
     /// The memory budget, which all client listeners share.
     pub(crate) budget: Arc<Budget>,
+    /// The audit log, if there is one.
+    pub(crate) audit: Option<Arc<AuditLog>>,
     /// The inventory of what the member holds.
     pub(crate) resources: Resources,
     /// The share of the CPU for background work.
@@ -57,7 +60,10 @@ impl Context {
         let budget = Budget::for_clients(&config.capacity, metrics.limits.bytes_in_flight.clone());
         let resources = Resources::default();
         resources.track(&budget, Budget::usage);
+        let audit = |audit| Arc::new(AuditLog::new(audit, ids.member, env.clock.clone(), &metrics, config.mutants));
+        let audit = config.audit.clone().map(audit).inspect(|audit| resources.track(audit, AuditLog::usage));
         Arc::new(Context {
+            audit,
             budget,
             resources,
             background: BackgroundShare::default(),

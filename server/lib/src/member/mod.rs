@@ -4,6 +4,7 @@
 //! metrics, its [`incarnation`] and [`lifecycle`], and what it knows about its disk ([`space`] and [`corruption`]) and the network
 //! ([`links`]).
 
+pub mod audit;
 pub mod budget;
 mod context;
 pub mod corruption;

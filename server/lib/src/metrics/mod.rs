@@ -29,6 +29,7 @@ mod snapshots;
 pub use peers::{PeerIn, PeerMetrics, PeerOut};
 pub use requests::{Durations, RequestKind};
 pub use rpc::RpcGuard;
+pub(crate) use rpc::code_name;
 pub use snapshots::{SnapshotTransfer, Snapshots};
 
 /// Registers metric families. Every name appears once, so registration cannot fail.

@@ -192,7 +192,7 @@ impl Drop for RpcGuard {
 }
 
 /// Go's names of the codes.
-fn code_name(code: Code) -> &'static str {
+pub(crate) fn code_name(code: Code) -> &'static str {
     match code {
         Code::Ok => "OK",
         Code::Cancelled => "Canceled",

@@ -266,7 +266,7 @@ impl Applier {
         let (revision, state_hash) = self.writer.change(|state| {
             change(state);
             state.store.note_applied(index.0, term.0);
-            self.shared.changes.record(state, None, self.context.now());
+            self.shared.changes.record(state, None, "", self.context.now());
             // The first entry of every term is applied here.
             let use_remaining = feature_gates::LEASE_TIME <= state.cluster().level();
             block_in_place(&*self.context.env.clock, MANY_LEASES < state.store.lease_count(), || {
@@ -313,7 +313,8 @@ impl Applier {
             let uncompacted = request.compaction.map(|_| state.store.clone());
             mutant!(let was_normalized = crate::state::imported::is_normalized(state));
             let effect = entry::apply(state, (index, term), request, command.as_ref(), memory, inputs)?;
-            self.shared.changes.record(state, Some(&effect), self.context.now());
+            let user = request.header.as_ref().map_or("", |header| &header.username);
+            self.shared.changes.record(state, Some(&effect), user, self.context.now());
             let answer = match effect {
                 Effect::Refused(refusal) => Err(refusal),
                 Effect::Store(command, outcome) => {
@@ -345,6 +346,13 @@ impl Applier {
         let (answer, revision, state_hash) =
             block_in_place(clock, may_take_long(request), || self.writer.change(change))?;
         version::applied(&self.context, &self.shared, request);
+        let user = request.header.as_ref().map_or("", |header| &header.username);
+        if let Some(audit) = &self.context.audit
+            && let Some(requester) = audit.take(id, user)
+            && let Ok(Reply { result: Ok(response), revision, .. }) = &answer
+        {
+            audit.applied(&requester, request, (response, *revision), changes.as_deref());
+        }
         let lease_revoked = request.lease_revoke.as_ref().filter(|_| succeeded(&answer)).map(|revoke| revoke.id);
         let changes = changes.as_deref();
         let event = Event::Applied { index, term, revision, state_hash, request: id, lease_revoked, changes };

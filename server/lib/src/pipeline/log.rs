@@ -35,6 +35,9 @@ use disk_full::{Held, Turn};
 /// cannot distinguish corruption of its last batch from a torn write. Under load, this costs one fsync per interval.
 const END_FILE_DELAY: Duration = Duration::from_millis(200);
 
+/// As in etcd, a commit that takes longer is logged.
+const SLOW_SYNC: Duration = Duration::from_secs(1);
+
 /// The WAL task's state.
 pub struct LogTask {
     context: Arc<Context>,
@@ -223,7 +226,11 @@ impl LogTask {
         let committed = self.write_and_sync(batch).await?;
         let env = &self.context.env;
         let metrics = &self.context.metrics;
-        metrics.wal_synced(env.clock.monotonic().saturating_sub(began), committed.bytes_written);
+        let took = env.clock.monotonic().saturating_sub(began);
+        metrics.wal_synced(took, committed.bytes_written);
+        if SLOW_SYNC < took {
+            tracing::warn!(?took, expected_duration = ?SLOW_SYNC, advice = "check the disk of the WAL", "slow fdatasync");
+        }
         for (number, placed) in (1..).zip(&committed.batches) {
             // A large write takes several batches. Its contents are reported once, because later entries may replace earlier ones.
             let contents = if number == committed.batches.len() { batch } else { Batch::default() };

@@ -175,7 +175,10 @@ async fn health(inspect: &dyn Inspect, query: &Query<'_>) -> Reply {
     } else if !serializable && facts.leader == 0 {
         "RAFT NO LEADER".to_owned()
     } else {
-        inspect.read(serializable).await.err().map_or_else(String::new, |error| format!("RANGE ERROR:{error}"))
+        let abandoned = Abandoned(&inspect.metrics().health_failures);
+        let read = inspect.read(serializable).await;
+        std::mem::forget(abandoned);
+        read.err().map_or_else(String::new, |error| format!("RANGE ERROR:{error}"))
     };
     let healthy = reason.is_empty();
     // An incomplete migration does not make a member unhealthy, but the operator should learn of it.
@@ -191,6 +194,15 @@ async fn health(inspect: &dyn Inspect, query: &Query<'_>) -> Reply {
         inspect.metrics().health_failures.inc();
         tracing::warn!(output = body, "/health error");
         Reply::text(503, body + "\n")
+    }
+}
+
+/// Counts a check as failed if it is dropped, because its caller has given up waiting.
+struct Abandoned<'a>(&'a prometheus::IntCounter);
+
+impl Drop for Abandoned<'_> {
+    fn drop(&mut self) {
+        self.0.inc();
     }
 }
 

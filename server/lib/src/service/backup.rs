@@ -137,6 +137,10 @@ impl Backups {
 impl Source for Pieces {
     type Answer = pb::SnapshotResponse;
 
+    fn size(piece: &pb::SnapshotResponse) -> usize {
+        piece.blob.len()
+    }
+
     async fn next(&mut self) -> Result<Option<pb::SnapshotResponse>, Status> {
         Ok(self.next_piece().await?.map(|piece| piece.0))
     }

@@ -119,6 +119,7 @@ impl ChangesService {
             versions,
             other: change.other.as_deref().cloned(),
             part: None,
+            user: change.user.as_deref().unwrap_or_default().to_owned(),
         }
     }
 
@@ -240,6 +241,10 @@ struct Positioned(Pieces);
 
 impl Source for Positioned {
     type Answer = SnapshotResponse;
+
+    fn size(piece: &SnapshotResponse) -> usize {
+        piece.blob.len()
+    }
 
     async fn next(&mut self) -> Result<Option<SnapshotResponse>, Status> {
         let piece = self.0.next_piece().await?;

@@ -75,6 +75,10 @@ struct HealthWatch {
 impl Source for HealthWatch {
     type Answer = pb::HealthCheckResponse;
 
+    fn size(response: &pb::HealthCheckResponse) -> usize {
+        prost::Message::encoded_len(response)
+    }
+
     async fn next(&mut self) -> Result<Option<pb::HealthCheckResponse>, Status> {
         match self.news.take() {
             Some(status) => Ok(Some(answer(status))),

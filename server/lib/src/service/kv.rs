@@ -88,12 +88,7 @@ pub struct KvService {
 }
 
 impl KvService {
-    pub(super) fn new(
-        parts: &Dependencies<'_>,
-        gate: &Arc<Gate>,
-        relay: &Arc<Relay>,
-        traffic: &Arc<Traffic>,
-    ) -> KvService {
+    pub(super) fn new(parts: &Dependencies<'_>, gate: &Arc<Gate>, relay: &Arc<Relay>) -> KvService {
         KvService {
             context: parts.context.clone(),
             shared: parts.shared.clone(),
@@ -102,7 +97,7 @@ impl KvService {
             gate: gate.clone(),
             relay: relay.clone(),
             long_reads: Arc::new(LongReads::new(parts.context, parts.shared)),
-            traffic: traffic.clone(),
+            traffic: gate.tracker.traffic.clone(),
             range_duration: ["false", "true"]
                 .map(|success| parts.context.metrics.range_duration.with_label_values(&[success])),
         }
@@ -214,7 +209,11 @@ impl KvService {
     ) -> impl Future<Output = Result<Responded<pb::PutResponse>, Status>> {
         self.traffic.of(&caller, call_info).write(&request.key, &request.value);
         let request = Store::check_put(&from_wire::put(&request, &from_wire::unplaced)).map(|()| {
-            self.consensus.prepare(&caller, pb::InternalRaftRequest { put: Some(request), ..Default::default() })
+            self.consensus.prepare_change(
+                &caller,
+                || call_info.requester(&caller),
+                pb::InternalRaftRequest { put: Some(request), ..Default::default() },
+            )
         });
         async move {
             let found = match self.write(&request.map_err(RequestError::from)?, Reservation::default()).await? {
@@ -239,9 +238,11 @@ impl KvService {
         Store::check_delete(&delete).map_err(RequestError::from)?;
         let bytes = if delete.prev_kv { self.demand(call_info).deleted(&delete.interval).bytes() } else { 0 };
         let memory = call_info.allowance.rows(&self.context, bytes).await?;
-        let request = self
-            .consensus
-            .prepare(&caller, pb::InternalRaftRequest { delete_range: Some(request), ..Default::default() });
+        let request = self.consensus.prepare_change(
+            &caller,
+            || call_info.requester(&caller),
+            pb::InternalRaftRequest { delete_range: Some(request), ..Default::default() },
+        );
         match self.write(&request, memory).await? {
             Found { response: Applied::DeleteRange { deleted, prev }, header, .. } if prev.is_empty() => {
                 Ok(Responded::Message(pb::DeleteRangeResponse { header: Some(header), deleted, prev_kvs: Vec::new() }))
@@ -276,8 +277,11 @@ impl KvService {
             Box::pin(self.warm_up(&txn, &caller, &request)).await?;
         }
         drop(txn);
-        let request =
-            self.consensus.prepare(&caller, pb::InternalRaftRequest { txn: Some(request), ..Default::default() });
+        let request = self.consensus.prepare_change(
+            &caller,
+            || call_info.requester(&caller),
+            pb::InternalRaftRequest { txn: Some(request), ..Default::default() },
+        );
         let found = self.write(&request, memory).await?;
         let responded =
             if found.is_small() { self.small_txn(&found).await } else { self.built_for_write(found, call_info).await };
@@ -342,12 +346,15 @@ impl KvService {
         &self,
         request: pb::CompactionRequest,
         caller: Caller,
+        call_info: &CallInfo,
     ) -> Result<pb::CompactionResponse, Status> {
         let is_physical = request.physical;
         failpoint!(self.context, "compaction.before_propose");
-        let request = self
-            .consensus
-            .prepare(&caller, pb::InternalRaftRequest { compaction: Some(request), ..Default::default() });
+        let request = self.consensus.prepare_change(
+            &caller,
+            || call_info.requester(&caller),
+            pb::InternalRaftRequest { compaction: Some(request), ..Default::default() },
+        );
         let header = self.write(&request, Reservation::default()).await?.header;
         if is_physical {
             self.shared.swept().await?;
@@ -367,7 +374,7 @@ impl Kv for KvService {
                     }
                 })
                 .await?;
-            forward_to_leader!(&self.relay, request);
+            forward_to_leader!(self, range_method(request.get_ref()), request);
         }
         let (method, call_info) = (range_method(request.get_ref()), CallInfo::of(&request));
         let built = rpc::unary_for(&self.gate, method, request, |request, caller| {
@@ -388,7 +395,7 @@ impl Kv for KvService {
     }
 
     async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {
-        forward_to_leader!(&self.relay, request);
+        forward_to_leader!(self, PUT, request);
         let call_info = &CallInfo::of(&request);
         let responded =
             rpc::unary_for(&self.gate, PUT, request, |request, caller| self.answer_put(request, caller, call_info));
@@ -406,7 +413,7 @@ impl Kv for KvService {
                 }
             })
             .await?;
-        forward_to_leader!(&self.relay, request);
+        forward_to_leader!(self, DELETE_RANGE, request);
         drop(memory);
         let call_info = &CallInfo::of(&request);
         let responded = rpc::unary_for(&self.gate, DELETE_RANGE, request, |request, caller| {
@@ -423,7 +430,7 @@ impl Kv for KvService {
                 }
             })
             .await?;
-        forward_to_leader!(&self.relay, request);
+        forward_to_leader!(self, TXN, request);
         drop(memory);
         let call_info = &CallInfo::of(&request);
         let responded =
@@ -435,8 +442,10 @@ impl Kv for KvService {
         &self,
         request: Request<pb::CompactionRequest>,
     ) -> Result<Response<pb::CompactionResponse>, Status> {
-        forward_to_leader!(&self.relay, request);
         let method = Method::unary(SERVICE, "Compact");
-        rpc::unary_for(&self.gate, method, request, |request, caller| self.answer_compact(request, caller)).await
+        forward_to_leader!(self, method, request);
+        let call_info = &CallInfo::of(&request);
+        rpc::unary_for(&self.gate, method, request, |request, caller| self.answer_compact(request, caller, call_info))
+            .await
     }
 }

@@ -38,6 +38,7 @@ use crate::util::random::{Generator, RandomPurpose};
 
 const SERVICE: &str = "etcdserverpb.Lease";
 pub(super) const GRANT: Method = Method::unary(SERVICE, "LeaseGrant");
+const KEEP_ALIVE: Method = Method::bidi_stream(SERVICE, "LeaseKeepAlive");
 pub(super) const REVOKE: Method = Method::unary(SERVICE, "LeaseRevoke");
 
 /// The maximum number of leases with a queued renewal on one stream. Further requests stay in the transport.
@@ -90,6 +91,7 @@ impl LeaseService {
         &self,
         request: pb::LeaseGrantRequest,
         caller: Caller,
+        call_info: &CallInfo,
     ) -> Result<pb::LeaseGrantResponse, Status> {
         // The store rejects this TTL too, but an active alarm takes precedence there.
         if request.ttl > LEASE_TTL_MAX_SECONDS && self.shared.alarms().is_empty() {
@@ -103,9 +105,11 @@ impl LeaseService {
         let ttl = request.ttl.max(lease_ttl_min_seconds(self.context.config.election_timeout));
         let id = if request.id == 0 { self.next_lease_id() } else { request.id };
         let granted = pb::LeaseGrantRequest { ttl, id };
-        let request = self
-            .consensus
-            .prepare(&caller, pb::InternalRaftRequest { lease_grant: Some(granted), ..Default::default() });
+        let request = self.consensus.prepare_change(
+            &caller,
+            || call_info.requester(&caller),
+            pb::InternalRaftRequest { lease_grant: Some(granted), ..Default::default() },
+        );
         self.space_alarm.admit(request.cost).await?;
         let reply = self.consensus.submit_with_retries(&request).await?;
         reply.result.map_err(RequestError::from)?;
@@ -121,10 +125,13 @@ impl LeaseService {
         &self,
         request: pb::LeaseRevokeRequest,
         caller: Caller,
+        call_info: &CallInfo,
     ) -> Result<pb::LeaseRevokeResponse, Status> {
-        let request = self
-            .consensus
-            .prepare(&caller, pb::InternalRaftRequest { lease_revoke: Some(request), ..Default::default() });
+        let request = self.consensus.prepare_change(
+            &caller,
+            || call_info.requester(&caller),
+            pb::InternalRaftRequest { lease_revoke: Some(request), ..Default::default() },
+        );
         let reply = self.consensus.submit_with_retries(&request).await?;
         reply.result.map_err(RequestError::from)?;
         Ok(pb::LeaseRevokeResponse { header: Some(self.consensus.header(reply.revision)) })
@@ -135,16 +142,15 @@ impl LeaseService {
         call_info: &CallInfo,
         requests: impl Stream<Item = Result<pb::LeaseKeepAliveRequest, Status>> + Send + Unpin + 'static,
     ) -> Result<ResponseStream<pb::LeaseKeepAliveResponse>, Status> {
-        let method = Method::bidi_stream(SERVICE, "LeaseKeepAlive");
-        rpc::streaming_for(&self.gate, method, call_info, StreamOfRequests, |_, client, ending| async move {
+        rpc::streaming_for(&self.gate, KEEP_ALIVE, call_info, StreamOfRequests {}, |_, client, ending| async move {
             let client = self.gate.access.for_keep_alive(client);
-            Ok(KeepAlive::new(self.clone(), rpc::counted(&self.gate, method, requests), client, ending))
+            Ok(KeepAlive::new(self.clone(), rpc::counted(&self.gate, KEEP_ALIVE, requests), client, ending))
         })
         .await
     }
 
     async fn renew(self: Arc<Self>, id: i64, mut client: Client) -> Result<pb::LeaseKeepAliveResponse, Status> {
-        self.gate.access.admit(&mut client, &pb::LeaseKeepAliveRequest { id }, AuthConsistency::Usually).await?;
+        self.gate.admit_on_stream(KEEP_ALIVE, &mut client, &pb::LeaseKeepAliveRequest { id }).await?;
         // Filled before renewing: a lease revoked at revision 3 must not seem alive at revision 4.
         let header = self.header();
         let ttl = self.renew_at_leader(&client.caller, id).await?;
@@ -252,16 +258,18 @@ impl Lease for LeaseService {
         &self,
         request: Request<pb::LeaseGrantRequest>,
     ) -> Result<Response<pb::LeaseGrantResponse>, Status> {
-        forward_to_leader!(&self.relay, request);
-        rpc::unary_for(&self.gate, GRANT, request, |request, caller| self.grant(request, caller)).await
+        forward_to_leader!(self, GRANT, request);
+        let call_info = &CallInfo::of(&request);
+        rpc::unary_for(&self.gate, GRANT, request, |request, caller| self.grant(request, caller, call_info)).await
     }
 
     async fn lease_revoke(
         &self,
         request: Request<pb::LeaseRevokeRequest>,
     ) -> Result<Response<pb::LeaseRevokeResponse>, Status> {
-        forward_to_leader!(&self.relay, request);
-        rpc::unary_for(&self.gate, REVOKE, request, |request, caller| self.revoke(request, caller)).await
+        forward_to_leader!(self, REVOKE, request);
+        let call_info = &CallInfo::of(&request);
+        rpc::unary_for(&self.gate, REVOKE, request, |request, caller| self.revoke(request, caller, call_info)).await
     }
 
     type LeaseKeepAliveStream = ResponseStream<pb::LeaseKeepAliveResponse>;
@@ -359,6 +367,10 @@ impl KeepAlive {
 
 impl Source for KeepAlive {
     type Answer = pb::LeaseKeepAliveResponse;
+
+    fn size(response: &pb::LeaseKeepAliveResponse) -> usize {
+        prost::Message::encoded_len(response)
+    }
 
     async fn next(&mut self) -> Result<Option<pb::LeaseKeepAliveResponse>, Status> {
         loop {

@@ -128,10 +128,9 @@ impl Services {
     pub fn new(parts: &Dependencies<'_>) -> Services {
         resources::track(parts);
         let (gate, relay) = (Arc::new(Gate::new(parts)), Arc::new(Relay::new(parts)));
-        let top = TopService::new(parts, &gate);
         Services {
-            kv: KvService::new(parts, &gate, &relay, &top.traffic),
-            top,
+            kv: KvService::new(parts, &gate, &relay),
+            top: TopService::new(parts, &gate),
             changes: ChangesService::new(parts, &gate),
             watch: WatchService::new(parts, &gate),
             lease: LeaseService::new(parts, &gate, &relay),

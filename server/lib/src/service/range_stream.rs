@@ -152,6 +152,10 @@ impl RangeStream {
 impl Source for RangeStream {
     type Answer = Encoded;
 
+    fn size(piece: &Encoded) -> usize {
+        piece.size()
+    }
+
     async fn next(&mut self) -> Result<Option<Encoded>, Status> {
         if self.done {
             return Ok(None);

@@ -31,6 +31,10 @@ impl SortedStream {
 impl Source for SortedStream {
     type Answer = Encoded;
 
+    fn size(piece: &Encoded) -> usize {
+        piece.size()
+    }
+
     async fn next(&mut self) -> Result<Option<Encoded>, Status> {
         let Some(fields) = &mut self.fields else { return Ok(None) };
         let mut chunk = Vec::new();

@@ -75,8 +75,8 @@ impl WatchService {
         call_info: &CallInfo,
         requests: impl Requests,
     ) -> Result<ResponseStream<Response>, Status> {
-        rpc::streaming_for(&self.gate, WATCH, call_info, StreamOfRequests, |_, client, ending| async move {
-            self.source(call_info, client, ending, rpc::counted(&self.gate, WATCH, requests))
+        rpc::streaming_for(&self.gate, WATCH, call_info, StreamOfRequests {}, |_, client, ending| async move {
+            self.source(call_info, (client, false), ending, rpc::counted(&self.gate, WATCH, requests))
         })
         .await
     }
@@ -85,7 +85,7 @@ impl WatchService {
     pub(super) fn source<R: Requests>(
         &self,
         call_info: &CallInfo,
-        client: Client,
+        (client, is_internal): (Client, bool),
         ending: Ending,
         requests: R,
     ) -> Result<impl Source<Answer = Response> + use<R>, Status> {
@@ -103,6 +103,7 @@ impl WatchService {
             stream,
             gate: self.gate.clone(),
             client,
+            is_internal,
             _permit: permit,
             _memory: memory,
         })
@@ -117,6 +118,8 @@ struct WatchSource<R> {
     stream: WatchStream,
     gate: Arc<Gate>,
     client: Client,
+    /// Whether the stream is part of a lock or an election, whose call has been counted.
+    is_internal: bool,
     _permit: OwnedSemaphorePermit,
     _memory: WatchCharge,
 }
@@ -128,6 +131,11 @@ impl<R: Stream<Item = Result<pb::WatchRequest, Status>> + Send + Unpin + 'static
 
 impl<R: Requests> Source for WatchSource<R> {
     type Answer = Response;
+
+    /// Events are not counted: other clients cause them, and most of them bypass this source.
+    fn size(_: &Response) -> usize {
+        0
+    }
 
     async fn next(&mut self) -> Result<Option<Response>, Status> {
         loop {
@@ -160,7 +168,9 @@ impl<R> WatchSource<R> {
         match request {
             Some(Ok(request)) => match self.admit(&request).await {
                 Ok(()) => self.stream.request(request, &self.client.caller),
-                Err(error) if error.is_about_the_caller() => self.stream.forbid(error),
+                Err(error) if error.is_about_the_caller() || error == RequestError::TooManyRequests => {
+                    self.stream.forbid(error)
+                }
                 // This member cannot authorize the request now. Ending the stream makes the client try another member.
                 Err(error) => return Err(error.into()),
             },
@@ -172,7 +182,10 @@ impl<R> WatchSource<R> {
 
     async fn admit(&mut self, request: &pb::WatchRequest) -> Result<(), RequestError> {
         let Some(RequestUnion::CreateRequest(create)) = &request.request_union else { return Ok(()) };
-        self.gate.access.admit(&mut self.client, create, AuthConsistency::Usually).await
+        match self.is_internal {
+            true => self.gate.access.admit(&mut self.client, create, AuthConsistency::Usually).await,
+            false => self.gate.admit_on_stream(WATCH, &mut self.client, create).await,
+        }
     }
 }
 

@@ -41,6 +41,8 @@ pub struct Change {
     pub version_count: usize,
     /// What else it has changed.
     pub other: Option<Arc<Other>>,
+    /// The user in its entry, if there is one.
+    pub user: Option<Arc<str>>,
     memory: usize,
     /// The same with its values, or `None` if the change was too large to keep.
     bytes: Option<usize>,
@@ -106,12 +108,15 @@ impl RecentChanges {
     }
 
     /// Records the entry that was just applied to `state`.
-    pub fn record(&self, state: &State, effect: Option<&Effect<'_>>, at: Duration) {
+    pub fn record(&self, state: &State, effect: Option<&Effect<'_>>, user: &str, at: Duration) {
         let keys = if let Some(Effect::Store(_, outcome)) = effect { outcome.events.clone() } else { None };
         let other = effect.and_then(|effect| other(state, effect));
         mutant!(self.mutants, ChangesOmitRevocation, when matches!(other, Some(Other::Revoked(_))) => let other = None);
         let events = keys.as_ref().map_or(&[][..], |keys| &keys.events);
-        let keyless = size_of::<Change>() + other.as_ref().map_or(0, |other| size_of::<Other>() + other.encoded_len());
+        let user = (!user.is_empty() && (keys.is_some() || other.is_some())).then(|| Arc::<str>::from(user));
+        let keyless = size_of::<Change>()
+            + user.as_ref().map_or(0, |user| user.len())
+            + other.as_ref().map_or(0, |other| size_of::<Other>() + other.encoded_len());
         let memory = keyless
             + keys.as_ref().map_or(0, |keys| keys.events.capacity() * size_of::<Event>())
             + events.iter().map(|event| event.row.key.len()).sum::<usize>();
@@ -121,9 +126,9 @@ impl RecentChanges {
         // The deletion of a large range must not evict the changes just before it, which an operator may soon need.
         let fits = memory <= limit / 2 && bytes <= self.memory_max / 2;
         let change = if fits && version_count <= thresholds::KEPT_CHANGE_VERSIONS.get() {
-            Change { position, at, keys, version_count, other, memory, bytes: Some(bytes) }
+            Change { position, at, keys, version_count, other, user, memory, bytes: Some(bytes) }
         } else if 0 < version_count {
-            Change { position, at, version_count, other, memory: keyless, ..Change::default() }
+            Change { position, at, version_count, other, user, memory: keyless, ..Change::default() }
         } else {
             Change { position, at, memory: size_of::<Change>(), ..Change::default() }
         };

@@ -76,6 +76,11 @@ impl Encoded {
         Encoded { own: message.encode_to_vec(), shared: Bytes::new(), memory: Reservation::default() }
     }
 
+    /// The bytes of the whole message.
+    pub fn size(&self) -> usize {
+        self.own.len() + self.shared.len()
+    }
+
     /// Wraps a message that is already encoded.
     pub fn reserved(shared: Bytes, memory: Reservation) -> Encoded {
         Encoded { own: Vec::new(), shared, memory }

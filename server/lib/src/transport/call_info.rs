@@ -10,6 +10,7 @@ use evenkeel_auth::Caller;
 use tonic::{Extensions, Request};
 
 use super::ResponseAllowance;
+use crate::member::audit::Requester;
 
 /// Records whether a connection on the peer port has identified itself as a member. Attached to each request.
 #[derive(Clone, Debug, Default)]
@@ -52,6 +53,12 @@ impl ClientName {
     pub(crate) fn new(caller: &Caller, call_info: &CallInfo) -> ClientName {
         let name = if let Caller::User(name, _) = caller { Some(name) } else { call_info.certified() };
         ClientName { name: name.cloned(), address: call_info.remote.map(|remote| remote.ip().to_canonical()) }
+    }
+}
+
+impl From<&Requester> for ClientName {
+    fn from(Requester { user, certificate, address }: &Requester) -> ClientName {
+        ClientName { name: user.clone().or(certificate.clone()), address: address.map(|it| it.ip().to_canonical()) }
     }
 }
 
@@ -129,6 +136,12 @@ impl CallInfo {
                 );
                 call_info
             })
+    }
+
+    /// Who has sent the call. No metadata hides the certificate here, or a client could evade its limits.
+    pub(crate) fn requester(&self, caller: &Caller) -> Requester {
+        let user = if let Caller::User(name, _) = caller { Some(name.clone()) } else { None };
+        Requester { user, certificate: self.certified.clone(), address: self.remote }
     }
 
     pub(crate) fn token(&self) -> Option<&Bytes> {

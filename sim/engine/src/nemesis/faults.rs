@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_check::excuses::{Cause, ONGOING};
 use evenkeel_check::rejections::Condition;
 use evenkeel_check::{MemberId, Observation};
 use evenkeel_disk_model::{Crash, Faults};
-use evenkeel_scenario::verb::{Action, ClockStep, DiskError, DiskStep, Stall, TailFault};
+use evenkeel_scenario::verb::{Action, ClockStep, DiskError, DiskStep, LimitClients, LimitedCalls, Stall, TailFault};
 use serde_json::json;
 
 use super::steps::{DRIFT_TOLERATED, Nemesis};
@@ -82,6 +83,25 @@ impl Nemesis {
             Action::Move(step) => Box::pin(self.move_members(step, id)).await,
             Action::Misbehave(step) => Box::pin(self.misbehave(step, id)).await,
             Action::Corrupt(step) => Box::pin(self.corrupt(step, id)).await,
+            Action::LimitClients(step) => {
+                let members = self.members(&step.node, id, &[]);
+                self.fault_started_on(&members);
+                for number in &members {
+                    self.overlaps.begin(id, action, *number);
+                    self.limit_clients(*number, Some(step));
+                }
+                self.run_log.time().sleep(step.hold.to_std()).await;
+                if self.is_quiesced() {
+                    return;
+                }
+                for number in &members {
+                    match self.overlaps.end(id, action, *number).pop() {
+                        Some(Action::LimitClients(other)) => self.limit_clients(*number, Some(&other)),
+                        _ => self.limit_clients(*number, None),
+                    }
+                }
+                self.fault_ended_on(&members);
+            }
             Action::PauseClients(pause) => {
                 let group = self.view.groups.iter().position(|group| *group == pause.client.0);
                 let number = group.map_or(u64::MAX, |index| index as u64);
@@ -97,6 +117,27 @@ impl Nemesis {
                 self.fault_ended();
             }
             other => self.network_fault(other, id).await,
+        }
+    }
+
+    /// Replaces the limits of a member with that of this step, or with none.
+    fn limit_clients(&self, number: u64, step: Option<&LimitClients>) {
+        let rule = step.map_or_else(String::new, |step| {
+            let call = match step.calls {
+                LimitedCalls::All => "",
+                LimitedCalls::Put => "call=Put",
+                LimitedCalls::Txn => "call=Txn",
+                LimitedCalls::Range => "call=Range",
+                LimitedCalls::LeaseGrant => "call=LeaseGrant",
+            };
+            format!("{call} calls-per-second={}", step.rate)
+        });
+        let limits =
+            self.cluster.machine(number).config.client_limits.as_ref().expect("every simulated member has them");
+        limits.replace(&rule).expect("the rule is valid");
+        match step {
+            Some(_) => self.run_log.lock().oracles.excuse(Cause::ClientLimit, MemberId(number).into(), ONGOING),
+            None => self.run_log.end_excuse(Cause::ClientLimit, MemberId(number).into()),
         }
     }
 
@@ -128,6 +169,7 @@ impl Nemesis {
         self.cluster.pause_clients(None, false);
         self.count_full_disks(if spared.is_empty() { i64::MIN } else { 0 });
         self.cluster.end_migration();
+        self.cluster.machines().iter().for_each(|machine| self.limit_clients(machine.number, None));
         for rule in rules {
             match spared.iter().any(|number| self.cluster.net.rule_affects(rule, self.cluster.station(*number))) {
                 true => self.remember(&[rule]),

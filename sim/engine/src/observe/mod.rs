@@ -8,10 +8,12 @@
 //! - [`divergence`] tracks a member whose state was made to diverge, and [`lock_waiters`] the proposals of clients that wait for a lock.
 //! - `traffic` checks the messages between members, which `message_peek` decodes in part.
 //! - `failpoints` tracks the steps that wait for a failpoint and the members that are paused at one.
-//! - [`server_log`] copies the members' log messages into the trace.
+//! - [`server_log`] copies the members' log messages into the trace, and `audit_log` passes their audit records to the checkers.
 //! - [`trace_text`] and [`ops_text`] format requests, responses and messages for traces.
 
 pub mod api;
+#[cfg(madsim)]
+pub mod audit_log;
 #[cfg(madsim)]
 pub mod copies;
 pub mod coverage;

@@ -56,6 +56,7 @@ fn of_step(action: &Action) -> Option<&'static str> {
         Action::Recover(_) => "offline recovery",
         Action::Corrupt(_) => "corruption",
         Action::Operate(_) => "operator mistakes",
+        Action::LimitClients(_) => "limits on clients",
         Action::Misbehave(_) => "misbehaving clients",
         _ => return None,
     })

@@ -233,6 +233,7 @@ pub fn unsupported(action: &Action, env: &ProcessEnv, programs: Option<&Spec>) -
         | Action::Operate(_) => Some("real runs do not start a second cluster"),
         Action::Member(step) if step.rejoin == Some(true) => Some("real runs do not corrupt files"),
         Action::Move(_) => Some("real runs do not change a member's program"),
+        Action::LimitClients(_) => Some("real runs have no file of limits"),
         Action::Misbehave(_) => Some("real runs have no misbehaving client"),
         Action::Corrupt(_) => Some("a release build cannot be made to corrupt its data"),
         Action::PauseClients(_) => Some("the clients run in the simulator's own process"),

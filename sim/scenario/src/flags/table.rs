@@ -98,23 +98,24 @@ pub(crate) const FLAGS: &[Flag] = &[
 
 /// The server's other flags, separated by spaces.
 pub(crate) const NOT_SIMULATED: &str = "\
-    advertise-client-urls auto-promote-learners auto-repair auto-tls backend-batch-interval backend-batch-limit \
-    backend-bbolt-freelist-type bcrypt-cost bootstrap-defrag-threshold-megabytes cert-file cipher-suites \
-    client-cert-allowed-cn client-cert-allowed-hostname client-cert-auth client-cert-file client-crl-file \
-    client-key-file compact-hash-check-time compaction-batch-limit compaction-sleep-interval config-file cors \
-    data-dir discovery-cacert discovery-cert discovery-dial-timeout discovery-endpoints discovery-fallback \
-    discovery-insecure-skip-tls-verify discovery-insecure-transport discovery-keepalive-time \
-    discovery-keepalive-timeout discovery-key discovery-password discovery-request-timeout discovery-srv \
-    discovery-srv-name discovery-token discovery-user distributed-tracing-address distributed-tracing-instance-id \
-    distributed-tracing-sampling-rate distributed-tracing-service-name downgrade-check-time \
-    enable-distributed-tracing enable-grpc-gateway enable-log-rotation enable-pprof feature-gates force-new-cluster \
-    force-new-cluster-unchecked grpc-keepalive-interval grpc-keepalive-min-time grpc-keepalive-timeout \
-    host-whitelist import-etcd-data initial-advertise-peer-urls initial-cluster initial-cluster-state \
-    initial-cluster-token key-file listen-client-http-urls listen-client-urls listen-metrics-urls listen-peer-urls \
-    log-format log-level log-outputs log-rotation-config-json logger max-client-connections max-concurrent-streams \
-    max-learners max-request-bytes max-snapshots max-txn-ops max-wals memory-mlock metrics metrics-key-prefixes name \
-    peer-auto-tls peer-cert-allowed-cn peer-cert-allowed-hostname peer-cert-file peer-client-cert-auth \
-    peer-client-cert-file peer-client-key-file peer-crl-file peer-key-file peer-skip-client-san-verification \
-    peer-trusted-ca-file raft-read-timeout raft-write-timeout read-cache-bytes replace self-signed-cert-validity \
-    socket-reuse-address socket-reuse-port strict-reconfig-check tls-max-version tls-min-version trusted-ca-file \
-    unsafe-no-fsync v2-deprecation version wal-dir warning-apply-duration warning-unary-request-duration";
+    advertise-client-urls audit-log-path audit-log-prefixes audit-log-reads auto-promote-learners auto-repair \
+    auto-tls backend-batch-interval backend-batch-limit backend-bbolt-freelist-type bcrypt-cost \
+    bootstrap-defrag-threshold-megabytes cert-file cipher-suites client-cert-allowed-cn client-cert-allowed-hostname \
+    client-cert-auth client-cert-file client-crl-file client-key-file client-limits-file compact-hash-check-time \
+    compaction-batch-limit compaction-sleep-interval config-file cors data-dir discovery-cacert discovery-cert \
+    discovery-dial-timeout discovery-endpoints discovery-fallback discovery-insecure-skip-tls-verify \
+    discovery-insecure-transport discovery-keepalive-time discovery-keepalive-timeout discovery-key \
+    discovery-password discovery-request-timeout discovery-srv discovery-srv-name discovery-token discovery-user \
+    distributed-tracing-address distributed-tracing-instance-id distributed-tracing-sampling-rate \
+    distributed-tracing-service-name downgrade-check-time enable-distributed-tracing enable-grpc-gateway \
+    enable-log-rotation enable-pprof feature-gates force-new-cluster force-new-cluster-unchecked \
+    grpc-keepalive-interval grpc-keepalive-min-time grpc-keepalive-timeout host-whitelist import-etcd-data \
+    initial-advertise-peer-urls initial-cluster initial-cluster-state initial-cluster-token key-file \
+    listen-client-http-urls listen-client-urls listen-metrics-urls listen-peer-urls log-format log-level log-outputs \
+    log-rotation-config-json logger max-client-connections max-concurrent-streams max-learners max-request-bytes \
+    max-snapshots max-txn-ops max-wals memory-mlock metrics metrics-key-prefixes name peer-auto-tls \
+    peer-cert-allowed-cn peer-cert-allowed-hostname peer-cert-file peer-client-cert-auth peer-client-cert-file \
+    peer-client-key-file peer-crl-file peer-key-file peer-skip-client-san-verification peer-trusted-ca-file \
+    raft-read-timeout raft-write-timeout read-cache-bytes replace self-signed-cert-validity socket-reuse-address \
+    socket-reuse-port strict-reconfig-check tls-max-version tls-min-version trusted-ca-file unsafe-no-fsync \
+    v2-deprecation version wal-dir warning-apply-duration warning-unary-request-duration";

@@ -19,6 +19,35 @@ words! {
     }
 }
 
+words! {
+    /// The calls that a `limit_clients` step limits.
+    pub enum LimitedCalls, "kind of call" {
+        /// All calls that are not exempt.
+        All = "all",
+        /// Puts.
+        Put = "put",
+        /// Transactions.
+        Txn = "txn",
+        /// Ranges.
+        Range = "range",
+        /// Lease grants.
+        LeaseGrant = "lease_grant",
+    }
+}
+
+section! {
+    /// The arguments of `limit_clients`, which sets a rule as in `--client-limits-file`.
+    LimitClientsSpec => LimitClients, "the step `limit_clients`" {
+        /// The members that enforce the limit.
+        node: Selector = needed(),
+        /// The calls to which it applies.
+        calls: LimitedCalls = Some(LimitedCalls::All),
+        /// The calls per second that each client address may make. 0 blocks them.
+        rate: u64 = needed(),
+        /// Duration of the limit.
+        hold as "for": Nanos = needed(),
+    }
+}
 section! {
     /// The arguments of `pause_clients`, which suspends the process of a client group and later resumes it.
     PauseClientsSpec => PauseClients, "the step `pause_clients`" {

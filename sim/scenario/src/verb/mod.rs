@@ -153,6 +153,8 @@ verbs! {
     Attrition, AttritionSpec, "attrition";
     /// Suspends the process of a client group, including its client library, and later resumes it.
     PauseClients, PauseClientsSpec, "pause_clients";
+    /// Makes members reject the calls of their clients above a rate.
+    LimitClients, LimitClientsSpec, "limit_clients";
     /// Replaces the permissions of a user.
     Permit, PermitSpec, "permit";
     /// Corrupts one member's data, and requires that this member detects the corruption in time and repairs it.
@@ -322,6 +324,7 @@ fn hold_spec(action: &ActionSpec) -> Option<Vec<Nanos>> {
         ActionSpec::ResetClients(reset) => reset.hold.as_ref(),
         ActionSpec::Pause(pause) => Some(&pause.hold),
         ActionSpec::PauseClients(pause) => Some(&pause.hold),
+        ActionSpec::LimitClients(limit) => Some(&limit.hold),
         ActionSpec::CutInstance(cut) => cut.hold.as_ref(),
         ActionSpec::PauseInstance(pause) => Some(&pause.hold),
         ActionSpec::Stall(stall) => stall.hold.as_ref(),
@@ -351,6 +354,7 @@ impl Action {
             Action::ResetClients(reset) => reset.hold,
             Action::Pause(pause) => Some(pause.hold),
             Action::PauseClients(pause) => Some(pause.hold),
+            Action::LimitClients(limit) => Some(limit.hold),
             Action::CutInstance(cut) => cut.hold,
             Action::PauseInstance(pause) => Some(pause.hold),
             Action::Stall(stall) => stall.hold,
@@ -441,6 +445,7 @@ impl Action {
             Action::Backup(backup) => return vec![&backup.node],
             Action::Corrupt(corrupt) => return vec![&corrupt.node],
             Action::Recover(recover) => return vec![&recover.node],
+            Action::LimitClients(limit) => return vec![&limit.node],
             Action::Misbehave(misbehave) => return vec![&misbehave.node],
             Action::Restore(restore) => return vec![&restore.node],
             Action::Move(step) => return vec![&step.node],

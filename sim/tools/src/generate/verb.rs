@@ -28,6 +28,7 @@ pub(super) enum Verb {
     Dup,
     EndLease,
     EndWatch,
+    LimitClients,
     LoseResponse,
     Mark,
     Member,

@@ -296,6 +296,7 @@ pub fn node_of(action: &mut Action) -> Option<&mut Selector> {
         Action::Stop(stop) => Some(&mut stop.node),
         Action::Backup(backup) => Some(&mut backup.node),
         Action::Recover(recover) => Some(&mut recover.node),
+        Action::LimitClients(limit) => Some(&mut limit.node),
         Action::Misbehave(misbehave) => Some(&mut misbehave.node),
         Action::Defrag(defrag) => Some(&mut defrag.node),
         Action::Transfer(transfer) => Some(&mut transfer.to),

@@ -100,8 +100,8 @@ enum Command {
     /// with status 1 unless all links are direct.
     #[command(aliases = ["r", "re"])]
     Reachability(connection::Connection),
-    /// Show which key prefixes fill the store of a running cluster, which prefixes, clients and keys cause its load, and
-    /// how far its watchers lag. With authentication, this needs the root role.
+    /// Show what is wrong with a running cluster, which key prefixes fill its store, and which clients, calls and keys cause
+    /// its load. With authentication, this needs the root role.
     Top(Box<top::Top>),
     /// Print the hash of a snapshot file's key-value history, as `etcdctl endpoint hashkv` does for a member. Needs
     /// about as much memory as the size of the file.
@@ -185,7 +185,7 @@ pub fn main(called: &'static str, arguments: impl Iterator<Item = OsString>) -> 
         .map_err(|error| format!("cannot start the runtime: {error}"))
         .and_then(|runtime| runtime.block_on(run(command, called, write_out)))
     {
-        Ok(()) => ExitCode::SUCCESS,
+        Ok(code) => code,
         Err(why) => {
             print_stderr(&format!("Error: {why}"));
             ExitCode::FAILURE
@@ -193,8 +193,8 @@ pub fn main(called: &'static str, arguments: impl Iterator<Item = OsString>) -> 
     }
 }
 
-async fn run(command: Command, called: &'static str, format: status::Format) -> Result<(), String> {
-    match command {
+async fn run(command: Command, called: &'static str, format: status::Format) -> Result<ExitCode, String> {
+    let done = match command {
         Command::Snapshot(Snapshot::Status { file }) => status::print(&file, format).await,
         Command::Snapshot(Snapshot::Restore(restore)) => restore.run().await,
         Command::Status { dirs, data_dir } => directory::status(&[data_dir, dirs].concat(), format).await,
@@ -207,7 +207,7 @@ async fn run(command: Command, called: &'static str, format: status::Format) -> 
         Command::PrepareImport(prepare) => prepare.run().await,
         Command::ExportEtcd(dir) => export::run(dir.path()).await,
         Command::Reachability(connection) => reachability::run(&connection, format).await,
-        Command::Top(top) => top.run(format).await,
+        Command::Top(top) => return top.run(format).await,
         Command::Hashkv { file, rev } => status::print_hash(&file, rev, format).await,
         Command::Defrag { data_dir } => {
             let shown = data_dir.display();
@@ -224,7 +224,8 @@ async fn run(command: Command, called: &'static str, format: status::Format) -> 
         Command::Manual { dir } => manual::write(&dir, Util::command()),
         Command::Migrate(_) => Err(MIGRATE_INSTEAD.into()),
         Command::Backup(_) => Err(BBOLT_INSTEAD.into()),
-    }
+    };
+    done.map(|()| ExitCode::SUCCESS)
 }
 
 fn print(text: &str) -> Result<(), String> {

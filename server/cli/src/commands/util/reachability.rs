@@ -36,11 +36,7 @@ struct Link {
 }
 
 pub async fn run(connection: &Connection, format: Format) -> Result<(), String> {
-    let (identity, ca_file) = (connection.identity()?, connection.ca_file());
-    let scheme = if identity.is_some() || ca_file.is_some() { "https" } else { "http" };
-    let tls = Tls::client_only(identity.as_ref(), ca_file, false)?.for_http1();
-    let with_scheme = |url: String| if url.contains("://") { url } else { format!("{scheme}://{url}") };
-    let endpoints = Vec::from_iter(connection.endpoints().into_iter().map(with_scheme));
+    let (endpoints, tls) = http_endpoints(connection)?;
     let (mut pages, mut failures) = fetch(&endpoints, &tls).await;
     let hint = "check that --endpoints has hosts and ports, and that --cacert, --cert and --key match the members' TLS";
     let first =
@@ -73,8 +69,17 @@ pub async fn run(connection: &Connection, format: Format) -> Result<(), String> 
     }
 }
 
+/// Returns the endpoints as URLs, and the TLS settings for their pages.
+pub(super) fn http_endpoints(connection: &Connection) -> Result<(Vec<String>, Tls), String> {
+    let (identity, ca_file) = (connection.identity()?, connection.ca_file());
+    let scheme = if identity.is_some() || ca_file.is_some() { "https" } else { "http" };
+    let tls = Tls::client_only(identity.as_ref(), ca_file, false)?.for_http1();
+    let with_scheme = |url: String| if url.contains("://") { url } else { format!("{scheme}://{url}") };
+    Ok((connection.endpoints().into_iter().map(with_scheme).collect(), tls))
+}
+
 /// Returns the pages of the members that respond, and the errors of the others.
-async fn fetch(urls: &[String], tls: &Tls) -> (Vec<Reachability>, Vec<String>) {
+pub(super) async fn fetch(urls: &[String], tls: &Tls) -> (Vec<Reachability>, Vec<String>) {
     let (mut pages, mut failures) = (Vec::new(), Vec::new());
     let responses = join_all(urls.iter().map(|url| http_client::get(url, "/reachability", Some(tls)))).await;
     for (url, response) in urls.iter().zip(responses) {

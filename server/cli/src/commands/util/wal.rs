@@ -34,6 +34,8 @@ struct Line {
     term: Option<u64>,
     index: Option<u64>,
     details: String,
+    /// Who has requested the change, if authentication was enabled.
+    user: Option<String>,
 }
 
 impl DumpArgs {
@@ -103,15 +105,17 @@ impl DumpArgs {
 }
 
 fn print(out: &mut impl Write, format: Format, is_first: bool, at: ValueLocation, line: &Line) -> io::Result<()> {
-    let Line { kind, term, index, details } = line;
-    let object = || json!({"segment": at.segment, "offset": at.offset, "bytes": at.len, "term": term, "index": index, "type": kind, "details": details});
+    let Line { kind, term, index, details, user } = line;
+    let object = || json!({"segment": at.segment, "offset": at.offset, "bytes": at.len, "term": term, "index": index, "type": kind, "details": details, "user": user});
     match format {
         Format::Json => write!(out, "{}\n{}", if is_first { "" } else { "," }, object()),
         Format::Fields => writeln!(out, "{}\n", fields(&object())),
         Format::Simple | Format::Table => {
             let [term, index] = [term, index].map(|number| number.map_or("-".to_owned(), |number| number.to_string()));
             let (segment, offset, bytes) = (format!("{:x}", at.segment), at.offset.to_string(), at.len.to_string());
-            row(out, [&segment, &offset, &bytes, &term, &index, kind, details])
+            // No key can imitate this, because its tabs are escaped.
+            let by = user.as_ref().map(|user| format!("\tby {user}")).unwrap_or_default();
+            row(out, [&segment, &offset, &bytes, &term, &index, kind, &format!("{details}{by}")])
         }
     }
 }
@@ -122,7 +126,7 @@ fn row(out: &mut impl Write, [segment, offset, bytes, term, index, kind, details
 }
 
 fn describe(item: Dumped) -> Line {
-    let line = |kind, term, index, details| Line { kind, term, index, details };
+    let line = |kind, term, index, details| Line { kind, term, index, details, user: None };
     let vote = |vote: Option<NodeId>| vote.map_or("no vote".to_owned(), |id| format!("vote for {id}"));
     match item {
         Dumped::Segment { hard_state, .. } => line("segment", Some(hard_state.term.0), None, vote(hard_state.vote)),
@@ -131,12 +135,15 @@ fn describe(item: Dumped) -> Line {
         Dumped::Value(_) => line("value", None, None, String::new()),
         Dumped::Corruption(error) => line("corruption", None, None, without_advice(&error)),
         Dumped::Entry(entry) => {
-            let (kind, details) = match &entry.payload {
-                Payload::Empty => ("empty", String::new()),
-                Payload::Data(data) => ("request", request(data)),
-                Payload::Config(config) => ("configuration", configuration(&config.configuration)),
-            };
-            line(kind, Some(entry.term.0), Some(entry.index.0), details)
+            let line = |kind, details| line(kind, Some(entry.term.0), Some(entry.index.0), details);
+            match &entry.payload {
+                Payload::Empty => line("empty", String::new()),
+                Payload::Data(data) => match pb::InternalRaftRequest::decode(&data[..]) {
+                    Ok(decoded) => Line { user: user(&decoded), ..line("request", request(&decoded)) },
+                    Err(_) => line("request", "cannot be decoded".to_owned()),
+                },
+                Payload::Config(config) => line("configuration", configuration(&config.configuration)),
+            }
         }
     }
 }
@@ -149,9 +156,13 @@ fn configuration(Configuration { voters, outgoing, learners }: &Configuration) -
     parts.collect::<Vec<_>>().join("; ")
 }
 
-fn request(data: &[u8]) -> String {
-    let Ok(request) = pb::InternalRaftRequest::decode(data) else { return "cannot be decoded".to_owned() };
-    let details = match &request {
+fn user(request: &pb::InternalRaftRequest) -> Option<String> {
+    let name = &request.header.as_ref()?.username;
+    (!name.is_empty()).then(|| printable(name.as_bytes()))
+}
+
+fn request(request: &pb::InternalRaftRequest) -> String {
+    let details = match request {
         pb::InternalRaftRequest { put: Some(it), .. } => put(it),
         pb::InternalRaftRequest { delete_range: Some(it), .. } => keys(&it.key, &it.range_end),
         pb::InternalRaftRequest { txn: Some(it), .. } => txn(it),
@@ -160,7 +171,7 @@ fn request(data: &[u8]) -> String {
         pb::InternalRaftRequest { lease_revoke: Some(it), .. } => format!("lease {:x}", it.id),
         _ => String::new(),
     };
-    format!("{:?} {details}", RequestKind::of(&request)).trim_end().to_owned()
+    format!("{:?} {details}", RequestKind::of(request)).trim_end().to_owned()
 }
 
 fn put(put: &pb::PutRequest) -> String {

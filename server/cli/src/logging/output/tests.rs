@@ -46,7 +46,7 @@ fn who_logs_does_not_wait_for_who_reads_and_the_reader_learns_what_it_missed() {
     let (reader, writer) = pipe().expect("a pipe");
     let output = to(writer);
     (0..MANY).for_each(|number| output.write(&line(number)));
-    assert!(output.0.queue().bytes <= QUEUE_BYTES_MAX);
+    assert!(output.0.queue().text.len() <= QUEUE_BYTES_MAX);
     drop(output);
     assert!(0 < complete(&read(reader)));
 }
@@ -102,7 +102,7 @@ fn an_output_that_fails_is_not_waited_for() {
     let full = std::fs::File::options().write(true).open("/dev/full").expect("a disk without room");
     for output in [to(writer), to(full)] {
         (0..MANY).for_each(|number| output.write(&line(number)));
-        assert!(output.0.queue().bytes <= QUEUE_BYTES_MAX);
+        assert!(output.0.queue().text.len() <= QUEUE_BYTES_MAX);
         let began = Instant::now();
         output.hurry();
         output.settle(LONG);

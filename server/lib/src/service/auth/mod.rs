@@ -20,6 +20,7 @@ use super::Dependencies;
 use super::middleware::relay::{Relay, forward_to_leader};
 use super::middleware::rpc;
 use super::middleware::rpc::{Gate, Method};
+use super::middleware::tracked::Tracked;
 use crate::cluster::version::Versions;
 use crate::consensus::Consensus;
 use crate::disk::backup::schema;
@@ -27,7 +28,6 @@ use crate::error::RequestError;
 use crate::member::Context;
 use crate::member::resources::Usage;
 use crate::release::Release;
-use crate::state::auth::needs::Needs;
 use crate::state::auth::{self, stored};
 use crate::state::format;
 use crate::state::shared::Shared;
@@ -76,7 +76,7 @@ impl AuthService {
         Ok(self.shared.published().auth().unwrap_or_default())
     }
 
-    async fn show<Q: Needs + Clone, R: Message>(
+    async fn show<Q: Tracked + Clone, R: Message>(
         &self,
         name: &'static str,
         request: Request<Q>,
@@ -139,9 +139,9 @@ macro_rules! auth {
                 &self,
                 request: Request<pb::AuthenticateRequest>,
             ) -> Result<Response<pb::AuthenticateResponse>, Status> {
-                forward_to_leader!(&self.relay, request);
-                let from = request.extensions().get::<Origin>().and_then(|origin| origin.address);
                 let method = Method::unary(SERVICE, "Authenticate");
+                forward_to_leader!(self, method, request);
+                let from = request.extensions().get::<Origin>().and_then(|origin| origin.address);
                 rpc::unary(&self.gate, method, request, |request| self.log_in(request, from)).await
             }
 

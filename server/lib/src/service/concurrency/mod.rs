@@ -22,8 +22,8 @@ use tonic::{Code, Status};
 use super::Services;
 use super::middleware::fast_path::{decoded, streamed};
 use super::middleware::rpc::{self, Ending, Method, Source};
+use super::middleware::tracked::Tracked;
 use crate::member::Context;
-use crate::state::auth::needs::Needs;
 use crate::transport::CallInfo;
 use crate::transport::call::{Encoded, Route};
 use store::CallerStore;
@@ -118,7 +118,7 @@ fn once<A: Message>(response: impl Future<Output = Result<A>> + Send + 'static) 
     response.map(|response| Ok(Encoded::of(&response?))).into_stream().boxed()
 }
 
-fn serve<Q: Message + Default + Needs + 'static>(
+fn serve<Q: Tracked + Default>(
     (services, call_info): (Arc<Services>, CallInfo),
     method: Method,
     handle: fn(CallerStore, Q) -> Responses,
@@ -146,6 +146,10 @@ struct CallSource {
 
 impl Source for CallSource {
     type Answer = Encoded;
+
+    fn size(response: &Encoded) -> usize {
+        response.size()
+    }
 
     async fn next(&mut self) -> Result<Option<Encoded>, Status> {
         tokio::select! {

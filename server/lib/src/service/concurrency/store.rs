@@ -77,7 +77,7 @@ impl CallerStore {
     pub(super) async fn grant(&self, ttl: i64) -> Result<i64> {
         let request = pb::LeaseGrantRequest { ttl, id: 0 };
         let caller = self.admit(&request).await?;
-        Ok(self.services.lease.grant(request, caller).await?.id)
+        Ok(self.services.lease.grant(request, caller, &self.call_info).await?.id)
     }
 
     async fn admit(&self, request: &impl Needs) -> Result<Caller, Status> {
@@ -109,7 +109,7 @@ impl Store for CallerStore {
     async fn watch(&self, create: pb::WatchCreateRequest) -> Result<Messages<pb::WatchResponse>> {
         let request = pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) };
         let (ending, requests) = (Ending::new(&self.services.gate, false), stream::iter([Ok(request)]));
-        let source = self.services.watch.source(&self.call_info, self.client.clone(), ending, requests)?;
+        let source = self.services.watch.source(&self.call_info, (self.client.clone(), true), ending, requests)?;
         let responses = stream::try_unfold(Box::new(source), |mut source| async move {
             let Some(encoded) = source.next().await? else { return Ok(None) };
             let response = pb::WatchResponse::decode(bytes::Buf::chain(&encoded.head[..], encoded.events));

@@ -15,6 +15,7 @@ use crate::config::auth::Tokens;
 use crate::consensus::Consensus;
 use crate::error::RequestError;
 use crate::member::Context;
+use crate::member::audit::Requester;
 use crate::release::Release;
 use crate::service::Dependencies;
 use crate::service::auth::freshness::Freshness;
@@ -43,6 +44,8 @@ pub(in crate::service) struct Client {
     pub(in crate::service) caller: Caller,
     token: Option<Bytes>,
     certified: Option<Arc<str>>,
+    /// The connection, for the requests on a stream.
+    pub(super) requester: Requester,
 }
 
 /// Checks calls against the users and roles.
@@ -66,7 +69,8 @@ impl Access {
     /// Identifies the client of a call.
     pub(in crate::service) fn client(&self, call_info: &CallInfo) -> Client {
         let certified = call_info.certified().filter(|_| self.context.config.auth.by_certificate).cloned();
-        let mut client = Client { caller: Caller::Nobody, token: call_info.token().cloned(), certified };
+        let (token, requester) = (call_info.token().cloned(), call_info.requester(&Caller::Nobody));
+        let mut client = Client { caller: Caller::Nobody, token, certified, requester };
         self.identify(&mut client);
         client
     }

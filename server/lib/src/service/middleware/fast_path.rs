@@ -186,7 +186,7 @@ impl<A: Sendable> Sendable for Responded<A> {
 }
 
 macro_rules! writes {
-    ($($request:ident => $answer:ty, $method:expr, $service:ident.$handler:ident($($call_info:ident)?);)*) => {$(
+    ($($request:ident => $answer:ty, $method:expr, $service:ident.$handler:ident;)*) => {$(
         impl Short for pb::$request {
             type Answer = $answer;
 
@@ -198,19 +198,19 @@ macro_rules! writes {
                 self,
                 services: &Services,
                 caller: Caller,
-                _info: &CallInfo,
+                call_info: &CallInfo,
             ) -> impl Future<Output = Result<$answer, Status>> {
-                services.$service.$handler(self, caller $(, { let $call_info = _info; $call_info })?)
+                services.$service.$handler(self, caller, call_info)
             }
         }
     )*};
 }
 
 writes! {
-    PutRequest => Responded<pb::PutResponse>, kv::PUT, kv.answer_put(call_info);
-    DeleteRangeRequest => Responded<pb::DeleteRangeResponse>, kv::DELETE_RANGE, kv.answer_delete(call_info);
-    LeaseGrantRequest => pb::LeaseGrantResponse, lease::GRANT, lease.grant();
-    LeaseRevokeRequest => pb::LeaseRevokeResponse, lease::REVOKE, lease.revoke();
+    PutRequest => Responded<pb::PutResponse>, kv::PUT, kv.answer_put;
+    DeleteRangeRequest => Responded<pb::DeleteRangeResponse>, kv::DELETE_RANGE, kv.answer_delete;
+    LeaseGrantRequest => pb::LeaseGrantResponse, lease::GRANT, lease.grant;
+    LeaseRevokeRequest => pb::LeaseRevokeResponse, lease::REVOKE, lease.revoke;
 }
 
 impl Short for pb::RangeRequest {
@@ -273,6 +273,7 @@ fn unary<Q: Short>(services: Arc<Services>, call_info: CallInfo, bytes: Bytes) -
         };
         let len = answer.len();
         call.stats.answered(&answer, len);
+        call.tracked.sent(len);
         if ANSWER_BYTES_MAX < len {
             let text = format!("grpc: trying to send message larger than max ({len} vs. {ANSWER_BYTES_MAX})");
             return Piece::Failed(Status::resource_exhausted(text));

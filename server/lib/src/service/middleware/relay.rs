@@ -19,6 +19,8 @@ use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::NodeId;
 use tonic::{Request, Response, Status};
 
+use super::rpc::{Gate, Method};
+use super::tracked::{Outcome, Tracked};
 use crate::consensus::Consensus;
 use crate::error::RequestError;
 use crate::member::Context;
@@ -43,9 +45,11 @@ const RETRY: Duration = Duration::from_secs(10);
 const CLOSE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A request that can be forwarded.
-pub(in crate::service) trait Relayed: prost::Message {
+pub(in crate::service) trait Relayed: Tracked {
     const PATH: &'static str;
     type Answer: prost::Message + Default;
+
+    fn header(answer: &mut Self::Answer) -> &mut Option<pb::ResponseHeader>;
 }
 
 macro_rules! relayed {
@@ -53,6 +57,10 @@ macro_rules! relayed {
         $(impl Relayed for pb::$request {
             const PATH: &'static str = concat!("/etcdserverpb.", $path);
             type Answer = pb::$answer;
+
+            fn header(answer: &mut pb::$answer) -> &mut Option<pb::ResponseHeader> {
+                &mut answer.header
+            }
         })*
     };
 }
@@ -183,8 +191,31 @@ async fn connect(relay: &Relay, leader: NodeId) -> Option<Channel> {
     None
 }
 
+/// Admits the call, and returns the leader's response as this member's.
+pub(in crate::service) async fn forward<T: Relayed>(
+    (relay, gate): (&Relay, &Gate),
+    leader: Channel,
+    method: Method,
+    request: Request<T>,
+) -> Result<Response<T::Answer>, Status> {
+    let mut call = gate.admit_forwarded(method, &request).await?;
+    let mut answer = answered(relay, leader, request).await;
+    let mut revision = None;
+    if let Ok(answer) = &mut answer {
+        call.sent(prost::Message::encoded_len(answer.get_ref()));
+        // A client that sees another member's ID concludes that it has the wrong address.
+        if let Some(header) = T::header(answer.get_mut()) {
+            header.member_id = relay.context.ids.member;
+            header.raft_term = relay.consensus.standing().term.0;
+            revision = Some(header.revision);
+        }
+    }
+    call.end_at(Outcome::of(&answer), revision);
+    answer
+}
+
 /// Forwards the request and waits for the leader's response, for at most the request timeout.
-pub(in crate::service) async fn answered<T: Relayed>(
+async fn answered<T: Relayed>(
     relay: &Relay,
     leader: Channel,
     request: Request<T>,
@@ -200,23 +231,13 @@ pub(in crate::service) async fn answered<T: Relayed>(
     }
 }
 
-/// Puts this member's ID and term into the header. A client that sees another member's ID concludes that it has the
-/// wrong address.
-pub(in crate::service) fn sign(relay: &Relay, header: &mut Option<pb::ResponseHeader>) {
-    if let Some(header) = header {
-        header.member_id = relay.context.ids.member;
-        header.raft_term = relay.consensus.standing().term.0;
-    }
-}
-
 /// Forwards `$request` to the leader and returns the response, if this member cannot serve it and the leader is
 /// reachable.
 macro_rules! forward_to_leader {
-    ($relay:expr, $request:ident) => {
-        if let Some(channel) = $crate::service::middleware::relay::to_leader($relay, &$request).await {
-            let mut answer = $crate::service::middleware::relay::answered($relay, channel, $request).await?;
-            $crate::service::middleware::relay::sign($relay, &mut answer.get_mut().header);
-            return Ok(answer);
+    ($service:expr, $method:expr, $request:ident) => {
+        if let Some(leader) = $crate::service::middleware::relay::to_leader(&$service.relay, &$request).await {
+            let member = (&*$service.relay, &*$service.gate);
+            return $crate::service::middleware::relay::forward(member, leader, $method, $request).await;
         }
     };
 }

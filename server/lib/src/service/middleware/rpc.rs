@@ -17,6 +17,7 @@ use tonic::{Code, Request, Response, Status};
 
 use super::access::{Access, AuthConsistency, Client};
 use super::stats::Stats;
+use super::tracked::{Outcome, Shape, Tracked, TrackedCall, Tracker};
 use crate::consensus::Consensus;
 use crate::error::RequestError;
 use crate::member::Context;
@@ -26,7 +27,6 @@ use crate::metrics::RpcGuard;
 use crate::release::Release;
 use crate::service::Dependencies;
 use crate::service::auth::freshness::OUTDATED;
-use crate::state::auth::needs::Needs;
 use crate::state::shared::Shared;
 use crate::transport::CallInfo;
 use crate::util::poll_on_wake::PollOnWake;
@@ -42,6 +42,7 @@ pub(in crate::service) struct Gate {
     shared: Arc<Shared>,
     consensus: Arc<Consensus>,
     pub(in crate::service) access: Access,
+    pub(in crate::service) tracker: Arc<Tracker>,
 }
 
 impl Gate {
@@ -51,7 +52,40 @@ impl Gate {
             shared: parts.shared.clone(),
             consensus: parts.consensus.clone(),
             access: Access::new(parts),
+            tracker: Tracker::new(parts),
         }
+    }
+
+    /// Admits one request on a stream as a call of its own. A limit rejects it at once, because the stream's other requests would wait.
+    pub(in crate::service) async fn admit_on_stream(
+        &self,
+        method: Method,
+        client: &mut Client,
+        request: &impl Tracked,
+    ) -> Result<(), RequestError> {
+        let mut call = TrackedCall::new(&self.tracker, (method.call(), Shape::Unary), client.requester.clone(), None);
+        if !call.admit(&client.caller, request) {
+            return Err(RequestError::TooManyRequests);
+        }
+        let allowed = self.access.admit(client, request, AuthConsistency::Usually).await;
+        if !call.confirm(&client.caller, request) {
+            return Err(RequestError::TooManyRequests);
+        }
+        call.end(Outcome::of(&allowed.map_err(Status::from)));
+        allowed
+    }
+
+    /// Admits a call that the leader will authorize and serve.
+    pub(in crate::service) async fn admit_forwarded(
+        &self,
+        method: Method,
+        request: &Request<impl Tracked>,
+    ) -> Result<TrackedCall, RequestError> {
+        let call_info = CallInfo::of(request);
+        let Client { caller, requester, .. } = self.access.client(&call_info);
+        let mut call =
+            TrackedCall::new(&self.tracker, (method.call(), Shape::Forwarded), requester, call_info.deadline);
+        if call.admit(&caller, request.get_ref()) { Ok(call) } else { Err(call.reject().await) }
     }
 }
 
@@ -122,14 +156,40 @@ impl Method {
         self
     }
 
+    /// The name of the call in limits, in the audit log and in `top`.
+    pub(super) fn call(self) -> &'static str {
+        match self.service {
+            "grpc.health.v1.Health" => "Health",
+            "evenkeel.top.Top" => "Top",
+            "evenkeel.changes.Changes" | "evenkeel.changes.Identity" => "Backup",
+            _ if self.name == "RangeStream" => "Range",
+            _ => self.name,
+        }
+    }
+
     /// Admits or rejects the call, and returns its client.
-    async fn admit(self, gate: &Gate, call_info: &CallInfo, request: &impl Needs) -> Result<Client, RequestError> {
+    async fn admit(
+        self,
+        gate: &Gate,
+        (call, call_info): (&mut TrackedCall, &CallInfo),
+        request: &impl Tracked,
+    ) -> Result<Client, RequestError> {
         let mut client = gate.access.client(call_info);
+        let is_admitted = call.admit(&client.caller, request);
+        mutant!(gate.context.config.mutants, LimitedCallTakesEffect, when !is_admitted => let is_admitted = true);
+        if !is_admitted {
+            // Boxed, so that the delay does not enlarge the future of every call.
+            return Err(Box::pin(call.reject()).await);
+        }
         self.is_served(gate, call_info).await?;
         let is_open = self.is_open_in_3_5 && gate.context.config.release == Release::V3_5;
         mutant!(gate.context.config.mutants, OpenAtEveryRelease, when self.is_open_in_3_5 && !is_open => let is_open = true);
         if !is_open {
-            gate.access.admit(&mut client, request, self.judged).await?;
+            let allowed = gate.access.admit(&mut client, request, self.judged).await;
+            if !call.confirm(&client.caller, request) {
+                return Err(Box::pin(call.reject()).await);
+            }
+            allowed?;
         }
         Ok(client)
     }
@@ -191,7 +251,7 @@ async fn has_leader(gate: &Gate) -> bool {
 /// A call in progress. It is counted in the metrics however it ends.
 pub(in crate::service) struct Call {
     pub(in crate::service) stats: Stats,
-    context: Arc<Context>,
+    pub(in crate::service) tracked: TrackedCall,
     method: Method,
     began: Duration,
     deadline: Option<Duration>,
@@ -207,8 +267,14 @@ impl Call {
         }
         let mut stats = Stats::default();
         stats.remote = call_info.remote;
+        let shape = match method.kind {
+            "unary" => Shape::Unary,
+            "bidi_stream" => Shape::Session,
+            _ => Shape::ServerStream,
+        };
+        let requester = call_info.requester(&Caller::Nobody);
         Call {
-            context: gate.context.clone(),
+            tracked: TrackedCall::new(&gate.tracker, (method.call(), shape), requester, call_info.deadline),
             method,
             began: gate.context.now(),
             deadline: call_info.deadline,
@@ -218,7 +284,7 @@ impl Call {
     }
 
     /// Admits the call, and then runs the handler `answer`.
-    pub(in crate::service) async fn unary<Q: Needs, R, F>(
+    pub(in crate::service) async fn unary<Q: Tracked, R, F>(
         &mut self,
         gate: &Gate,
         call_info: &CallInfo,
@@ -229,11 +295,14 @@ impl Call {
         F: Future<Output = Result<R, Status>>,
     {
         let _in_flight = gate.context.lifecycle.request();
-        let admitted = self.method.admit(gate, call_info, &request).await;
+        let admitted = self.method.admit(gate, (&mut self.tracked, call_info), &request).await;
         let result = match admitted {
             Ok(client) => answer(request, client.caller).await,
             Err(error) => Err(error.into()),
         };
+        mutant!(gate.context.config.mutants, enabled LimitedCallTakesEffect, when self.tracked.has_ended() =>
+            let result = result.and(Err(RequestError::TooManyRequests.into())));
+        self.tracked.end(Outcome::of(&result));
         self.counted.done(result.as_ref().map_or_else(Status::code, |_| Code::Ok));
         result.inspect(|_| self.counted.sent())
     }
@@ -241,25 +310,26 @@ impl Call {
 
 impl Drop for Call {
     fn drop(&mut self) {
-        let (took, Method { service, name, kind, .. }) = (self.context.since(self.began), self.method);
+        let (context, Method { service, name, kind, .. }) = (self.tracked.context(), self.method);
+        let took = context.since(self.began);
         self.counted.took(took);
         if self.deadline.is_some_and(|deadline| deadline <= self.began + took) {
             self.counted.done(Code::DeadlineExceeded);
         }
         match name {
-            "Hash" => self.context.metrics.hash_duration.observe(took.as_secs_f64()),
-            "Defragment" => self.context.metrics.defrag_duration.observe(took.as_secs_f64()),
-            "HashKV" => self.context.metrics.hash_kv_duration.observe(took.as_secs_f64()),
+            "Hash" => context.metrics.hash_duration.observe(took.as_secs_f64()),
+            "Defragment" => context.metrics.defrag_duration.observe(took.as_secs_f64()),
+            "HashKV" => context.metrics.hash_kv_duration.observe(took.as_secs_f64()),
             _ => {}
         }
         if kind == "unary" && !self.method.may_wait {
-            self.stats.log_call(&self.context, service, name, took);
+            self.stats.log_call(context, service, name, took);
         }
     }
 }
 
 /// Serves a unary call.
-pub(in crate::service) fn unary<Q: Needs, R, F>(
+pub(in crate::service) fn unary<Q: Tracked, R, F>(
     gate: &Gate,
     method: Method,
     request: Request<Q>,
@@ -272,7 +342,7 @@ where
 }
 
 /// Like [`unary`], for a handler that needs the caller's identity.
-pub(in crate::service) async fn unary_for<Q: Needs, R, F>(
+pub(in crate::service) async fn unary_for<Q: Tracked, R, F>(
     gate: &Gate,
     method: Method,
     request: Request<Q>,
@@ -287,7 +357,7 @@ where
 
 /// Like [`unary_for`], for a response that may be large. Memory is reserved before the response is built; `size`
 /// estimates its number of items and its encoded length.
-pub(in crate::service) async fn unary_sized<Q: Needs, R, F>(
+pub(in crate::service) async fn unary_sized<Q: Tracked, R, F>(
     gate: &Gate,
     method: Method,
     request: Request<Q>,
@@ -321,6 +391,9 @@ pub(in crate::service) trait Source: Send + 'static {
 
     /// Waits for the next response. Both `None` and an error end the stream.
     fn next(&mut self) -> impl Future<Output = Result<Option<Self::Answer>, Status>> + Send;
+
+    /// The bytes of a response that count against a limit on its client.
+    fn size(answer: &Self::Answer) -> usize;
 }
 
 /// A source whose responses are shown to a function before they are sent.
@@ -332,13 +405,17 @@ impl<S: Source, F: FnMut(&S::Answer) + Send + 'static> Source for Inspected<S, F
     async fn next(&mut self) -> Result<Option<S::Answer>, Status> {
         Ok(self.0.next().await?.inspect(&mut self.1))
     }
+
+    fn size(answer: &S::Answer) -> usize {
+        S::size(answer)
+    }
 }
 
 /// The response stream that is passed to the transport.
 pub(in crate::service) type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// Serves a streaming call. `open` validates the request and creates the source of the responses.
-pub(in crate::service) async fn streaming<Q: Needs, S, F>(
+pub(in crate::service) async fn streaming<Q: Tracked, S, F>(
     gate: &Gate,
     method: Method,
     request: Request<Q>,
@@ -352,7 +429,7 @@ where
 }
 
 /// Like [`streaming`], for a call that bypasses the generated service.
-pub(in crate::service) async fn streaming_for<Q: Needs, S, F>(
+pub(in crate::service) async fn streaming_for<Q: Tracked, S, F>(
     gate: &Gate,
     method: Method,
     call_info: &CallInfo,
@@ -365,11 +442,14 @@ where
 {
     let mut call = Box::new(Call::begin(gate, method, call_info));
     let damages = gate.context.damage.times();
-    let admitted = method.admit(gate, call_info, &request).await;
+    let admitted = method.admit(gate, (&mut call.tracked, call_info), &request).await;
     let opened = match admitted {
         Ok(client) => open(request, client, Ending::new(gate, call_info.wants_leader())).await,
         Err(error) => Err(error.into()),
     };
+    if opened.is_err() || method.kind == "bidi_stream" {
+        call.tracked.end(Outcome::of(&opened));
+    }
     let source = match opened {
         Ok(source) => Box::new(source),
         Err(status) => {
@@ -380,9 +460,16 @@ where
     let answers = stream::unfold(Some((source, call)), move |state| async move {
         let (mut source, mut call) = state?;
         let next = source.next().await;
-        match if damages == call.context.damage.times() { next } else { Err(RequestError::MemberDamaged.into()) } {
+        let is_intact = damages == call.tracked.context().damage.times();
+        let next = if is_intact { next } else { Err(RequestError::MemberDamaged.into()) };
+        // The connection may drop a unary call without asking for the end of its stream.
+        if method.kind == "unary" || !matches!(next, Ok(Some(_))) {
+            call.tracked.end(Outcome::of(&next));
+        }
+        match next {
             Ok(Some(answer)) => {
                 call.counted.sent();
+                call.tracked.sent(S::size(&answer));
                 Some((Ok(answer), Some((source, call))))
             }
             Ok(None) => {

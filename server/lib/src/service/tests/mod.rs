@@ -175,7 +175,9 @@ async fn what_an_answer_shows_outlives_compaction_until_it_is_sent() {
     let goes_on = async || {
         kv.answer_put(rig::put("b", &"x".repeat(2_000)), Caller::Nobody, &Default::default()).await.unwrap();
         let revision = rig.shared.view().revision().0;
-        kv.answer_compact(pb::CompactionRequest { revision, physical: false }, Caller::Nobody).await.unwrap();
+        kv.answer_compact(pb::CompactionRequest { revision, physical: false }, Caller::Nobody, &Default::default())
+            .await
+            .unwrap();
     };
     kv.answer_put(rig::put("a", "before"), Caller::Nobody, &Default::default()).await.unwrap();
     let put = pb::PutRequest { prev_kv: true, ..rig::put("a", "now") };
@@ -237,7 +239,11 @@ async fn a_range_in_pieces_shows_one_revision_until_that_is_compacted() {
             let revision = put.header.unwrap().revision;
             rig.services
                 .kv
-                .answer_compact(pb::CompactionRequest { revision, physical: false }, Caller::Nobody)
+                .answer_compact(
+                    pb::CompactionRequest { revision, physical: false },
+                    Caller::Nobody,
+                    &Default::default(),
+                )
                 .await
                 .unwrap();
         }

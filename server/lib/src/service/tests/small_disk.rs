@@ -133,7 +133,7 @@ async fn store_that_has_filled_its_disk_is_compacted_and_goes_on() {
             "round {round}"
         );
         let revision = rig.shared.view().revision().0;
-        kv.answer_compact(pb::CompactionRequest { revision, physical: false }, Caller::Nobody)
+        kv.answer_compact(pb::CompactionRequest { revision, physical: false }, Caller::Nobody, &Default::default())
             .await
             .expect("it makes room");
         let relief = async {
@@ -166,7 +166,9 @@ async fn a_checkpoint_that_comes_to_fit_in_the_middle_of_a_sweep_is_not_the_last
         }
     }
     let revision = rig.shared.view().revision().0;
-    kv.answer_compact(pb::CompactionRequest { revision, physical: false }, Caller::Nobody).await.expect("it is taken");
+    kv.answer_compact(pb::CompactionRequest { revision, physical: false }, Caller::Nobody, &Default::default())
+        .await
+        .expect("it is taken");
     assert_eq!((rig.shared.is_swept(), rig.context.space.room()), (false, FreeSpace::Low));
     refuses.store(false, Ordering::Relaxed);
     let relief = async {

@@ -1,9 +1,11 @@
-//! The Top service, which reports what fills the store and who causes the load.
+//! The Top service, which reports the [health](status) of a member, what fills its store and who causes its load.
 //!
 //! `stored` scans the key index, `traffic` counts operations, and `metrics` exports both for a few prefixes. All of them
 //! sum into the bounded tables of [`table`]. Nothing here is replicated, so a member reports only its own clients.
 
+pub mod calls;
 mod metrics;
+mod status;
 mod stored;
 pub mod table;
 pub(super) mod traffic;
@@ -24,10 +26,9 @@ use super::middleware::rpc::{self, Gate, Method};
 use crate::consensus::Consensus;
 use crate::error::RequestError;
 use crate::member::Context;
-use crate::member::resources::Usage;
+use crate::peers::rpcs::PeerRpcs;
 use crate::state::shared::Shared;
 use crate::watch::hub::Hub;
-use metrics::PrefixMetrics;
 use stored::Scanned;
 use table::{Grouping, NAME_BYTES_MAX, ROWS_MAX, Table};
 use traffic::{SAMPLES_MAX, Sample, Traffic};
@@ -47,23 +48,22 @@ pub struct TopService {
     consensus: Arc<Consensus>,
     hub: Arc<Hub>,
     gate: Arc<Gate>,
-    pub(super) traffic: Arc<Traffic>,
+    peer_rpcs: Arc<PeerRpcs>,
+    traffic: Arc<Traffic>,
     /// The most recent scans, at most one for each sample that may be in progress. The lock allows one scan at a time.
     scans: Arc<Mutex<Vec<(Grouping, top::Table, Scanned)>>>,
 }
 
 impl TopService {
     pub(super) fn new(parts: &Dependencies<'_>, gate: &Arc<Gate>) -> TopService {
-        let traffic = Arc::new(Traffic::new(PrefixMetrics::register(parts.context, parts.shared)));
-        let usage = |traffic: &Traffic| [Usage::of("top_samples", traffic.sample_count()).at_most(SAMPLES_MAX)];
-        parts.context.resources.track(&traffic, usage);
         TopService {
             context: parts.context.clone(),
             shared: parts.shared.clone(),
             consensus: parts.consensus.clone(),
             hub: parts.hub.clone(),
             gate: gate.clone(),
-            traffic,
+            peer_rpcs: parts.peer_rpcs.clone(),
+            traffic: gate.tracker.traffic.clone(),
             scans: Arc::default(),
         }
     }
@@ -80,11 +80,13 @@ impl TopService {
         let grouping = Grouping { prefix: request.prefix.to_vec().into(), depth: request.depth as usize };
         let too_many = || Status::resource_exhausted("evenkeel: too many concurrent `top` requests; stop one of them");
         let (sampling, began) = (self.traffic.start(grouping.clone()).ok_or_else(too_many)?, self.context.now());
-        tokio::select! {
+        let start = self.start();
+        let (round_trips, ()) = tokio::select! {
             biased;
             () = self.context.lifecycle.draining() => return Err(RequestError::Stopped.into()),
-            () = self.context.timer(interval) => {}
-        }
+            observed = futures_util::future::join(self.round_trips(interval), self.context.timer(interval)) => observed,
+        };
+        let status = Some(self.status(&start, round_trips));
         let (mut sample, interval) = (sampling.finish(), self.context.since(began));
         self.add_watchers(&mut sample);
         let (stored, scanned) = self.stored(&grouping).await;
@@ -103,6 +105,8 @@ impl TopService {
             clients,
             keys,
             is_estimate: sample.is_estimate,
+            calls: sample.calls.finish(),
+            status,
         })
     }
 

@@ -14,8 +14,14 @@ use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_proto::top::Row;
 use pb::request_op::Request as Op;
 
+use super::calls::CallTable;
 use super::metrics::PrefixMetrics;
 use super::table::{Grouping, Table};
+use crate::member::Context;
+use crate::member::audit::Requester;
+use crate::member::resources::Usage;
+use crate::service::middleware::tracked::Outcome;
+use crate::state::shared::Shared;
 use crate::transport::{CallInfo, ClientName};
 
 /// The maximum number of samples that a member takes at the same time.
@@ -31,6 +37,7 @@ pub(super) struct Sample {
     pub prefixes: Table,
     pub clients: Table,
     pub keys: Table,
+    pub calls: CallTable,
     pub is_estimate: bool,
 }
 
@@ -49,8 +56,9 @@ pub(in crate::service) struct Traffic {
     metrics: Arc<PrefixMetrics>,
     samples: Mutex<Slots<Sample>>,
     is_sampling: AtomicBool,
-    /// The number of operations since the newest sample started.
+    /// The number of operations and of calls since the newest sample started.
     operations: AtomicU64,
+    calls: AtomicU64,
 }
 
 /// A sample in progress. Dropping it ends the sample.
@@ -76,8 +84,34 @@ impl Drop for Sampling<'_> {
 }
 
 impl Traffic {
-    pub(super) fn new(metrics: Arc<PrefixMetrics>) -> Traffic {
-        Traffic { metrics, samples: Mutex::default(), is_sampling: false.into(), operations: 0.into() }
+    fn new(metrics: Arc<PrefixMetrics>) -> Traffic {
+        Traffic { metrics, samples: Mutex::default(), is_sampling: false.into(), operations: 0.into(), calls: 0.into() }
+    }
+
+    /// Creates the counters of a member, and registers their metrics.
+    pub(in crate::service) fn register(context: &Arc<Context>, shared: &Arc<Shared>) -> Arc<Traffic> {
+        let traffic = Arc::new(Traffic::new(PrefixMetrics::register(context, shared)));
+        let usage = |traffic: &Traffic| [Usage::of("top_samples", traffic.sample_count()).at_most(SAMPLES_MAX)];
+        context.resources.track(&traffic, usage);
+        traffic
+    }
+
+    /// Counts a call that has ended. The samples themselves are left out.
+    #[inline]
+    pub(in crate::service) fn count_call(&self, requester: &Requester, call: &str, outcome: Outcome<'_>) {
+        if self.is_sampling.load(Relaxed) && !(call == "Top" && matches!(outcome, Outcome::Ok)) {
+            self.sample_call(requester, call, outcome);
+        }
+    }
+
+    fn sample_call(&self, requester: &Requester, call: &str, outcome: Outcome<'_>) {
+        let weight @ 1.. = next_weight(&self.calls) else { return };
+        let client = ClientName::from(requester).to_string();
+        let error = if let Outcome::Denied(_, error) | Outcome::Failed(_, error) = outcome { error } else { "" };
+        for (_, sample) in self.samples().iter_mut() {
+            sample.is_estimate |= 1 < weight;
+            sample.calls.add([&client, call, outcome.code_name(), error], weight);
+        }
     }
 
     fn samples(&self) -> MutexGuard<'_, Slots<Sample>> {
@@ -96,25 +130,36 @@ impl Traffic {
             return None;
         }
         self.operations.store(0, Relaxed);
+        self.calls.store(0, Relaxed);
         self.is_sampling.store(true, Relaxed);
         let [prefixes, clients, keys] = Default::default();
-        Some(Sampling(self, samples.insert(Sample { grouping, prefixes, clients, keys, is_estimate: false })))
+        Some(Sampling(
+            self,
+            samples.insert(Sample {
+                grouping,
+                prefixes,
+                clients,
+                keys,
+                calls: CallTable::default(),
+                is_estimate: false,
+            }),
+        ))
     }
 
     /// Returns the counters for the operations of one call.
     pub(in crate::service) fn of<'a>(&'a self, caller: &'a Caller, call_info: &'a CallInfo) -> CallTraffic<'a> {
         CallTraffic { traffic: self, caller, call_info }
     }
+}
 
-    /// Returns the number of operations that the next small one stands for, which is 0 if it is left out.
-    fn next_weight(&self) -> u64 {
-        let number = self.operations.fetch_add(1, Relaxed);
-        let weight = (number / EXACT_OPERATIONS + 1).next_power_of_two();
-        // The number is hashed, so that the choice does not coincide with a client's pattern of requests.
-        let spread = (number ^ number >> 7).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        let hash = (spread ^ spread >> 32).wrapping_mul(0xd6e8_feb8_6659_fd93) >> 32;
-        if hash & (weight - 1) == 0 { weight } else { 0 }
-    }
+/// Returns the number of operations that the next small one stands for, which is 0 if it is left out.
+fn next_weight(operations: &AtomicU64) -> u64 {
+    let number = operations.fetch_add(1, Relaxed);
+    let weight = (number / EXACT_OPERATIONS + 1).next_power_of_two();
+    // The number is hashed, so that the choice does not coincide with a client's pattern of requests.
+    let spread = (number ^ number >> 7).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let hash = (spread ^ spread >> 32).wrapping_mul(0xd6e8_feb8_6659_fd93) >> 32;
+    if hash & (weight - 1) == 0 { weight } else { 0 }
 }
 
 /// Counts the operations of one call.
@@ -190,7 +235,7 @@ impl CallTraffic<'_> {
     }
 
     fn sample(self, key: &[u8], numbers: [u64; 4]) {
-        let weight = if LARGE_BYTES <= numbers.iter().sum() { 1 } else { self.traffic.next_weight() };
+        let weight = if LARGE_BYTES <= numbers.iter().sum() { 1 } else { next_weight(&self.traffic.operations) };
         if weight == 0 {
             return;
         }

@@ -31,6 +31,7 @@ impl Client {
                 stream,
                 gate: rig.services.watch.gate.clone(),
                 client: Default::default(),
+                is_internal: false,
             },
         }
     }
@@ -81,7 +82,7 @@ async fn delete(rig: &Rig, key: &str) {
 
 async fn compact(rig: &Rig, revision: i64) {
     let request = pb::CompactionRequest { revision, physical: true };
-    rig.services.kv.answer_compact(request, Caller::Nobody).await.expect("a compaction");
+    rig.services.kv.answer_compact(request, Caller::Nobody, &Default::default()).await.expect("a compaction");
 }
 
 #[tokio::test]

@@ -132,7 +132,8 @@ always!(Open:
 always!(Open: StreamOfRequests);
 
 /// Stands for the opening of a stream whose requests are authorized individually.
-pub struct StreamOfRequests;
+#[derive(prost::Message)]
+pub struct StreamOfRequests {}
 
 /// Authorizes a Raft entry. Request types that are not listed here are allowed only for root and for members.
 impl Needs for pb::InternalRaftRequest {

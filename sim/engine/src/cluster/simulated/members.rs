@@ -663,7 +663,8 @@ fn new_machine(number: u64, settings: &Settings, run_log: &RunLog, draws: &Draws
     let offset = draws.with(|d| settings.clock.offset.draw(d, &format!("clock/n{number}/offset")));
     let drift = draws.with(|d| settings.clock.drift.draw(d, &format!("clock/n{number}/drift")));
     let clock = SimClock::new(offset.0);
-    let config = base_config(number, settings);
+    let (audit, client_limits) = (Some(crate::observe::audit_log::config(number, run_log)), Some(Default::default()));
+    let config = Config { audit, client_limits, ..base_config(number, settings) };
     let observer = MemberObserver::new(number, run_log.clone(), names.clone(), disk.clone(), &config);
     let node = create_node(&name(number), number as u8);
     let host = SimHost {

@@ -25,10 +25,11 @@ pub(super) fn has_only_mild_loss(settings: &Settings) -> bool {
 
 /// Returns the checker that a name in `opt_out` disables.
 fn oracle_of(expect: &str) -> Option<&'static str> {
-    use evenkeel_check::{availability, durability, lease, linearizable, raft, read_quorum, state_hash, watch};
+    use evenkeel_check::{audit, availability, durability, lease, linearizable, raft, read_quorum, state_hash, watch};
     Some(match expect {
         "linearizable" => linearizable::NAME,
         read_quorum::NAME => read_quorum::NAME,
+        audit::NAME => audit::NAME,
         "watch_ok" => watch::NAME,
         "lease_ok" => lease::NAME,
         "hash_agree" => state_hash::NAME,

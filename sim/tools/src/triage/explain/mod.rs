@@ -66,6 +66,7 @@ const PROMISES: &[(&str, &str)] = &[
     ("log_match", "Raft logs match wherever they have an entry with the same index and term"),
     ("committed_never_lost", "no committed entry is lost"),
     ("linearizable", "all responses are consistent with a single order of operations that respects real time"),
+    ("audit", "every acknowledged change has a record in an audit log"),
     ("read-quorum", "a quorum confirms the leader after each linearizable read is called"),
     ("watch", "a watch delivers every event exactly once and in order"),
     ("watch_ok", "a watch delivers every event exactly once and in order"),

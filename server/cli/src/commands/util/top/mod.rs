@@ -1,13 +1,17 @@
-//! `evenkeel top`, which shows what fills the store of a running cluster and who causes its load.
+//! `evenkeel top`, which shows what is wrong with a running cluster, what fills its store and who causes its load.
 //!
 //! Each member counts only its own clients, so every report combines samples from all members.
 
+mod calls;
 mod layout;
+mod members;
 mod report;
+mod verdict;
 
 use std::collections::BTreeSet;
 use std::io::{IsTerminal, Write};
 use std::os::unix::ffi::OsStrExt;
+use std::process::ExitCode;
 use std::time::Duration;
 
 use crate::cli::connection::{Connection, Login};
@@ -19,11 +23,14 @@ use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_proto::top::{SampleRequest, SampleResponse};
 use evenkeel_server::service::top::{DEPTH_MAX, INTERVAL_MAX, SAMPLE_PATH};
 use futures_util::future::join_all;
+use serde_json::json;
 use tonic::Code;
 
+use super::reachability;
 use super::status::Format;
 use layout::Screen;
-use report::{Order, Report};
+use report::{Order, Report, Responses};
+use verdict::Verdict;
 
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// Moves the cursor to the top left corner, and clears the screen.
@@ -59,6 +66,9 @@ pub struct Top {
     /// Exit after one report.
     #[arg(long, conflicts_with = "count")]
     once: bool,
+    /// Exit after one report, with 0 if the cluster is healthy, 3 if it is degraded, 4 if it is failing, and 1 if that is unknown.
+    #[arg(long, conflicts_with = "count")]
+    check: bool,
 }
 
 fn interval(text: &str) -> Result<Duration, String> {
@@ -68,9 +78,27 @@ fn interval(text: &str) -> Result<Duration, String> {
 }
 
 impl Top {
-    pub async fn run(&self, format: Format) -> Result<(), String> {
+    pub async fn run(&self, format: Format) -> Result<ExitCode, String> {
+        let error = match self.observe(format).await {
+            Ok(code) => return Ok(code),
+            Err(error) => error,
+        };
+        // A member that has restarted without a quorum serves only its HTTP pages.
+        let (endpoints, tls) = reachability::http_endpoints(&self.connection)?;
+        let (pages, _) = reachability::fetch(&endpoints, &tls).await;
+        let verdict = Verdict::of_starting_members(&pages).ok_or(error)?;
+        let object = json!({"verdict": verdict.json()});
+        super::print(&match format {
+            Format::Json => object.to_string(),
+            Format::Fields => super::directory::fields(&object),
+            Format::Simple | Format::Table => verdict.lines().join("\n"),
+        })?;
+        Ok(if self.check { verdict.health().exit_code().into() } else { ExitCode::FAILURE })
+    }
+
+    async fn observe(&self, format: Format) -> Result<ExitCode, String> {
         let is_table = matches!(format, Format::Simple | Format::Table);
-        let is_live = is_table && std::io::stdout().is_terminal() && !self.once;
+        let is_live = is_table && std::io::stdout().is_terminal() && !self.once && !self.check;
         let client = self.login.connect(&self.connection, self.command_timeout).await?;
         let request = SampleRequest {
             prefix: self.prefix.as_bytes().to_vec().into(),
@@ -82,7 +110,8 @@ impl Top {
         }
         let mut members = Members { client, list: Vec::new(), given: self.connection.endpoints(), open: Vec::new() };
         for number in 0..self.count.unwrap_or(if is_live { u64::MAX } else { 1 }) {
-            let (samples, failures) = members.sample(&request, self.interval + self.command_timeout).await;
+            let responses = members.sample(&request, self.interval + self.command_timeout).await;
+            let Responses { samples, failures, .. } = &responses;
             if samples.is_empty() && (number == 0 || !is_live) {
                 return Err(format!("cannot query any member: {}", failures.join("; ")));
             }
@@ -92,7 +121,7 @@ impl Top {
             if 1 < BTreeSet::from_iter(samples.iter().map(|it| it.header.unwrap_or_default().cluster_id)).len() {
                 return Err("the endpoints belong to different clusters; check --endpoints".into());
             }
-            let report = Report::new(&samples, failures, self.interval, self.sort);
+            let report = Report::new(responses, self.interval, self.sort);
             let rows = self.rows.map(usize::from);
             let screen = if is_live { Screen::of_stdout() } else { Screen::UNLIMITED };
             let text = match format {
@@ -102,11 +131,12 @@ impl Top {
             };
             let text = format!("{}{text}\n", if is_live { CLEAR_SCREEN } else { "" });
             match std::io::stdout().write_all(text.as_bytes()) {
+                _ if self.check => return Ok(report.verdict.health().exit_code().into()),
                 Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => break,
                 written => written.map_err(|error| format!("cannot print: {error}"))?,
             }
         }
-        Ok(())
+        Ok(ExitCode::SUCCESS)
     }
 }
 
@@ -121,14 +151,28 @@ struct Members {
 }
 
 impl Members {
+    /// Returns the member list. This needs no leader.
+    async fn discover(&self) -> Result<Vec<pb::Member>, evenkeel_client::Error> {
+        let channel = self.client.channel();
+        let read = |path| Call::read(path).with_attempts(self.given.len() as u32 + 1);
+        let (call, request) = (read("/etcdserverpb.Cluster/MemberList"), pb::MemberListRequest::default());
+        let error = match channel.unary::<pb::MemberListResponse>(&call, &request).await {
+            Ok(listed) => return Ok(listed.members),
+            Err(error) if error.code() == Code::DeadlineExceeded => return Err(error),
+            Err(error) => error,
+        };
+        // A learner refuses that call, and so may a limit on this client. Both allow a sample.
+        let request = SampleRequest { depth: 1, interval_ms: INTERVAL_MIN.as_millis() as u32, ..Default::default() };
+        let sample = channel.unary::<SampleResponse>(&read(SAMPLE_PATH), &request).await;
+        sample.ok().and_then(|sample| sample.status).map(|status| status.members).ok_or(error)
+    }
+
     /// Returns one sample for each member that has responded, and the problems with the others.
-    async fn sample(&mut self, request: &SampleRequest, timeout: Duration) -> (Vec<SampleResponse>, Vec<String>) {
-        // This read needs no leader. If it fails, the previous list stays in use.
-        let call = Call::read("/etcdserverpb.Cluster/MemberList").with_attempts(self.given.len() as u32 + 1);
-        let listed =
-            self.client.channel().unary::<pb::MemberListResponse>(&call, &pb::MemberListRequest::default()).await;
+    async fn sample(&mut self, request: &SampleRequest, timeout: Duration) -> Responses {
+        // If this fails, the previous list stays in use.
+        let listed = self.discover().await;
         let unlisted = listed.as_ref().err().map(problem);
-        self.list = listed.map_or(std::mem::take(&mut self.list), |listed| listed.members);
+        self.list = listed.unwrap_or(std::mem::take(&mut self.list));
 
         let without_scheme = |url: &str| url.rsplit("://").next().unwrap_or_default().to_owned();
         let given = BTreeSet::from_iter(self.given.iter().map(|url| without_scheme(url)));
@@ -144,11 +188,19 @@ impl Members {
         let call = Call::read(SAMPLE_PATH).with_timeout(timeout);
         let calls = self.open.iter().map(|(_, client)| client.channel().unary::<SampleResponse>(&call, request));
         let (mut samples, mut responded, mut failures) = (Vec::new(), BTreeSet::new(), Vec::new());
+        let mut others = Vec::new();
         for ((url, _), response) in self.open.iter().zip(join_all(calls).await) {
             match response {
                 Ok(sample) if responded.insert(sample.header.unwrap_or_default().member_id) => samples.push(sample),
                 Ok(_) => {}
-                Err(error) => failures.push((url, problem(&error))),
+                Err(error) => {
+                    let is_here = |member: &&pb::Member| {
+                        member.client_urls.iter().any(|it| without_scheme(it) == without_scheme(url))
+                    };
+                    let member = self.list.iter().find(is_here).filter(|_| error.code() == Code::Unimplemented);
+                    others.extend(member.map(|member| member.id));
+                    failures.push((url, problem(&error)));
+                }
             }
         }
         // It does not matter that one URL of a member has failed if another has worked.
@@ -166,7 +218,7 @@ impl Members {
             let why = unlisted.unwrap_or_else(|| "the endpoint is probably a proxy".into());
             failures.push(format!("any other members, which cannot be discovered ({why}); list them in --endpoints"));
         }
-        (samples, failures.iter().map(|failure| printable(failure.as_bytes())).collect())
+        Responses { samples, others, failures: failures.iter().map(|failure| printable(failure.as_bytes())).collect() }
     }
 }
 

@@ -8,7 +8,10 @@ use evenkeel_proto::top::{self, Row, SampleResponse};
 use evenkeel_server::service::top::table::{MEASURES, Table, add};
 use serde_json::{Map, Value, json};
 
+use super::calls::{self, Rate};
 use super::layout::{self, Screen};
+use super::members::{self, Cluster};
+use super::verdict::Verdict;
 use crate::commands::util::status::size;
 
 /// The columns that a narrow terminal omits, in this order.
@@ -84,7 +87,20 @@ const COLUMNS: [Column; 10] = [
 const TABLES: [(&str, &str, std::ops::Range<usize>); 3] =
     [("PREFIX", "prefixes", 0..10), ("CLIENT", "clients", 4..10), ("HOTTEST KEY", "hottestKeys", 4..8)];
 
+/// What the members have responded.
+#[derive(Default)]
+pub struct Responses {
+    pub samples: Vec<SampleResponse>,
+    /// The IDs of the members that are up, but do not support `top`.
+    pub others: Vec<u64>,
+    /// Why the members without a sample have none.
+    pub failures: Vec<String>,
+}
+
 pub struct Report {
+    pub verdict: Verdict,
+    cluster: Cluster,
+    rates: Vec<Rate>,
     members: usize,
     failures: Vec<String>,
     revision: i64,
@@ -109,12 +125,13 @@ fn scaled(table: &top::Table, actual: Duration, interval: Duration) -> top::Tabl
 }
 
 impl Report {
-    pub fn new(samples: &[SampleResponse], failures: Vec<String>, interval: Duration, order: Option<Order>) -> Report {
+    pub fn new(responses: Responses, interval: Duration, order: Option<Order>) -> Report {
+        let Responses { samples, others, failures } = responses;
         let revision = |sample: &&SampleResponse| sample.header.unwrap_or_default().revision;
         // Every member stores all keys, so they are taken from the most up-to-date member only.
         let (newest, mut tables) = (samples.iter().max_by_key(revision), <[Table; 3]>::default());
         newest.iter().flat_map(|sample| &sample.stored).for_each(|stored| tables[0].merge(stored));
-        for sample in samples {
+        for sample in &samples {
             for (sum, table) in tables.iter_mut().zip([&sample.prefixes, &sample.clients, &sample.keys]) {
                 let actual = Duration::from_millis(sample.interval_ms);
                 table.iter().for_each(|table| sum.merge(&scaled(table, actual, interval)));
@@ -127,7 +144,13 @@ impl Report {
             let first = if index == 0 { orders[0] } else { order.filter(has_rates).unwrap_or(Order::Operations) };
             table.rows.sort_by_key(|row| Reverse((first.value(row), orders.map(|order| order.value(row)))));
         }
+        let (cluster, rates) = (Cluster::new(&samples, &others), calls::rates(&samples, interval));
+        let reader = tables[1].rows.iter().max_by_key(|row| row.sent_bytes);
+        let reader = reader.map(|row| (row, row.sent_bytes as f64 / interval.as_secs_f64()));
         Report {
+            verdict: Verdict::new(&cluster, &rates, reader),
+            cluster,
+            rates,
             members: samples.len(),
             failures,
             revision: newest.as_ref().map_or(0, revision),
@@ -165,6 +188,9 @@ impl Report {
             Map::from_iter(columns.iter().map(|column| (column.1.to_owned(), value(column))))
         };
         let mut object = json!({
+            "verdict": self.verdict.json(),
+            "memberStates": self.cluster.json(),
+            "calls": calls::json(&self.rates[..rows.unwrap_or(usize::MAX).min(self.rates.len())]),
             "members": self.members,
             "failures": self.failures,
             "revision": self.revision,
@@ -200,7 +226,12 @@ impl Report {
     pub fn text(&self, rows: usize, screen: Screen) -> String {
         let candidates = (2..=rows.min(screen.height)).rev().map(|rows| self.lines(rows, screen));
         let mut fitting = candidates.filter(|lines| screen.holds(lines));
-        fitting.next().unwrap_or_else(|| self.lines(1, screen)).join("\n")
+        let mut lines = fitting.next().unwrap_or_else(|| self.lines(1, screen));
+        // The verdict must not scroll out of view.
+        while 1 < lines.len() && !screen.holds(&lines) {
+            lines.pop();
+        }
+        lines.join("\n")
     }
 
     fn lines(&self, rows: usize, screen: Screen) -> Vec<String> {
@@ -208,18 +239,24 @@ impl Report {
             return [&["No member responds. Retrying.".to_owned()], &self.failures[..]].concat();
         }
         let plural = if self.members == 1 { "" } else { "s" };
-        let mut lines = vec![format!(
-            "{} member{plural} at revision {}; rates over {:?}{}{}",
-            self.members,
-            self.revision,
-            self.interval,
-            if self.is_estimate { ", estimated from a sample" } else { "" },
-            match self.stored_age.as_secs() {
-                0 => String::new(),
-                age => format!("; sizes from {age}s ago"),
-            }
-        )];
+        let mut lines = self.verdict.lines();
+        lines.extend(table(&members::HEADINGS, self.cluster.rows().collect(), &[7], screen));
+        lines.extend([
+            String::new(),
+            format!(
+                "{} member{plural} at revision {}; rates over {:?}{}{}",
+                self.members,
+                self.revision,
+                self.interval,
+                if self.is_estimate { ", estimated from a sample" } else { "" },
+                match self.stored_age.as_secs() {
+                    0 => String::new(),
+                    age => format!("; sizes from {age}s ago"),
+                }
+            ),
+        ]);
         lines.extend(self.failures.iter().map(|failure| format!("Not included: {failure}")));
+        lines.extend(table(&calls::HEADINGS, calls::rows(&self.rates, rows.div_ceil(2)), &[], screen));
         let is_stored = |row: &Row| 0 < row.keys || 0 < row.history_versions;
         let is_incomplete = self.tables[0].other.as_ref().is_some_and(is_stored);
         let mut grid: Vec<Vec<String>> = Vec::new();
@@ -246,6 +283,13 @@ impl Report {
     }
 }
 
+/// Renders a table after an empty line, or nothing if it has no rows.
+fn table(headings: &[&str], rows: Vec<Vec<String>>, optional: &[usize], screen: Screen) -> Vec<String> {
+    let start = [Vec::new(), headings.iter().map(|heading| (*heading).to_owned()).collect()];
+    let grid = if rows.is_empty() { rows } else { start.into_iter().chain(rows).collect() };
+    layout::align(&grid, optional.iter().copied(), screen)
+}
+
 #[cfg(test)]
 mod tests {
     use unicode_width::UnicodeWidthStr;
@@ -261,7 +305,8 @@ mod tests {
         };
         let [prefixes, clients, keys] = ["busy", "client", "key"].map(|start| table(&busy, start));
         let sample = SampleResponse { stored: table(&stored, "stored"), prefixes, clients, keys, ..Default::default() };
-        Report::new(&[sample], vec!["x".repeat(30)], Duration::from_secs(1), Some(order))
+        let responses = Responses { samples: vec![sample], others: Vec::new(), failures: vec!["x".repeat(30)] };
+        Report::new(responses, Duration::from_secs(1), Some(order))
     }
 
     #[test]
