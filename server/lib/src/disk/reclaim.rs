@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use evenkeel_raft::mutant;
 use tokio::sync::watch;
 
 use super::checkpoint;
@@ -49,7 +50,8 @@ pub(super) struct Reclaimer {
 }
 
 impl Reclaimer {
-    /// Asks for a checkpoint if a compaction has left many unused segments. Returns whether one is overdue.
+    /// Asks for a checkpoint if a compaction has left many unused segments. Returns whether one is overdue, also
+    /// because the last one did not fit: whoever has tried to write that may not try again.
     pub(super) fn is_overdue(&mut self, stored: &Checkpoints) -> bool {
         let (config, now) = (&stored.context.config, stored.context.now());
         if !stored.shared.is_swept() {
@@ -62,15 +64,17 @@ impl Reclaimer {
                 stored.want_checkpoint();
             }
         }
-        let is_wanted = stored.wanted.load(Ordering::Relaxed);
+        let is_wanted = stored.wanted.load(Ordering::Relaxed) || stored.context.space.awaits_checkpoint();
+        mutant!(config.mutants, FailedCheckpointNotRetried, when stored.context.space.awaits_checkpoint() => let is_wanted = stored.wanted.load(Ordering::Relaxed));
         self.wanted_since = is_wanted.then(|| self.wanted_since.unwrap_or(now));
         self.wanted_since.take_if(|since| *since + config.limits.collect_look <= now).is_some()
     }
 }
 
-/// Frees the unused segments with a checkpoint. On a full disk, that is left to the checkpointer, which also makes room for it.
+/// Frees the unused segments with a checkpoint. If the WAL lacks space, that is left to the checkpointer, which also makes room for it.
 pub(super) async fn free_segments(stored: &Checkpoints, log: &WeakLog) {
-    if stored.shared.swept().await.is_err() || stored.context.space.room() != FreeSpace::Enough {
+    let space = &stored.context.space;
+    if stored.shared.swept().await.is_err() || (space.room() != FreeSpace::Enough && !space.awaits_checkpoint()) {
         return;
     }
     stored.wanted.store(false, Ordering::Relaxed);

@@ -91,6 +91,12 @@ impl Space {
         self.learn(|known| std::mem::replace(&mut known.log, room) != room, reason)
     }
 
+    /// Whether the disk counts as full only because the last checkpoint did not fit. Only another checkpoint can end that.
+    pub(crate) fn awaits_checkpoint(&self) -> bool {
+        let known = self.known.lock().expect("not poisoned");
+        known.checkpoint && known.log == FreeSpace::Enough
+    }
+
     /// Records why a checkpoint does not fit on the disk, or `None` if it fits.
     pub(crate) fn checkpoint_lacks(&self, reason: Option<&CheckpointError>) {
         self.learn(
