@@ -5,9 +5,11 @@ Only processes, files, sockets and calls are touched, never a metric.
 
 import contextlib
 import mmap
+import os
 import secrets
 import signal
 import subprocess
+import urllib.request
 
 from cluster import LEASES_MAX, QUOTA_BYTES, repeated
 from processes import program, wait
@@ -84,7 +86,7 @@ def disk_slow(cluster):
     switch.unlink()
 
 
-@cause("etcdExcessiveDatabaseGrowth", "etcdDatabaseQuotaLowSpace")
+@cause("etcdExcessiveDatabaseGrowth", "etcdDatabaseQuotaLowSpace", "EvenkeelAlarmActive")
 def quota_used_up(cluster):
     with repeated(lambda: cluster.call("Put", key=b"large", value=bytes(QUOTA_BYTES // 64)), 0.2):
         yield
@@ -148,6 +150,46 @@ def leases_leak(cluster):
         yield
     for lease in leases:
         cluster.call("LeaseRevoke", ID=lease)
+
+
+@cause("EvenkeelHealthFailing")
+def reads_hang(cluster):
+    member, *others = cluster.members
+    direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    for other in others:
+        other.process.send_signal(signal.SIGSTOP)
+    with repeated(lambda: direct.open(f"http://{member.address}/health", timeout=0.2), 0.1):
+        yield
+    for other in others:
+        other.process.send_signal(signal.SIGCONT)
+
+
+@cause("EvenkeelAuditRecordsLost")
+def audit_log_unread(cluster):
+    member = cluster.follower()
+    pipe = member.data.with_suffix(".audit")
+    os.mkfifo(pipe)
+    member.stop()
+    member.start(f"--audit-log-path={pipe}", "--audit-log-reads")
+    member.wait_ready()
+    reads = [{"request_range": {"key": b"k" * 4000}}] * 60
+    with repeated(lambda: cluster.clients[member]("Txn", success=reads), 0.01):
+        yield
+    member.stop()
+    member.start()
+
+
+@cause("EvenkeelClientLimitsInvalid")
+def limits_mistyped(cluster):
+    member = cluster.follower()
+    limits = member.data.with_suffix(".limits")
+    limits.write_text("")
+    member.stop()
+    member.start(f"--client-limits-file={limits}")
+    member.wait_ready()
+    limits.write_text("user=batch")
+    yield
+    limits.write_text("")
 
 
 @cause("EvenkeelNoBackup")

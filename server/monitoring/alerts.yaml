@@ -3,6 +3,37 @@
 groups:
   - name: evenkeel
     rules:
+      - alert: EvenkeelHealthFailing
+        expr: increase(etcd_server_health_failures[2m]) > 0
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: A member keeps failing its health checks.
+          description: "/health keeps failing on {{ $labels.instance }}. Run evenkeel top, which names the cause."
+
+      - alert: EvenkeelAlarmActive
+        expr: max without (instance, pod) (etcd_debugging_server_alarms) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: An alarm is active.
+          description: "The alarm {{ $labels.alarm_type }} is active, so writes may fail. Run evenkeel top, which says what to do."
+
+      - alert: EvenkeelAuditRecordsLost
+        expr: increase(evenkeel_audit_records_lost_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: The audit log is incomplete.
+          description: "{{ $labels.instance }} cannot write its audit log in time. Check the disk or the reader of --audit-log-path."
+
+      - alert: EvenkeelClientLimitsInvalid
+        expr: evenkeel_client_limits_invalid == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: The file with the limits on clients has a mistake.
+          description: "{{ $labels.instance }} keeps its previous limits, and would not start again. Its log names the line."
+
       - alert: EvenkeelMemberDamaged
         expr: evenkeel_damaged == 1
         for: 5m
