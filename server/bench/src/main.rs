@@ -24,7 +24,7 @@ use clap::{CommandFactory, Parser};
 
 use cluster::environment;
 use error::Error;
-use modes::{backup, large_store, load, memory_pressure, scale, sustained};
+use modes::{backup, large_store, load, memory_pressure, on_call, scale, sustained};
 use options::{Arguments, Options};
 
 /// The load shares its cores with the servers, and the system allocator would take a sixth of its CPU time.
@@ -40,6 +40,8 @@ async fn run(options: &Options) -> Result<(), Error> {
         backup::run(options, versions).await?;
     } else if let Some(cases) = &options.memory_pressure {
         memory_pressure::run(options, cases).await?;
+    } else if options.on_call {
+        on_call::run(options).await?;
     } else if let Some(sizes) = &options.large_store {
         large_store::run(options, sizes).await?;
     } else if let Some(puts) = options.sustained_puts {

@@ -61,6 +61,7 @@ impl Member {
         let log_level = if options.large_store.is_some() { "info" } else { "warn" };
         command.arg(format!("--initial-cluster={}", peers.join(","))).arg(format!("--log-level={log_level}"));
         command.arg(format!("--quota-backend-bytes={}", bytes(options.quota_gibibytes()))).args(flags);
+        command.args(&options.server_flags);
         // The variable would keep an empty member from bootstrapping.
         command.env("ETCD_IMPORT_ETCD_DATA", directory.join(&name).join("member").exists().to_string());
         if options.memory_pressure.is_some() {

@@ -128,6 +128,12 @@ pub struct Options {
     /// The phases of --scale
     #[arg(long, action = Set, value_delimiter = ',', default_value = "keys,watchers,streams,leases")]
     pub phases: Vec<Phase>,
+    /// Measure the CPU time of the audit log and of --client-limits-file, and a probe client's latency during a limited flood
+    #[arg(long, group = "mode")]
+    pub on_call: bool,
+    /// Further flags of each member, which a mode sets.
+    #[arg(skip)]
+    pub server_flags: Vec<String>,
     /// An alias of --memory-pressure with ten connections
     #[arg(long, hide = true, group = "mode", action = Set, value_delimiter = ',', num_args = 0..=1)]
     #[arg(value_parser = choices::flood_case)]
@@ -188,9 +194,11 @@ impl Options {
                 "--write requires --table with the parts small, three and large, or with only objects and nodes",
             );
         }
-        let is_probed = self.scale.is_some() || self.memory_pressure.is_some();
+        let is_probed = self.scale.is_some() || self.memory_pressure.is_some() || self.on_call;
         if is_secured && (is_probed || self.backup.is_some() || self.large_store.is_some()) {
-            return Err("--backup, --large-store, --scale and --memory-pressure support neither --tls nor --auth");
+            return Err(
+                "--backup, --large-store, --scale, --on-call and --memory-pressure support neither --tls nor --auth",
+            );
         }
         let is_plain_only = |part: &Part| matches!(part, Part::Gateway | Part::Proxy);
         if is_secured && self.table.iter().flatten().any(is_plain_only) {
@@ -207,6 +215,10 @@ impl Options {
 
     pub fn with_tls(&self) -> Options {
         Options { tls: true, ..self.clone() }
+    }
+
+    pub fn with_server_flag(&self, flag: String) -> Options {
+        Options { server_flags: vec![flag], ..self.clone() }
     }
 
     pub fn etcd(&self) -> Option<&Path> {
