@@ -219,9 +219,29 @@ pub(crate) async fn migrate(stored: &Checkpoints, newest: &mut Index, state: &St
     published(stored, newest, Chain::new(start, state.store.revision(), bytes), level).await
 }
 
+/// The result of [`renew`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Renewal {
+    Written,
+    NoSpace,
+    /// The member has been told to stop.
+    Failed,
+}
+
 /// Writes a checkpoint of the current state, even if one exists at the same index, and releases the WAL segments that
 /// only the old checkpoint needed.
-pub(crate) async fn renew(stored: &Checkpoints, log: &WeakLog) -> Result<(), CheckpointError> {
+pub(crate) async fn renew(stored: &Checkpoints, log: &WeakLog) -> Renewal {
+    match try_renew(stored, log).await {
+        Ok(()) => Renewal::Written,
+        Err(error) if is_checkpoint_out_of_space(&error) => Renewal::NoSpace,
+        Err(error) => {
+            stored.context.fail(format!("a checkpoint could not be written: {error}"));
+            Renewal::Failed
+        }
+    }
+}
+
+async fn try_renew(stored: &Checkpoints, log: &WeakLog) -> Result<(), CheckpointError> {
     let mut newest = stored.lock_newest().await;
     let (state, unused) = stored.shared.checkpoint_state();
     if Index(state.store.applied().0) < *newest {

@@ -23,7 +23,7 @@ use evenkeel_raft::{Index, mutant};
 use evenkeel_storage::LogStart;
 use tokio::task::JoinHandle;
 
-use super::checkpoint;
+use super::checkpoint::{self, Renewal};
 use super::log::{Log, WeakLog};
 use super::pauses::PausePermit;
 use super::stored::Checkpoints;
@@ -255,9 +255,9 @@ async fn take(
             // trigger another.
             if !has_freed_all {
                 match checkpoint::renew(&stored, &log).await {
-                    Ok(()) => has_freed_all = true,
-                    Err(error) if is_checkpoint_out_of_space(&error) => log.yield_space().await,
-                    Err(error) => return stored.context.fail(format!("a checkpoint could not be written: {error}")),
+                    Renewal::Written => has_freed_all = true,
+                    Renewal::NoSpace => log.yield_space().await,
+                    Renewal::Failed => return,
                 }
             }
         }

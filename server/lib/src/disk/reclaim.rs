@@ -6,10 +6,10 @@ use std::time::Duration;
 use evenkeel_raft::mutant;
 use tokio::sync::watch;
 
-use super::checkpoint;
+use super::checkpoint::{self, Renewal};
 use super::log::WeakLog;
 use super::stored::Checkpoints;
-use crate::member::space::{FreeSpace, is_checkpoint_out_of_space};
+use crate::member::space::FreeSpace;
 
 /// The `Defragment` calls of a member. One pass serves all calls that have arrived before it.
 #[derive(Default)]
@@ -79,8 +79,8 @@ pub(super) async fn free_segments(stored: &Checkpoints, log: &WeakLog) {
     }
     stored.wanted.store(false, Ordering::Relaxed);
     match checkpoint::renew(stored, log).await {
-        Ok(()) => tracing::info!("saved a checkpoint to free WAL segments"),
-        Err(error) if is_checkpoint_out_of_space(&error) => tracing::warn!("there is no space for a checkpoint"),
-        Err(error) => stored.context.fail(format!("a checkpoint could not be written: {error}")),
+        Renewal::Written => tracing::info!("saved a checkpoint to free WAL segments"),
+        Renewal::NoSpace => tracing::warn!("there is no space for a checkpoint"),
+        Renewal::Failed => {}
     }
 }

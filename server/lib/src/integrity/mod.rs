@@ -35,12 +35,12 @@ use tokio::sync::{Mutex, Notify, watch};
 
 pub use self::compare::{DIFFERS_FROM_PEERS, NO_MAJORITY};
 use crate::consensus::Consensus;
-use crate::disk::checkpoint;
+use crate::disk::checkpoint::{self, Renewal};
 use crate::disk::log::WeakLog;
 use crate::disk::stored::Checkpoints;
 use crate::env::Event;
 use crate::member::Context;
-use crate::member::space::{FreeSpace, is_checkpoint_out_of_space};
+use crate::member::space::FreeSpace;
 use crate::peers::rpcs::PeerRpcs;
 use crate::state::shared::Shared;
 
@@ -103,13 +103,7 @@ impl Integrity {
         if self.shared.wait_applied(last, self.context.now() + self.context.request_timeout()).await.is_err() {
             return false;
         }
-        let written = checkpoint::renew(&self.stored, log).await;
-        if let Err(error) = &written
-            && !is_checkpoint_out_of_space(error)
-        {
-            self.context.fail(format!("a checkpoint could not be written: {error}"));
-        }
-        written.is_ok()
+        checkpoint::renew(&self.stored, log).await == Renewal::Written
     }
 
     fn repaired(&self) {
