@@ -1,4 +1,6 @@
 //! Reads, writes and lists the objects of an archive.
+//!
+//! An object that cannot be read, although others can, counts as corrupt after five attempts.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

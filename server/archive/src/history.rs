@@ -1,4 +1,8 @@
 //! Decides from cluster incarnations which cluster an archive belongs to, and which timelines that cluster has replaced.
+//!
+//! If the endpoints belong to different clusters, the agent follows the one that came to the archive first, or else one
+//! that was recovered from that. While neither responds, it moves to an unrelated cluster only if more than half of the
+//! endpoints belong to it. Other timelines then do not expire until the endpoints are corrected.
 
 use std::cmp::Reverse;
 

@@ -1,4 +1,7 @@
 //! Restores points of a timeline, and checks its objects. A corrupt object is recorded, and other objects are tried.
+//!
+//! A restore uses an older snapshot if that leads to the same point, and otherwise fails. At the first revision of a
+//! restorable range, leases and users are as in its snapshot.
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};

@@ -1,4 +1,11 @@
 //! Times and durations as people type them.
+//!
+//! Besides the usual forms, `yesterday 23:50 +01:00` and `9:30 Europe/Berlin` are accepted. An abbreviation such as
+//! `CET` has its local meaning, or else the only one that it has anywhere at that time.
+//!
+//! These are rejected as ambiguous: a date alone, `01/02/2027`, `CST` in Europe, `CET` in July, the hour in which the
+//! clocks change, and a local time if `TZ` names no zone. The commands also reject a time past which the agent's clock
+//! was set back.
 
 mod written;
 mod zone;

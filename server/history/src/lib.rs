@@ -12,6 +12,20 @@
 //! - [`founders`]: how founders that began with different releases find together.
 //!
 //! [`responses`] has what they conclude from several responses, and [`Refusal`] what they tell the operator.
+//!
+//! In operation, the rules have these effects:
+//!
+//! A member asks its peers when it starts, and asks silent ones every two election timeouts. It exits if one was forced
+//! from its incarnation, or was restored from it and has had a leader. Each refusal counts in
+//! `evenkeel_incarnation_mismatches_total`. A member that was restored alone also waits while members that its file
+//! does not list call it.
+//!
+//! A member without entries exits if a peer with the data of another history lists its URL, and its next start treats
+//! the directory as empty. With `--initial-cluster-state existing`, an empty member can join a restored one that has no
+//! quorum without it.
+//!
+//! Members with an unknown incarnation already refuse those that release 0.4.0 or later has bootstrapped, restored or
+//! forced. A rollback and an export keep the incarnation.
 
 pub mod address;
 pub mod empty;

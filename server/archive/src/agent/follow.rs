@@ -1,4 +1,8 @@
 //! Stores the stream of changes. The cursor moves only past what is durable, so nothing is buffered during an outage.
+//!
+//! A change has the time at which the agent's member applied it, on the agent's clock, plus the transfer time of one
+//! response. A member that restarts or lags gives old changes new times, so times are exact only while the agent is
+//! reading. In an idle cluster, the newest restorable point advances every ten intervals.
 
 use std::time::Duration;
 

@@ -1,4 +1,10 @@
 //! Stores snapshots and hashes.
+//!
+//! Besides the regular snapshots, one is due when the changes exceed 256 MiB and twice the last snapshot. A hash is
+//! recorded after each snapshot, and at every hash interval.
+//!
+//! The loss of the newest snapshot or of a later object is noticed within 60 intervals, and counted in
+//! `evenkeel_archive_losses_total`.
 
 use std::time::Duration;
 

@@ -1,4 +1,10 @@
 //! `undo`: the preview, the question and the report.
+//!
+//! A terminal shows 20 keys of each action. The keys are written in transactions of up to 64. Deleted values count
+//! towards the quota until a compaction, so the preview shows how much is written again.
+//!
+//! A cluster needs `--other-cluster` unless it has the timeline's ID, and has its incarnation or was recovered from it.
+//! etcd and proxies report only their ID, which causes a warning.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;

@@ -1,4 +1,6 @@
 //! The HTTP client for S3. A request may take any time while it makes progress, and a refusal keeps its status code.
+//!
+//! A transfer fails after 30 s without progress, or after up to 150 s for a large upload.
 
 use std::fmt;
 use std::pin::pin;

@@ -1,4 +1,7 @@
 //! Refuses local paths at which an archive would be lost with the cluster, or would hold unencrypted data.
+//!
+//! No archive is created inside a data directory, beneath a mount point of `/etc/fstab` that is not mounted, or after
+//! the archive's disk has gone.
 
 use std::fs;
 use std::path::{Path, PathBuf, absolute};

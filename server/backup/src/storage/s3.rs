@@ -1,4 +1,7 @@
 //! An archive in S3-compatible storage, which AWS's usual variables configure.
+//!
+//! If the storage has Object Lock, or deletes objects only one by one, the client adapts after one refused request.
+//! `AWS_CHECKSUM_ALGORITHM=sha256` and `AWS_DISABLE_BULK_DELETE=true` avoid that request.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

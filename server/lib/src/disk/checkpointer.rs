@@ -13,6 +13,11 @@
 //!
 //! The background task stops with the apply task, which stops with the server. It therefore never overlaps with a later
 //! server in the same data directory.
+//!
+//! A checkpoint is full after 16 deltas, or when they have reached the size of the full one; when the WAL has grown by
+//! 256 MiB since the last full one, or by up to an eighth of a store above 4 GiB; when that frees WAL segments, or a
+//! compaction has passed the previous checkpoint; after a start, a Raft snapshot, a repair or garbage collection; and
+//! while the disk is full. Garbage collection also causes early checkpoints.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

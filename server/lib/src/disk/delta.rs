@@ -4,6 +4,8 @@
 //! A delta only shortens a restart. The WAL is kept from the last full checkpoint on, so a member that cannot read a delta
 //! replays the entries instead, and so does an earlier release. For the same reason, a delta need not record the values that
 //! garbage collection has moved: their old locations stay valid until the next full checkpoint.
+//!
+//! Such a replay needs at most the size of the read cache or half of the memory budget, whichever is larger.
 
 use std::sync::Arc;
 

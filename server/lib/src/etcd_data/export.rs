@@ -2,6 +2,9 @@
 //!
 //! The database file gets the state at the last entry that is known to be committed. The WAL gets all later entries,
 //! and some earlier ones for members that lag. Evenkeel stores no commit index, so [`known_committed`] infers one.
+//!
+//! The file `member/applied` names an entry that is known to be committed. It is updated at a graceful shutdown, and
+//! when the members, the users or the cluster version change.
 
 use std::io;
 use std::time::Duration;

@@ -1,4 +1,6 @@
 //! Reads etcd's data directory, except for the keys, and decides whether it can be imported. Nothing is written.
+//!
+//! A corrupt `.snap` file is reported only if the older ones and the WAL cannot replace it.
 
 use evenkeel_proto::etcdserverpb::AlarmType;
 use evenkeel_raft::{HardState, NodeId, Term};

@@ -4,6 +4,9 @@
 //! comparison therefore costs one RPC per member regardless of the store's size, and unlike etcd's it does not need to
 //! wait for a compaction. The hash is piggybacked on the version RPC, which every release supports. A release that
 //! cannot compare hashes abstains.
+//!
+//! Hashes can be compared across a lag of 4 million entries. Without client TLS, a member that rejects requests
+//! forwards writes and linearizable reads to the leader, once a majority has shown that its own data is the wrong one.
 
 use std::pin::pin;
 

@@ -8,6 +8,8 @@
 //! and refuses to replace that entry or an earlier one.
 //!
 //! A sample stays true, so the file is never synced. Losing it only weakens the check.
+//!
+//! The samples cover the last 16 terms, and are kept in `member/log-samples`.
 
 use std::sync::Arc;
 use std::time::Duration;

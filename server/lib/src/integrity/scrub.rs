@@ -3,6 +3,9 @@
 //! The scrub reads a list of the values' locations in WAL order, so its reads are sequential, and it pins neither the key
 //! index nor any segment. Values that are freed in the meantime need no check. A failed read marks its segment as suspect,
 //! as a failed client read does, and the `values` module then repairs it.
+//!
+//! Values are verified through the page cache, at up to 32 MiB or 8,192 values per second. An I/O error counts as
+//! corruption after 2 s.
 
 use std::collections::BTreeSet;
 

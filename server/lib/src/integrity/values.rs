@@ -4,6 +4,9 @@
 //! its own. A cluster in which every member has lost different values can therefore recover fully. The member keeps
 //! serving its other values during a repair, because checksums prevent it from returning wrong data. It turns clients
 //! away only if the repair fails and another member is healthy. The only member of a cluster always serves what it can.
+//!
+//! If a write depends on a corrupt value, as in a comparison, and no peer supplies that value within 7 s, the member
+//! exits. A single member checks up to 1,024 values or 4 MiB beforehand, and rejects such a write.
 
 use std::time::Duration;
 

@@ -19,6 +19,11 @@
 //!
 //! A relayed message waits in the same bounded queues as any other, and only members may pass one on. Like Raft itself,
 //! relaying trusts every member that the peer port has authenticated.
+//!
+//! # Behavior
+//!
+//! Every member that reaches a quorum through at most three others keeps serving. Requests that were on a link when it
+//! broke may time out. A slow link is bypassed only if it delivers no heartbeat for half an election timeout.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -4,6 +4,13 @@
 //! Tracing wraps the [`Router`] and is installed only if it is enabled, so it costs nothing otherwise. A span continues
 //! the trace in the call's `traceparent` header. The SDK's export queue is bounded, and drops spans while the collector
 //! is unreachable.
+//!
+//! The collector's address is a gRPC target: `HOST:PORT`, `:PORT`, `dns:///HOST:PORT`, `passthrough:///HOST:PORT`,
+//! `unix:PATH` or `unix-abstract:NAME`. The port defaults to 443. The system resolves the host, even if the target
+//! names a DNS server. If the address is unusable, the member logs a warning and serves without tracing.
+//!
+//! Unlike in etcd, spans have no events, those of the requests in a stream end at once, and `lease_grant` has the ID 0
+//! if the member chooses the ID.
 
 mod requests;
 

@@ -4,6 +4,11 @@
 //! therefore cannot delay the member. A member that nobody reads keeps just enough for a reader whose own member has failed.
 //!
 //! Of a change that is too large for the buffer, it keeps only the number of versions. A reader gets those from the store, in parts.
+//!
+//! The member that is read keeps 15 minutes of changes in up to 64 MiB, at about 200 bytes for each key. The others
+//! keep up to 4 MiB. Both limits are lower if `--max-bytes-in-flight` is below 512 MiB. A change is too large if it
+//! needs more than half of the buffer. If all users and roles together need that much, a change to one of them causes a
+//! gap in the archive.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};

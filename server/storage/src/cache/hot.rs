@@ -4,6 +4,8 @@
 //! Otherwise a repeated scan that is larger than the cache would evict each value before it needs that value again.
 //!
 //! Each value has its own allocation, so that an overwritten value can give its memory to its successor.
+//!
+//! A value is large from 1.5 KiB on.
 
 use std::sync::Arc;
 

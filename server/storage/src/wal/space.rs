@@ -1,4 +1,6 @@
 //! Computes how much of a segment is usable, and how much space values need in it.
+//!
+//! Each batch of writes occupies at least 512 bytes until its segment is freed.
 
 use super::end::trailer_bytes;
 use super::format::{BATCH_HEADER, RECORD_HEADER, SECTOR, sector_up};

@@ -10,6 +10,8 @@
 //! A full disk is detected here first, long before the current segment ends. The partly filled spare is kept, because
 //! another writer could otherwise take its space. [`Spares::seek`] retries the chunk that did not fit. The chunks
 //! contain only zeros, so a failed write or sync loses no data.
+//!
+//! Small commits can be slower until that reserved space, at most two segments, is used up.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

@@ -1,5 +1,11 @@
 //! Differential tests: the same requests are sent to Evenkeel and to the reference etcd, and the responses are compared
 //! field by field. A quarter of the requests go through the JSON gateways. See `docs/etcd.md`.
+//!
+//! `DIFFERENTIAL_CALLS` and `DIFFERENTIAL_SEED` select the calls. `DIFFERENTIAL_VERSION` selects an older etcd and its
+//! release level, and `scripts/check-long` compares responses and flags with 3.5.21 and 3.6.8.
+//!
+//! Further tests give both programs generated JSON values, command lines, collector addresses, resolver configurations
+//! and certificate hierarchies. `DIFFERENTIAL_ROUNDS=20` selects their long variants, which `scripts/check-long` runs.
 
 mod cases;
 mod command_lines;

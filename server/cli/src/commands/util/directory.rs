@@ -1,4 +1,7 @@
 //! `util status`, `util resume` and `util accept-loss`, and the code with which all commands open a data directory.
+//!
+//! The choice of the newest directory counts only the entries that `accept-loss` would keep. The printed revision
+//! includes uncommitted entries.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,7 @@
 //! `util prepare-import`, which does the slow part of an import while etcd still serves.
+//!
+//! The command first checks that there is space for the snapshot plus 256 MiB, and compares the snapshot with the
+//! member's data.
 
 use std::path::PathBuf;
 use std::sync::Arc;

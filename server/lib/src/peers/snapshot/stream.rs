@@ -1,6 +1,9 @@
 //! Encodes the state and its values as the chunks of a Raft snapshot.
 //!
 //! The disk reads the values of the following chunks while one chunk is encoded and sent.
+//!
+//! The leader sends groups of 524,288 key versions, and reads the values of each group in the order of its WAL. In a
+//! store with many such groups, or while any member runs 0.3.0 or earlier, most values need their own read.
 
 use std::collections::VecDeque;
 

@@ -5,6 +5,9 @@
 //!
 //! A leader's own load delays its messages too, and would move to its successor. Before a busy leader hands over for slow links, it therefore
 //! holds proposals back until its followers have caught up, and measures the links again.
+//!
+//! That takes about two round trips. A link that merely has too little bandwidth therefore counts as overloaded.
+//! Slowness that all members share moves no leader, and neither does a follower that keeps restarting.
 
 mod decision;
 mod delays;

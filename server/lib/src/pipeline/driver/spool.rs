@@ -10,6 +10,9 @@
 //! The spool is not needed for safety. A restart forgets it, and so does a full disk or a failed read, after which the
 //! follower gets another snapshot. It stops growing at the size of the store, because another snapshot would then be cheaper,
 //! or at the limit `retained_bytes` if that is larger.
+//!
+//! Further entries stay in memory: 256 MiB, or an eighth of the store up to the memory budget. After a spooled entry
+//! was corrupt, a leader that restarts before a checkpoint has passed that segment may have to rejoin.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

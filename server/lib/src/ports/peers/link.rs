@@ -11,6 +11,10 @@
 //! each pair needs to be able to connect. The lane subscribes to them with `Reverse.Receive`. The response to that call
 //! also confirms that the connection reaches the right member. Until then, the lane prefers the stream that the peer has
 //! offered, because an address may accept connections and then drop their data.
+//!
+//! A member allows 40 s for a name lookup and 2 s for each address. The peer acknowledges each connection once a
+//! second, and the member reconnects after 4 s without that, or after a GOAWAY. `etcd_network_active_peers` counts a
+//! peer only while it responds.
 
 use std::io;
 use std::sync::Arc;

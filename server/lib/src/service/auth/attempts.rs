@@ -10,6 +10,8 @@
 //!
 //! A correct password is remembered by the whole digest, so further logins need no hash. A slow response then reveals
 //! that a guess is wrong. The limits therefore apply first, and an attempt must never be dropped before its end.
+//!
+//! A remembered digest is void as soon as the password changes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;

@@ -2,6 +2,8 @@
 //!
 //! An unknown user, a user without a password and a wrong password all get the same response after the same time. Only
 //! the logs distinguish them.
+//!
+//! A new password of fewer than 8 characters causes a warning.
 
 use std::net::IpAddr;
 

@@ -1,6 +1,10 @@
 //! `util preflight`, which rehearses an import with a backup of the running cluster, and reports whether it can move.
 //!
 //! Neither the backup nor the imported data is encrypted. Their files have no names, so they end with the process.
+//!
+//! The rehearsed import is compared with the cluster by `HashKV`, leases and users. With `--data-dir`, the command also
+//! checks the WAL, the file system and the free space, and looks for v2 keys and a wrong member list. It leaves no data
+//! behind, even if it is killed.
 
 mod compare;
 mod older;

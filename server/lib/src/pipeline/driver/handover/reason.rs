@@ -1,4 +1,8 @@
 //! The reasons for which a leader looks for a successor, and when each holds.
+//!
+//! A leader is slow if a write on some voter has taken more than 100 ms and more than a heartbeat interval for 10 s, or
+//! for 15 s if the disk is the cause. The target of `move-leader` stays until it becomes twice as slow as it was then,
+//! or until writes come close to timing out.
 
 use std::time::Duration;
 

@@ -4,6 +4,8 @@
 //! leader stays in contact with a quorum and is never deposed, so all writes stall. A large entry on a slow link has the same
 //! symptom, so the timeout grows with the amount of data in flight. Entries that arrive much later queue behind that data, and
 //! must not extend the timeout again and again.
+//!
+//! The timeout is 5 s, plus 1 s for every 128 KiB that is in flight by then.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

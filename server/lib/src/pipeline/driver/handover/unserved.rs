@@ -2,6 +2,8 @@
 //!
 //! Either end of such a link may be at fault. If the previous leader could not serve a follower either, it therefore counts only
 //! after this leader has served it.
+//!
+//! A successor must reach that follower with large requests, and stays if the problem continues.
 
 use std::collections::BTreeMap;
 
