@@ -5,6 +5,9 @@
 //!
 //! A cause that lasts for some time is recorded with [`Excuses::grant`], and looked up with [`Excuses::find`]. One that belongs
 //! to a single observation, such as an unknown outcome, is passed to `judges` directly.
+//!
+//! The rules `ends: exit` and `trust: report of corruption` fail on every observation that has no excuse, so they judge
+//! none in passing runs.
 
 use std::collections::BTreeMap;
 

@@ -2,6 +2,8 @@
 //!
 //! The usual checkers must allow for overlapping faults, and cannot judge a run that loses acknowledged data. Nothing else
 //! happens in a drill's cluster, so a drill can require exactly the errors, metrics, warnings and data that the manual promises.
+//!
+//! The comment on each drill's function states its requirements. A run waits for the drills that have started.
 #![cfg(madsim)]
 
 mod access;

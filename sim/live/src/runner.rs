@@ -1,4 +1,6 @@
 //! Executes the runs of `evenkeel-live run`, together with the runs without faults that they depend on.
+//!
+//! Generated faults wait for the time at which the run without faults began its work.
 
 use std::num::NonZeroUsize;
 use std::ops::Range;

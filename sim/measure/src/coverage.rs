@@ -1,4 +1,7 @@
 //! `scripts/coverage`: the line coverage of the shipped code under generated runs, from LLVM's source-based counters.
+//!
+//! Single statements that only production builds contain are not counted, and neither are some lines of
+//! `#[async_trait]` methods.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;

@@ -1,4 +1,7 @@
 //! Translates the events of the previous release, so that the white-box checks cover its members too.
+//!
+//! The exceptions are the `resources` check and the field-by-field comparison of checkpoints and snapshots. The state
+//! hash is still compared at every index.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -14,6 +14,8 @@
 //!
 //! [`balanced`] requires the same of clients that leave the choice of a member to the library. [`handovers`] then requires that
 //! a slow leader is replaced, and that leadership does not flap.
+//!
+//! If a voter may not have finished its first start, the check falls back to `minority_loss`.
 
 mod balanced;
 mod handovers;

@@ -18,6 +18,10 @@
 //! - `single_fault` generates runs with at most one fault and strict expectations.
 //! - `knobs`, `load`, `bandwidth`, `faults`, `corruption`, `operations`, `users`, `locks`, `quota`, `liveness` and `recovery` generate the
 //!   parts of a scenario.
+//!
+//! Most runs are short, because most bugs need only a few events. Some stretch their faults by a factor of up to 40, so
+//! that they outlast every timeout. Some transfer leadership or reset connections up to 40 times, so that one lease or
+//! watch lives through many of them. At most one WAL is corrupted at its end.
 
 mod bandwidth;
 pub mod choice;

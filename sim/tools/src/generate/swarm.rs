@@ -3,6 +3,8 @@
 //! The generator creates the faults and adds them before the scenario is resolved. They are therefore ordinary steps,
 //! and anything derived from the steps, such as the length of the run, accounts for them. They depend on the seed, and
 //! on the matrix cell only if cells differ in their cluster size or timing.
+//!
+//! The generated steps are named `swarm_1`, `swarm_2` and so on.
 
 use evenkeel_scenario::{Action, Cell, Decisions, FaultFamily, Resolved, RunLength, Scenario, Setting, Swarm};
 

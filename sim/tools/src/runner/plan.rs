@@ -1,4 +1,8 @@
 //! Expands the files, matrix cells and seeds of a command into a list of runs.
+//!
+//! A warning reports each input that changes no run: a matrix parameter that nothing reads, two of its values that give
+//! the same runs, an `only` or `where` that selects no cell, a key that depends on something that the file lacks, and a
+//! file without a cell that `--cell` selects. Repro files cause no warnings, because they list every key.
 
 use std::ops::Range;
 

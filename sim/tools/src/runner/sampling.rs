@@ -3,6 +3,11 @@
 //! Seeds run in rounds. After a round has finished, the file's expectations are evaluated, and the cells that an open
 //! expectation depends on get more seeds. A round depends only on the results of the earlier rounds, so the same runs
 //! are made at any degree of parallelism.
+//!
+//! With fewer seeds than the file's `count`, an expectation is decided only if the runs are conclusive at 95%
+//! confidence. Without `--seeds`, a cell with a `ratio` or a `compare` stops once it is decided, but not before 50
+//! seeds. If a `ratio` misses its range by less than the sampling error, the cell continues up to four times `count` or
+//! 200 seeds, whichever is more.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

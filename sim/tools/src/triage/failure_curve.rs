@@ -4,6 +4,9 @@
 //! replays that fail in the same way estimates the probability of the failure at that moment. Each replay costs as much
 //! as the original run, so the most informative moments are sampled first: the two ends, and then the midpoint of the
 //! interval in which the fraction changes most, until the time budget is used up.
+//!
+//! Election timeouts and the order of tasks are not resampled. A failure in the final checks lies beyond the end of the
+//! curve.
 #![allow(clippy::disallowed_methods, reason = "uses real time, outside every simulated run")]
 
 use std::time::{Duration, Instant};

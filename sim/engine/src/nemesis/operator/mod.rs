@@ -9,6 +9,9 @@
 //! - A history stops serving soon after it can reach a recovery from it, and for no other reason ([`clients`]).
 //! - A start is refused if a reachable member can tell that it would split the cluster ([`site`]).
 //! - In the end, each directory has all that it has applied, and each history with a quorum serves ([`final_checks`]).
+//!
+//! The clients use only puts and ranges. A rollback to old copies happens only in a healthy cluster, and affects all
+//! members except one.
 
 mod actions;
 mod clients;

@@ -3,6 +3,11 @@
 //! The search for leaks starts after all other verdicts, so the time that it takes affects no expectation. Members keep doing
 //! periodic work, such as peer RPCs, so there may be no moment at which everything is idle. A resource therefore passes as soon as
 //! it has been seen at its due value once, which a leaked one never is.
+//!
+//! Limits are checked every 250 ms. At the end, the clients first end their calls and watches, and the members must
+//! release what those held. The clients then disconnect, and everything must be idle within 150 s. Garbage collection
+//! has 330 s, and is not checked if `gc_interval` exceeds its default. The metrics of a random 30% of the members are
+//! checked.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,6 @@
 //! Runs `evenkeel grpc-proxy` as a child process, which ends with the run's own process.
+//!
+//! The process restarts when its endpoints change.
 
 use std::io;
 use std::path::PathBuf;

@@ -3,6 +3,8 @@
 //! A fuzzing run, which the code calls a campaign, covers a range of seeds. Shard I of N takes the seeds whose
 //! remainder modulo N is I. The shards are therefore disjoint and complete, and their merged result files equal that of
 //! an unsharded campaign. Results are written in seed order, so they do not depend on the number of parallel runs.
+//!
+//! The first Ctrl-C prints the results so far, and a second one exits immediately.
 
 mod first;
 mod keep;

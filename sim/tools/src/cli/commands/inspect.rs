@@ -1,6 +1,9 @@
 //! `sim inspect`: shows the members at one moment of a run.
 //!
 //! A failure or an event is first located by an ordinary run. The run is then repeated in this process, where a debugger can stop it.
+//!
+//! A panic is inspected just before it happens. For a time, the debugger stops at the first event after it. JSON output
+//! has no limit.
 
 mod export;
 mod keys;

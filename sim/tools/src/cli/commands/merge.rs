@@ -5,6 +5,9 @@
 //!
 //! A seed counts once even if several files contain it, but it must have produced the same run each time. Merging two
 //! campaigns over the same seeds therefore checks determinism ([`crate::search::repeats`]).
+//!
+//! Results are missing if a shard, some seeds or the end of a file is absent. With `--minutes`, shards complete
+//! different numbers of seeds, which is not an error.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;

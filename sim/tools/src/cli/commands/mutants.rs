@@ -8,6 +8,9 @@
 //!
 //! The runs are those of the profile `staged` unless another is named, because only its drills detect some of the known
 //! bugs. If no run reaches a mutant's code, the gap is in the generated runs and not in the checkers.
+//!
+//! One seed in four enables a mutant of the server in only one member. A run that also fails without the mutant does
+//! not count.
 
 mod gate;
 

@@ -2,6 +2,8 @@
 //!
 //! A few files get one row for each matrix cell and client group, with the medians and the worst values in separate tables.
 //! A larger selection gets one row for each file. Every column is aggregated on its own, so a row need not be one run.
+//!
+//! The median of an even number of runs is the higher of the two middle values.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};

@@ -1,6 +1,9 @@
 //! Compares the state in a member's memory with the one that its checkpoint and its WAL imply.
 //!
 //! A member reads its files only when it starts, so without this check, wrong files would show only after a restart.
+//!
+//! A WAL that lacks an applied entry fails the check. The replay is skipped while a file is corrupt, or if entries are
+//! still unapplied.
 
 use evenkeel::offline::Directory;
 use evenkeel::offline::check::Verdict;

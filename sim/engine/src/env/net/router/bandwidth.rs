@@ -2,6 +2,9 @@
 //!
 //! A link carries an urgent and a bulk stream, as the server's peer transport does, and the connections of the clients
 //! that are located at its sender or receiver. A path without a bandwidth limit has no queue.
+//!
+//! The lowest limit applies. The links of a member do not share a limit, and TCP slow start and the queues of network
+//! routers are not simulated.
 
 use std::time::Duration;
 
