@@ -57,10 +57,7 @@ async fn changes_denials_and_expiries_of_all_protocols_are_recorded_without_secr
          KV/Put key: 'leased' lease: 255",
     )
     .await;
-    assert_eq!(
-        post(&node.endpoint, "/v3/kv/put", &[&format!("Authorization: {token}")], r#"{"key":"aHR0cA=="}"#).0,
-        200
-    );
+    assert_eq!(post(&node.endpoint, "kv/put", &[&format!("Authorization: {token}")], r#"{"key":"aHR0cA=="}"#).0, 200);
     until("the lease expires", async || summary(&path).last().is_some_and(|it| it.starts_with("LeaseExpire"))).await;
     root.ok("KV/Put", "key: 'last'").await;
     node.terminate();

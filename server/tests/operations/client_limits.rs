@@ -38,7 +38,7 @@ async fn a_rule_stops_one_client_on_every_protocol_until_it_is_removed() {
         assert!(ann.call(call, request).await.unwrap_err().contains(LIMITED), "{call}");
     }
     assert!(ann.call("Watch/Watch", "create_request { key: 'k' }").await.unwrap_err().contains(LIMITED));
-    assert_eq!(post(endpoint, "/v3/kv/put", &[&format!("Authorization: {token}")], r#"{"key":"aw=="}"#).0, 429);
+    assert_eq!(post(endpoint, "kv/put", &[&format!("Authorization: {token}")], r#"{"key":"aw=="}"#).0, 429);
     assert!(ann.ok("Lease/LeaseKeepAlive", "ID: 1").await.contains("600"));
     ann.script("KV/Range key: 'health'\nMaintenance/Alarm action: GET").await;
     assert!(!root.ok("KV/Range", "key: 'k'").await.contains("kvs"));

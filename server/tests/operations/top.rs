@@ -102,7 +102,8 @@ async fn a_check_names_a_full_quota_a_dead_member_and_a_lost_quorum() {
     says(4, "Failing: no leader can be elected, because only 1 of 3 voters").await;
     cluster.nodes[0].kill();
     cluster.nodes[0].start();
-    says(4, &format!("Failing: no leader has been reached since the start of {};", cluster.nodes[0].name)).await;
+    cluster.nodes[0].logged("this member has no quorum");
+    assert!(error(endpoint, "--check --command-timeout 1s").await.contains("Next: Start the other members"));
 }
 
 #[tokio::test]
@@ -237,5 +238,6 @@ async fn mistakes_get_a_clear_error_and_a_sample_does_not_delay_a_shutdown() {
     cluster.nodes[0].terminate();
     let ended = tokio::time::timeout(Duration::from_secs(30), waiting).await.unwrap().unwrap();
     assert!(ended.contains("server stopped"), "{ended}");
-    assert!(error(&endpoint, "").await.contains("cannot connect to"));
+    let refused = error(&endpoint, "").await;
+    assert!(refused.contains("cannot connect to") && !refused.contains("accepts connections"), "{refused}");
 }

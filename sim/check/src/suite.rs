@@ -5,6 +5,7 @@
 //! other checkers continue. Checkers can be disabled by name. In black-box mode the suite uses only what clients and
 //! the test environment can observe.
 
+mod auditing;
 mod excusing;
 mod rollback;
 
@@ -252,18 +253,6 @@ impl Checkers {
     /// Enables the check of errors, which needs the cluster's limits and white-box observations.
     pub fn check_rejections(&mut self, limits: rejections::Limits) {
         self.rejections = (!self.black_box_only).then(|| Rejections::new(limits));
-    }
-
-    /// Enables the check of the audit logs. The caller must announce all of their records.
-    pub fn check_audit_logs(&mut self) {
-        self.audit.get_or_insert_default();
-    }
-
-    /// Announces that a member has written a change to its audit log.
-    pub fn note_audited(&mut self, change: audit::Change) {
-        if let Some(audit) = &mut self.audit {
-            audit.recorded(change);
-        }
     }
 
     /// Records a violation that was found outside the suite, unless the check `name` is disabled.
@@ -618,16 +607,6 @@ impl Checkers {
         if let Some(called) = read_called.filter(|_| self.raft.has_several_voters()) {
             self.excuses.judges(read_quorum::NAME, None);
             self.read_quorum.succeeded(at, op, called);
-        }
-    }
-
-    fn require_audit_record(&mut self, at: Moment, op: OpId, outcome: &Outcome) {
-        let response = if let Outcome::Ok(header, body) = outcome { Some((header.revision, body)) } else { None };
-        let Some(change) = self.audit.as_mut().and_then(|audit| audit.returned(op, response)) else { return };
-        let called = self.calls.get(&op).map_or(0, |call| call.at.nanos);
-        let excuse = self.excuses.find(&[excuses::Cause::OlderBuild], excuses::Scope::Cluster, called);
-        if self.excuses.judges(audit::NAME, excuse) {
-            self.consult(audit::NAME, |all| all.audit.as_mut().map_or(Ok(()), |audit| audit.take(at, op, change)));
         }
     }
 

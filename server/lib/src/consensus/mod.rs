@@ -53,7 +53,7 @@ pub struct Prepared {
     /// The number of bytes that the request would add to the store. See [`quota::cost`].
     pub cost: Option<u64>,
     /// Set if the audit log records the change.
-    requester: Option<Requester>,
+    requester: Option<Box<Requester>>,
 }
 
 /// The handle for proposing to the Raft log and for reading the current term, role and leader.
@@ -132,7 +132,7 @@ impl Consensus {
         requester: impl FnOnce() -> Requester,
         request: pb::InternalRaftRequest,
     ) -> Prepared {
-        let requester = self.context.audit.as_ref().map(|_| requester());
+        let requester = self.context.audit.as_ref().map(|_| Box::new(requester()));
         Prepared { requester, ..self.prepare(caller, request) }
     }
 
@@ -185,7 +185,7 @@ impl Consensus {
         let (first_leader, began) = (self.standing().leader, self.context.now());
         let deadline = began + self.context.request_timeout();
         let mut awaited = self.await_until(id, deadline);
-        let audit = self.context.audit.as_ref().zip(request.requester.as_ref());
+        let audit = self.context.audit.as_ref().zip(request.requester.as_deref());
         audit.inspect(|(audit, requester)| audit.proposing(id, Requester::clone(requester), began));
         let forget = || audit.map(|(audit, _)| audit.take(id, ""));
         self.try_send_input(Input::Propose { data: Data::clone(data), only_in_term, id })

@@ -18,9 +18,6 @@ pub struct Reachability {
     pub member_id: String,
     /// Whether all members have agreed to relaying.
     pub relaying_enabled: bool,
-    /// Whether it has not yet reached a leader since its start, and therefore serves no gRPC call.
-    #[serde(default)]
-    pub is_starting: bool,
     /// All members, by ID.
     pub members: BTreeMap<String, Member>,
 }
@@ -55,7 +52,6 @@ impl Reachability {
             cluster_id: format!("{:x}", context.ids.cluster),
             member_id: me.to_string(),
             relaying_enabled,
-            is_starting: context.lifecycle.is_starting(),
             members: members.collect(),
         }
     }

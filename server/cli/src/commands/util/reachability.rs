@@ -79,7 +79,7 @@ pub(super) fn http_endpoints(connection: &Connection) -> Result<(Vec<String>, Tl
 }
 
 /// Returns the pages of the members that respond, and the errors of the others.
-pub(super) async fn fetch(urls: &[String], tls: &Tls) -> (Vec<Reachability>, Vec<String>) {
+async fn fetch(urls: &[String], tls: &Tls) -> (Vec<Reachability>, Vec<String>) {
     let (mut pages, mut failures) = (Vec::new(), Vec::new());
     let responses = join_all(urls.iter().map(|url| http_client::get(url, "/reachability", Some(tls)))).await;
     for (url, response) in urls.iter().zip(responses) {

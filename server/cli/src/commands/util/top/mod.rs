@@ -22,17 +22,20 @@ use evenkeel_client::raw::Call;
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_proto::top::{SampleRequest, SampleResponse};
 use evenkeel_server::service::top::{DEPTH_MAX, INTERVAL_MAX, SAMPLE_PATH};
+use evenkeel_server::transport::tls::Tls;
+use evenkeel_server::transport::{dial, http_client};
 use futures_util::future::join_all;
-use serde_json::json;
+use tokio::time::timeout;
 use tonic::Code;
 
 use super::reachability;
 use super::status::Format;
 use layout::Screen;
 use report::{Order, Report, Responses};
-use verdict::Verdict;
 
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
+/// A member that serves responds to `/version` within this time.
+const SILENCE: Duration = Duration::from_secs(2);
 /// Moves the cursor to the top left corner, and clears the screen.
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
@@ -83,17 +86,16 @@ impl Top {
             Ok(code) => return Ok(code),
             Err(error) => error,
         };
-        // A member that has restarted without a quorum serves only its HTTP pages.
         let (endpoints, tls) = reachability::http_endpoints(&self.connection)?;
-        let (pages, _) = reachability::fetch(&endpoints, &tls).await;
-        let verdict = Verdict::of_starting_members(&pages).ok_or(error)?;
-        let object = json!({"verdict": verdict.json()});
-        super::print(&match format {
-            Format::Json => object.to_string(),
-            Format::Fields => super::directory::fields(&object),
-            Format::Simple | Format::Table => verdict.lines().join("\n"),
-        })?;
-        Ok(if self.check { verdict.health().exit_code().into() } else { ExitCode::FAILURE })
+        let silent =
+            join_all(endpoints.iter().map(async |url| is_silent(url, &tls).await.then_some(url.as_str()))).await;
+        match Vec::from_iter(silent.into_iter().flatten()).join(", ") {
+            silent if silent.is_empty() => Err(error),
+            silent => Err(format!(
+                "{error}\nA member at {silent} accepts connections, but does not respond. After a restart, it does that \
+                 until it has a leader.\nNext: Start the other members, or name them in --endpoints. Otherwise read its log."
+            )),
+        }
     }
 
     async fn observe(&self, format: Format) -> Result<ExitCode, String> {
@@ -138,6 +140,12 @@ impl Top {
         }
         Ok(ExitCode::SUCCESS)
     }
+}
+
+/// Whether the port is open, but nothing serves it.
+async fn is_silent(url: &str, tls: &Tls) -> bool {
+    let is_open = timeout(SILENCE, dial::connect(url, None)).await.is_ok_and(|stream| stream.is_ok());
+    is_open && timeout(SILENCE, http_client::get(url, "/version", Some(tls))).await.is_err()
 }
 
 /// The members of the cluster, and the connections to them.

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use evenkeel_proto::etcdserverpb::AlarmType;
 use evenkeel_proto::top::{MemberStatus, Row};
-use evenkeel_server::service::reachability::Reachability;
 use serde_json::{Value, json};
 
 use super::calls::{Rate, number};
@@ -28,8 +27,6 @@ const MANY_BYTES: u64 = 10_000_000;
 const OUTAGES: [&str; 4] = ["Unavailable", "DeadlineExceeded", "ResourceExhausted", "DataLoss"];
 /// The number of findings that are printed as text.
 const SHOWN_FINDINGS: usize = 3;
-const START_THEM: &str =
-    "Start the members that are down, or repair their network. If their data is lost, follow docs/recovery.md.";
 const LIMIT_IT: &str = "If that is not intended, stop that client or limit it with --client-limits-file.";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -83,7 +80,7 @@ impl Verdict {
         let spare_voters = cluster.spare_voters().filter(|_| cluster.leader != 0);
         let mut verdict = Verdict { findings: Vec::new(), spare_voters };
         if cluster.members.is_empty() {
-            let next = "Members report it from release 0.5.0 on. Use `etcdctl endpoint status --cluster`.";
+            let next = "That needs release 0.5.0. Use `etcdctl endpoint status --cluster`.";
             verdict.add(Health::Unknown, "no member reports its state".into(), next);
         } else {
             verdict.judge_quorum(cluster);
@@ -96,25 +93,6 @@ impl Verdict {
         verdict
     }
 
-    /// Returns a verdict if all members that have responded are still starting.
-    pub fn of_starting_members(pages: &[Reachability]) -> Option<Verdict> {
-        let first = pages.first().filter(|_| pages.iter().all(|page| page.is_starting))?;
-        let names = |has_responded: bool| {
-            let is_chosen = |id: &String| pages.iter().any(|page| page.member_id == *id) == has_responded;
-            let chosen = first.members.iter().filter(|(id, _)| is_chosen(id));
-            let names = chosen.map(|(id, member)| if member.name.is_empty() { id } else { &member.name });
-            Vec::from_iter(names.map(|name| printable(name.as_bytes()))).join(", ")
-        };
-        let mut problem = format!("no leader has been reached since the start of {}", names(true));
-        if !names(false).is_empty() {
-            problem += &format!("; not queried or down: {}", names(false));
-        }
-        Some(Verdict {
-            findings: vec![Finding { health: Health::Failing, problem, next: START_THEM }],
-            spare_voters: None,
-        })
-    }
-
     fn add(&mut self, health: Health, problem: String, next: &'static str) {
         self.findings.push(Finding { health, problem, next });
     }
@@ -125,7 +103,8 @@ impl Verdict {
         if up < cluster.quorum() {
             let problem =
                 format!("no leader can be elected, because only {up} of {voters} voters can be reached; down: {down}");
-            return self.add(Health::Failing, problem, START_THEM);
+            let next = "Start the members that are down, or repair their network. If their data is lost, follow docs/recovery.md.";
+            return self.add(Health::Failing, problem, next);
         }
         if cluster.leader == 0 {
             let next = "Fix the other findings. Without any, read the members' logs and docs/recovery.md.";
