@@ -667,6 +667,8 @@ after_known_bugs! {
         "a call that a limit on its client rejects is executed all the same";
     FailedCheckpointNotRetried = 267, "failed-checkpoint-not-retried", Own,
         "a member reports a full disk for ever after a checkpoint that no entry has triggered did not fit";
+    SurveyWithoutLinksCounts = 268, "survey-without-links-counts", Own,
+        "a leader on lossy links stays, because it compares the voters by reports in which they have not measured their links";
     BenignSmallBatches = 54, "benign-small-batches", Benign,
         "a group commit omits the one pending write that is queued behind it";
     BenignExtraHeartbeat = 55, "benign-extra-heartbeat", Benign,

@@ -211,7 +211,7 @@ impl Handover {
             (Phase::Watching | Phase::Surveying { .. }, None) => {}
             (Phase::Watching, Some(reason)) if self.must_wait(reason, at.now) => {}
             (Phase::Surveying { reason: first, mut survey, may_repeat }, Some(reason))
-                if reason <= first || reason.is_delay() =>
+                if self.is_answered_by(reason, first) =>
             {
                 let Some(reports) = survey.take_reports() else {
                     self.leadership.phase = Phase::Surveying { reason: first, survey, may_repeat };
@@ -229,6 +229,13 @@ impl Handover {
             }
         }
         None
+    }
+
+    /// Whether a survey that has begun for the reason `first` also serves for `reason`. Only one for a delay measures
+    /// the links, without which every voter would look as slow as this leader.
+    fn is_answered_by(&self, reason: Reason, first: Reason) -> bool {
+        mutant!(self.context.config.mutants, SurveyWithoutLinksCounts, when reason.is_delay() && !first.is_delay() => return true);
+        if reason.is_delay() { first.is_delay() } else { reason <= first }
     }
 
     fn must_wait(&self, reason: Reason, now: Duration) -> bool {
@@ -322,7 +329,8 @@ impl Handover {
                 "staying as leader: no other voter would do much better"
             );
         }
-        if action.is_none() {
+        // A stall says nothing about the links, and may be a symptom of their slowness.
+        if action.is_none() && reason != Reason::StalledReplication {
             self.leadership.slowness = None;
         }
         let longest_wait = view.longest_wait();

@@ -19,7 +19,8 @@ use crate::member::Context;
 use crate::peers::rpcs::PeerRpcs;
 
 /// A request is repeated after each election timeout, up to this number in all, because the leader's links may lose messages.
-const ATTEMPTS: u32 = 5;
+/// If they lose half, a quarter of the attempts succeed.
+const ATTEMPTS: u32 = 12;
 
 /// The responses, by voter.
 pub(super) type Reports = BTreeMap<NodeId, VersionsTold>;
