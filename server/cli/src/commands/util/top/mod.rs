@@ -144,7 +144,8 @@ impl Top {
 
 /// Whether the port is open, but nothing serves it.
 async fn is_silent(url: &str, tls: &Tls) -> bool {
-    let is_open = timeout(SILENCE, dial::connect(url, None)).await.is_ok_and(|stream| stream.is_ok());
+    let without_tls = url.replacen("https://", "http://", 1);
+    let is_open = timeout(SILENCE, dial::connect(&without_tls, None)).await.is_ok_and(|stream| stream.is_ok());
     is_open && timeout(SILENCE, http_client::get(url, "/version", Some(tls))).await.is_err()
 }
 
