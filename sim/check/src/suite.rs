@@ -621,7 +621,9 @@ impl Checkers {
             self.ask(state_hash::NAME, |all| all.state_hash.holds(at, member, index, revision, hash));
         }
         self.consult(locks::NAME, |all| all.locks.writes.applied(at, applied));
-        if let Cause::LeaseRevoked(lease) = applied.cause {
+        let revoked = if let Cause::LeaseRevoked(lease) = applied.cause { Some(lease) } else { None };
+        self.leases.reached(member, applied.index, revoked);
+        if let Some(lease) = revoked {
             self.locks.lease_ended(at, lease);
             self.ask(lease::NAME, |all| all.leases.ended(at, applied.index, lease));
         }

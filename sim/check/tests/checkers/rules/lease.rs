@@ -168,6 +168,19 @@ fn a_pending_keep_alive_binds_only_the_member_that_received_it() {
 }
 
 #[test]
+fn a_leader_that_lags_may_declare_an_earlier_grant_expired() {
+    differs(NAME, "but a keep-alive that the member received in time", |story, is_wrong| {
+        story.grant(1, LEASE);
+        story.wait_until(11);
+        story.apply(1, Cause::LeaseRevoked(LEASE), &[]);
+        story.grant(2, LEASE);
+        let member = if is_wrong { N1 } else { N2 };
+        story.see(Observation::RenewalAsked { member, lease: LEASE });
+        story.see(Observation::LeaseExpired { member, lease: LEASE });
+    });
+}
+
+#[test]
 fn a_denied_keep_alive_renews_nothing() {
     differs(NAME, "should have expired", |story, is_wrong| {
         story.grant(1, LEASE);
