@@ -669,6 +669,8 @@ after_known_bugs! {
         "a member reports a full disk for ever after a checkpoint that no entry has triggered did not fit";
     SurveyWithoutLinksCounts = 268, "survey-without-links-counts", Own,
         "a leader on lossy links stays, because it compares the voters by reports in which they have not measured their links";
+    UnservedFollowerIsHandedBack = 269, "unserved-follower-is-handed-back", Own,
+        "a leader blames a follower that it cannot serve, after `move-leader` has moved the leadership away and back";
     BenignSmallBatches = 54, "benign-small-batches", Benign,
         "a group commit omits the one pending write that is queued behind it";
     BenignExtraHeartbeat = 55, "benign-extra-heartbeat", Benign,

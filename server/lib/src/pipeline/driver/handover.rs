@@ -144,7 +144,14 @@ impl Handover {
 
     /// Tells the successor what it must put up with. `is_requested` means that an operator has chosen it.
     pub(super) fn appoint(&self, to: NodeId, is_requested: bool) {
-        let unserved = self.leadership.unserved.all().map(|id| id.0).collect();
+        // An operator may return leadership to the member whose links are at fault, which must not inherit its own verdict.
+        let Leadership { unserved, .. } = &self.leadership;
+        let is_passed_on = |id: &NodeId| {
+            let is_passed_on = !is_requested || unserved.contains(*id);
+            mutant!(self.context.config.mutants, UnservedFollowerIsHandedBack, when !is_passed_on => return true);
+            is_passed_on
+        };
+        let unserved = unserved.all().filter(is_passed_on).map(|id| id.0).collect();
         let appointment = Appointment { term: self.leadership.term.0, is_requested, unserved };
         rpcs::notify(&self.context, to, Question::Appointment(appointment));
     }
