@@ -671,6 +671,12 @@ after_known_bugs! {
         "a leader on lossy links stays, because it compares the voters by reports in which they have not measured their links";
     UnservedFollowerIsHandedBack = 269, "unserved-follower-is-handed-back", Own,
         "a leader blames a follower that it cannot serve, after `move-leader` has moved the leadership away and back";
+    SnapshotKeepsLocations = 270, "snapshot-keeps-locations", Own,
+        "a member keeps the WAL locations of the entries that a Raft snapshot has removed from the end of its log";
+    RepeatedLockRewritesKey = 271, "repeated-lock-rewrites-key", Own,
+        "a repeated Lock call of the holder writes its key again";
+    ProxyClientsShareQuota = 272, "proxy-clients-share-quota", Own,
+        "all clients of the gRPC proxy share one quota of memory, and the same connections to the members";
     BenignSmallBatches = 54, "benign-small-batches", Benign,
         "a group commit omits the one pending write that is queued behind it";
     BenignExtraHeartbeat = 55, "benign-extra-heartbeat", Benign,

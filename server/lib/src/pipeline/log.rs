@@ -283,7 +283,9 @@ impl LogTask {
             Err(error) => return Err(Halt::Failed(format!("a received snapshot could not be stored: {error}"))),
         };
         failpoint!(self.context, "snapshot.installed");
-        self.places.forget_after(marker.0);
+        let last_kept = marker.0;
+        mutant!(self.context.config.mutants, SnapshotKeepsLocations => let last_kept = Index(u64::MAX));
+        self.places.forget_after(last_kept);
         if self.apply.send(ApplyWork::Install { received, start }).await.is_err() {
             return Err(Halt::Failed("a received snapshot could not be applied".into()));
         }

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use evenkeel_client::raw::Lane;
+use evenkeel_raft::mutant;
 use tokio::sync::Semaphore;
 
 use super::Proxy;
@@ -115,7 +116,9 @@ impl Client {
             quotas.retain(|_, (account, _)| 0 < account.strong_count());
             *sweep_at = 2 * quotas.len();
         }
-        let (_, quota) = quotas.entry(Arc::as_ptr(&account).addr()).or_insert_with(|| {
+        let address = Arc::as_ptr(&account).addr();
+        mutant!(proxy.config.mutants, ProxyClientsShareQuota => let address = 0);
+        let (_, quota) = quotas.entry(address).or_insert_with(|| {
             *serial += 1;
             let pools = QUOTA_DIVISORS.map(|(pool, divisor)| {
                 let bytes = (proxy.config.budget_bytes / divisor).clamp(1, 1 << 28);

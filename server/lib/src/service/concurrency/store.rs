@@ -119,6 +119,7 @@ impl Store for CallerStore {
     }
 
     fn has_eager_cleanups(&self) -> bool {
+        mutant!(self.services.context().config.mutants, RepeatedLockRewritesKey => return true);
         self.services.context().incarnation.has_earlier_peers()
     }
 
