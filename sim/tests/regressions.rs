@@ -75,7 +75,8 @@ fn every_kept_repro_is_listed_and_each_bug_of_ours_explained() {
     for (name, repro) in saved_repros() {
         assert!(readme.contains(&format!("]({name}.toml) |")), "{name} has no row");
         // A file that is named after its mutant is described by the table of mutants.
-        assert!(enables(&repro, &name) || readme.contains(&format!("\n## {name}\n")), "{name} has no section");
+        let text = std::fs::read_to_string(scenarios().join(format!("regressions/{name}.toml"))).expect("the repro");
+        assert!(enables(&repro, &name) || text.starts_with("# "), "{name} does not begin with a comment");
     }
 }
 
