@@ -83,7 +83,7 @@ pub struct Common {
     /// Fail on this warning, optionally only for keys with a prefix; can be repeated
     #[arg(long, value_name = "WARNING[:PREFIX]", value_parser = warning)]
     pub deny: Vec<(String, String)>,
-    /// Run this shell command against each new cluster, before the program starts
+    /// Run this shell command against each new cluster, before the program starts; its connections never use TLS
     #[arg(long, value_name = "SHELL_COMMAND")]
     pub setup: Option<String>,
     /// Enable authentication after the setup, with this user, who may read and write all keys; can be repeated
@@ -130,7 +130,7 @@ pub struct RunArgs {
     /// every bundled scenario that the store can run)
     #[arg(value_name = "SCENARIO")]
     pub scenarios: Vec<String>,
-    /// Record a run without faults, and then try each fault at each kind of call
+    /// Record a run without faults, and then try each fault at each kind of call, one fault per run
     #[arg(long, requires = "command")]
     pub aim: bool,
     /// Run the N seeds from 0, or the seeds A..B (default: 10 for random faults, and otherwise one)

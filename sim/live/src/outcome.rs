@@ -190,6 +190,17 @@ impl Outcome {
         baseline.has_exited || baseline.work.iter().any(|work| work.continues.0 && !continues(work))
     }
 
+    /// Makes the run incomplete, because no run without faults has shown whether its program hangs.
+    pub fn undecided(mut self) -> Outcome {
+        self.status = Status::Incomplete;
+        self.gaps.push(
+            "the program may hang: some of its work has stopped, but the runs without faults were too short or too slow \
+             to compare; use fewer --jobs, or --allow=stalled"
+                .to_owned(),
+        );
+        self
+    }
+
     /// Returns the scenario without the cluster settings that have their defaults.
     fn scenario(&self) -> String {
         let cluster = Cluster::defaults().expect("every setting has a default");

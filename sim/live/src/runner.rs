@@ -27,6 +27,8 @@ const RANDOM_SEEDS: Range<u64> = 0..10;
 const PARALLEL_MAX: usize = 8;
 /// A repetition may need a slightly longer run without faults than the original did.
 const BASELINE_MARGIN_MS: u64 = 3_000;
+/// The maximum number of runs without faults, each longer than the last, that may decide whether a program hangs.
+const BASELINES_MAX: usize = 2;
 
 pub struct Runner<'a> {
     args: &'a RunArgs,
@@ -79,36 +81,53 @@ impl<'a> Runner<'a> {
         Ok(!self.has_stopped())
     }
 
-    /// Executes and prints `total` jobs. A run whose program has gone quiet is repeated once it can be judged.
+    /// Executes and prints `total` jobs. A run whose program has gone quiet is repeated once it can be judged, and is
+    /// incomplete if it never can.
     fn execute(&mut self, jobs: impl IntoIterator<Item = Job>, total: u64) -> Result<(), Error> {
-        let (mut count, mut quiet, mut needed_ms) = (0, Vec::new(), 0);
+        let mut count = 0;
         let mut position = || {
             count += 1;
             format!("{count}/{total}")
         };
+        let mut quiet = self.report_unless_quiet(jobs, &mut position)?;
+        for _ in 0..BASELINES_MAX {
+            let Some(needed_ms) = quiet.iter().filter_map(|it| it.summary.needs_baseline_ms).max() else { break };
+            self.record_baseline(needed_ms + BASELINE_MARGIN_MS)?;
+            let (suspects, finished): (Vec<_>, _) =
+                quiet.into_iter().partition(|it| self.baseline.as_ref().is_some_and(|baseline| it.may_hang(baseline)));
+            finished.iter().try_for_each(|outcome| self.report(outcome, &position()).map(drop))?;
+            quiet = self.report_unless_quiet(suspects.into_iter().map(|it| it.job), &mut position)?;
+        }
+        quiet.into_iter().try_for_each(|outcome| self.report(&outcome.undecided(), &position()).map(drop))
+    }
+
+    /// Executes the jobs and prints their runs. Unless the test has stopped, it returns the runs that need a longer baseline.
+    fn report_unless_quiet(
+        &mut self,
+        jobs: impl IntoIterator<Item = Job>,
+        position: &mut impl FnMut() -> String,
+    ) -> Result<Vec<Outcome>, Error> {
+        let mut quiet = Vec::new();
         run_all(with_baseline(jobs, self.baseline.clone()), self.parallel, |outcome| {
-            let Some(ms) = outcome.summary.needs_baseline_ms.filter(|_| outcome.status == Status::Passed) else {
+            if outcome.status != Status::Passed || outcome.summary.needs_baseline_ms.is_none() {
                 return self.report(&outcome, &position());
-            };
-            needed_ms = needed_ms.max(ms + BASELINE_MARGIN_MS);
+            }
             quiet.push(outcome);
             Ok(true)
         })?;
-        if quiet.is_empty() || self.has_stopped() {
-            return Ok(());
-        }
+        Ok(if self.has_stopped() { Vec::new() } else { quiet })
+    }
+
+    /// Replaces the baseline with a run without faults of this length. There is no baseline if that run does not pass.
+    fn record_baseline(&mut self, length_ms: u64) -> Result<(), Error> {
         self.printer
             .say("Some of the program's work has stopped. A run without faults will show whether it was finished.")?;
-        let outcome = self.without_faults(Window { length_ms: needed_ms as f64, ..self.window() }, false, 1)?.remove(0);
+        let outcome = self.without_faults(Window { length_ms: length_ms as f64, ..self.window() }, false, 1)?.remove(0);
         if outcome.status != Status::Passed {
             self.report(&outcome, "")?;
         }
         self.baseline = Some(outcome.summary.activity).filter(|_| outcome.status == Status::Passed);
-        let (suspects, finished): (Vec<_>, _) =
-            quiet.into_iter().partition(|it| self.baseline.as_ref().is_some_and(|baseline| it.may_hang(baseline)));
-        finished.iter().try_for_each(|outcome| self.report(outcome, &position()).map(drop))?;
-        let jobs = with_baseline(suspects.into_iter().map(|it| it.job), self.baseline.clone());
-        run_all(jobs, self.parallel, |outcome| self.report(&outcome, &position()))
+        Ok(())
     }
 
     fn without_faults(&self, window: Window, explores: bool, copies: usize) -> Result<Vec<Outcome>, Error> {

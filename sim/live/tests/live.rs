@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use evenkeel_scenario::{Decisions, RunLength, Scenario};
 use evenkeel_sim_base::os::processes::signal_all;
 use rustix::process::Signal;
 use serde_json::Value;
@@ -173,6 +174,50 @@ fn a_hang_is_reported_but_a_finished_worker_is_not() {
     let options = "run s.toml --strict --recovery 6";
     place.expect(options, "while ctl put a $((n += 1)); do sleep 0.2; done; sleep 600", 1, &["--allow=stalled"]);
     place.expect(options, "for n in 1 2 3 4 5; do ctl put a $n; done; sleep 600", 0, &["passed"]);
+}
+
+#[test]
+fn a_hang_that_no_run_without_faults_can_confirm_is_incomplete() {
+    let Some(place) = Place::new() else { return };
+    place.scenario("step = [{ at = '0s', do = 'lose_response', skip = 1 }]\n[cluster]\nnodes = 1\n[run]\nfor = '4s'");
+    // Before it hangs, the program does more work than in any run without faults, as if those had been starved of CPU time.
+    let script = r#"while ctl put a $((n += 1)); do sleep 1; done
+        curl -s --noproxy '*' -d '{"key": "YQ=="}' $(yes "$ETCD_ENDPOINTS/v3/kv/put" | head -40); sleep 600"#;
+    place.expect("run s.toml --strict", script, 3, &["the program may hang"]);
+}
+
+#[test]
+fn a_warning_is_allowed_only_below_its_prefix() {
+    let Some(place) = Place::new() else { return };
+    place.scenario("step = [{ at = '0s', do = 'lose_response', skip = 2 }]\n[cluster]\nnodes = 1\n[run]\nfor = '60s'");
+    let script = "for job in 1 2 3; do until ctl put jobs/$job new; do :; done; done";
+    let options = "run s.toml --deny repeated-write --allow repeated-write";
+    place.expect(&format!("{options}:other/"), script, 1, &["sh wrote `jobs/3` twice"]);
+    let text = place.expect(&format!("{options}:jobs/"), script, 0, &["passed"]);
+    assert!(!text.contains("repeated-write"), "{text}");
+}
+
+#[test]
+fn generated_faults_last_for_the_duration() {
+    let Some(place) = Place::new() else { return };
+    let script = "while ctl put a 1; do sleep 0.2; done; exit 7";
+    place.expect("run --aim --duration 12s --recovery 0 --members 1 --jobs 1", script, 1, &["exit status: 7"]);
+    let text = fs::read_to_string(place.path("evenkeel-results/aimed-1/scenario.toml")).unwrap();
+    let scenario = Scenario::parse(&text, "scenario.toml").unwrap();
+    let run = scenario.resolve(&scenario.cells()[0], &mut Decisions::new(0)).run;
+    // The period begins later if the program is slow to start.
+    assert!(matches!(run, RunLength::For(length) if (12..24).contains(&length.to_std().as_secs())), "{text}");
+}
+
+#[test]
+fn the_user_is_told_that_a_websocket_is_not_checked() {
+    let Some(place) = Place::new() else { return };
+    let note = "such as WebSockets, could not be decoded";
+    let websocket = r#"curl -s --noproxy '*' --max-time 2 -H 'Connection: Upgrade' -H 'Upgrade: websocket' \
+        -H 'Sec-WebSocket-Version: 13' -H 'Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==' "$ETCD_ENDPOINTS/v3/watch""#;
+    place.expect("up --members 1", &format!("{websocket}; true"), 3, &["no call", note]);
+    place.expect("up --members 1", &format!("{websocket}; ctl put a 1"), 0, &[note]);
+    assert!(!place.expect("up --members 1", "ctl put a 1", 0, &[]).contains(note));
 }
 
 #[test]
@@ -378,6 +423,7 @@ fn a_mistake_is_reported_before_anything_starts() {
     for (options, text) in [
         ("run --store=etcd -- no-such-program", "cannot run no-such-program"),
         ("run --store=etcd --allow typo -- true", "the warnings are "),
+        ("run --store=etcd s.toml --duration 1 -- true", "--duration applies to generated faults"),
         ("do frob", "the steps are "),
         ("run --store=etcd=no-such-server", "cannot find the server no-such-server"),
         ("run ./worker", "put -- before its command"),
