@@ -14,6 +14,8 @@ mod junit;
 mod outcome;
 mod printer;
 mod reduce;
+#[cfg(test)]
+mod released;
 mod run;
 mod runner;
 mod setup;
