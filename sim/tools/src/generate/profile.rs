@@ -101,6 +101,40 @@ pub struct Profile {
     pub operations: &'static [(&'static str, f64)],
     /// What all its runs have in common.
     pub focus: Option<Focus>,
+    /// Which of its seeds stage a situation instead of random faults.
+    pub staging: Staging,
+}
+
+/// The seeds of a profile whose runs come from `single_fault.rs`, which ignores the profile's other fields.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Staging {
+    /// There are none.
+    Never,
+    /// Each of these series gets its share of the seeds.
+    Mixed(&'static [SeriesId]),
+    /// Every series gets its share of the seeds.
+    All,
+    /// This series gets all seeds.
+    Only(SeriesId),
+}
+
+/// Identifies a list of situations.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SeriesId {
+    /// One fault at a time.
+    SingleFault,
+    /// Situations that need much data, much time or an operator.
+    Rare,
+    /// Most of the drills.
+    Operations,
+    /// An operator's actions in a random order.
+    Mistakes,
+    /// Partial partitions.
+    Topologies,
+    /// Orders of events that random faults rarely produce.
+    Races,
+    /// Migrations from etcd.
+    Imports,
 }
 
 /// A feature that every run of a profile has.
@@ -128,28 +162,25 @@ const SWARM: Profile = Profile {
     light_load: 0.33,
     operations: &[],
     focus: None,
+    // The other series follow scripts, which find little that their first runs did not.
+    staging: Staging::Mixed(&[SeriesId::SingleFault, SeriesId::Mistakes, SeriesId::Topologies]),
 };
 
 /// The base of the specialized profiles. They never delegate a seed to another profile, which would lose their bias.
-const SPECIALIZED: Profile = Profile { plain: 0.0, special: 0.0, ..SWARM };
+const SPECIALIZED: Profile = Profile { plain: 0.0, special: 0.0, staging: Staging::Never, ..SWARM };
 
 /// The profiles that target known kinds of bugs. `default`, the profile that most people run, gives them some of its
 /// seeds.
 pub(super) const SPECIAL: [&str; 4] = ["power", "membership", "watch", "lease"];
 
-/// The profiles whose runs come from `single_fault.rs`, which ignores the other fields.
-pub(super) const SINGLE_FAULT: &str = "single-fault";
-pub(super) const RACES: &str = "races";
-pub(super) const IMPORTS: &str = "imports";
-pub(super) const MISTAKES: &str = "mistakes";
-pub(super) const RARE: &str = "rare";
-pub(super) const TOPOLOGIES: &str = "topologies";
-pub(super) const OPERATIONS: &str = "operations";
-
 /// The profile that has the seeds of `default`, but gives some to drills and races. The mutation gate records its seeds, so
 /// it gets no new features, which would change their runs.
-pub const STAGED: Profile =
-    Profile { name: "staged", about: "like default, but with the drills and the races", ..SWARM };
+pub const STAGED: Profile = Profile {
+    name: "staged",
+    about: "like default, but with the drills and the races",
+    staging: Staging::All,
+    ..SWARM
+};
 
 /// Enables the common features in every seed. About two thirds of swarm seeds omit at least one of any two common
 /// features, and so miss the bugs that need both.
@@ -180,6 +211,7 @@ pub(super) const PLAIN: Profile = Profile {
     light_load: 0.0,
     operations: &[],
     focus: None,
+    staging: Staging::Never,
 };
 
 /// All profiles; the first is the default.
@@ -301,17 +333,48 @@ pub const PROFILES: &[Profile] = &[
         nodes: &[(2, 1.0), (3, 5.0), (4, 1.0), (5, 1.0)],
         ..SPECIALIZED
     },
-    Profile { name: TOPOLOGIES, about: "partial partitions that must not interrupt service for long", ..SPECIALIZED },
     Profile {
-        name: SINGLE_FAULT,
+        name: "topologies",
+        staging: Staging::Only(SeriesId::Topologies),
+        about: "partial partitions that must not interrupt service for long",
+        ..SPECIALIZED
+    },
+    Profile {
+        name: "single-fault",
+        staging: Staging::Only(SeriesId::SingleFault),
         about: "one fault at a time, with strict limits on its effect on clients",
         ..SPECIALIZED
     },
-    Profile { name: RARE, about: "situations that need much data, much time or an operator", ..SPECIALIZED },
-    Profile { name: OPERATIONS, about: "most of the drills", ..SPECIALIZED },
-    Profile { name: MISTAKES, about: "an operator's actions in a random order, among faults", ..SPECIALIZED },
-    Profile { name: RACES, about: "orders of events that random faults rarely produce", ..SPECIALIZED },
-    Profile { name: IMPORTS, about: "migrations from etcd while entries are not committed yet", ..SPECIALIZED },
+    Profile {
+        name: "rare",
+        staging: Staging::Only(SeriesId::Rare),
+        about: "situations that need much data, much time or an operator",
+        ..SPECIALIZED
+    },
+    Profile {
+        name: "operations",
+        staging: Staging::Only(SeriesId::Operations),
+        about: "most of the drills",
+        ..SPECIALIZED
+    },
+    Profile {
+        name: "mistakes",
+        staging: Staging::Only(SeriesId::Mistakes),
+        about: "an operator's actions in a random order, among faults",
+        ..SPECIALIZED
+    },
+    Profile {
+        name: "races",
+        staging: Staging::Only(SeriesId::Races),
+        about: "orders of events that random faults rarely produce",
+        ..SPECIALIZED
+    },
+    Profile {
+        name: "imports",
+        staging: Staging::Only(SeriesId::Imports),
+        about: "migrations from etcd while entries are not committed yet",
+        ..SPECIALIZED
+    },
 ];
 
 impl Profile {

@@ -248,7 +248,7 @@ fn timed_verbs(steps: &[Table]) -> Vec<Verb> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::generate::profile::{IMPORTS, OPERATIONS, PROFILES, RACES, RARE, SINGLE_FAULT, TOPOLOGIES};
+    use crate::generate::profile::PROFILES;
     use crate::generate::value::micros;
     use evenkeel_scenario::Decisions;
 
@@ -323,12 +323,12 @@ mod tests {
         let abouts = |profile, seeds: std::ops::Range<u64>| -> std::collections::BTreeSet<String> {
             seeds.map(|seed| draft(Profile::find(profile).unwrap(), seed, &nothing()).about).collect()
         };
-        assert!(abouts(SINGLE_FAULT, 0..100).is_subset(&abouts("default", 1_234..1_234 + 105)));
-        assert!(abouts(OPERATIONS, 0..100).is_subset(&abouts("staged", 1_234..1_234 + 150)));
-        assert!(abouts(RARE, 0..100).is_subset(&abouts("staged", 1_234..1_234 + 225)));
-        assert!(abouts(RACES, 0..100).is_subset(&abouts("staged", 1_234..1_234 + 225)));
-        assert!(abouts(IMPORTS, 0..100).is_subset(&abouts("staged", 1_234..1_234 + 150)));
-        assert!(abouts(TOPOLOGIES, 0..100).is_subset(&abouts("default", 1_234..1_234 + 240)));
+        assert!(abouts("single-fault", 0..100).is_subset(&abouts("default", 1_234..1_234 + 105)));
+        assert!(abouts("operations", 0..100).is_subset(&abouts("staged", 1_234..1_234 + 150)));
+        assert!(abouts("rare", 0..100).is_subset(&abouts("staged", 1_234..1_234 + 225)));
+        assert!(abouts("races", 0..100).is_subset(&abouts("staged", 1_234..1_234 + 225)));
+        assert!(abouts("imports", 0..100).is_subset(&abouts("staged", 1_234..1_234 + 150)));
+        assert!(abouts("topologies", 0..100).is_subset(&abouts("default", 1_234..1_234 + 240)));
     }
 
     #[test]

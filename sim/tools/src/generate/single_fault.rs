@@ -23,7 +23,7 @@ use super::choice::Choices;
 use super::draft::{Draft, Table, table};
 use super::exclusions::reconcile;
 use super::load;
-use super::profile::{IMPORTS, MISTAKES, OPERATIONS, Profile, RACES, RARE, SINGLE_FAULT, STAGED, TOPOLOGIES};
+use super::profile::{Profile, SeriesId, Staging};
 use super::value::{Value, bound, list, micros, ms, ms_range, numbered, one_way, request, secs, sized_put, two_way};
 use super::verb::Verb;
 
@@ -90,8 +90,7 @@ struct Run {
 
 /// A list of situations, and the seeds that stage them.
 struct Series {
-    /// The profile that has only these runs.
-    profile: &'static str,
+    id: SeriesId,
     /// The period and the remainder of their seeds in the profiles `default` and `staged`.
     seeds: (u64, u64),
     situations: &'static [(&'static str, Fault)],
@@ -99,32 +98,31 @@ struct Series {
     stage: fn(Fault, &mut Run, &mut Choices),
 }
 
-const fn series(profile: &'static str, seeds: (u64, u64), situations: &'static [(&'static str, Fault)]) -> Series {
-    Series { profile, seeds, situations, stage: |situation, run, choices| situation(run, choices) }
+const fn series(id: SeriesId, seeds: (u64, u64), situations: &'static [(&'static str, Fault)]) -> Series {
+    Series { id, seeds, situations, stage: |situation, run, choices| situation(run, choices) }
 }
 
 const SERIES: [Series; 7] = [
-    series(SINGLE_FAULT, (5, 2), &FAULTS),
-    series(RARE, (15, 8), &rare::SITUATIONS),
-    series(OPERATIONS, (15, 4), &operations::SITUATIONS),
-    series(MISTAKES, (30, 14), &mistakes::SITUATIONS),
-    series(TOPOLOGIES, (30, 10), &partial::SITUATIONS),
-    Series { stage: races::stage, ..series(RACES, (15, 5), &races::SITUATIONS) },
-    Series { stage: races::stage, ..series(IMPORTS, (75, 30), &races::imports::SITUATIONS) },
+    series(SeriesId::SingleFault, (5, 2), &FAULTS),
+    series(SeriesId::Rare, (15, 8), &rare::SITUATIONS),
+    series(SeriesId::Operations, (15, 4), &operations::SITUATIONS),
+    series(SeriesId::Mistakes, (30, 14), &mistakes::SITUATIONS),
+    series(SeriesId::Topologies, (30, 10), &partial::SITUATIONS),
+    Series { stage: races::stage, ..series(SeriesId::Races, (15, 5), &races::SITUATIONS) },
+    Series { stage: races::stage, ..series(SeriesId::Imports, (75, 30), &races::imports::SITUATIONS) },
 ];
-
-/// The series of the default profile. The others follow scripts, which find little that their first runs did not.
-const IN_DEFAULT: [&str; 3] = [SINGLE_FAULT, MISTAKES, TOPOLOGIES];
 
 /// Generates the run of a seed that belongs to a series. `draft` has only its name, its seed and its mutants. The seeds of a
 /// series take its situations in order, so that a short search misses none.
 pub(super) fn generate(profile: &Profile, draft: Draft, choices: &mut Choices) -> Option<Draft> {
     let (series, turn) = SERIES.iter().find_map(|series| {
         let (period, remainder) = series.seeds;
-        let is_included = profile.name == STAGED.name || 0.0 < profile.special && IN_DEFAULT.contains(&series.profile);
-        let turn = match profile.name == series.profile {
-            true => Some(draft.seed),
-            false => (is_included && draft.seed % period == remainder).then_some(draft.seed / period),
+        let mixed_turn = (draft.seed % period == remainder).then_some(draft.seed / period);
+        let turn = match profile.staging {
+            Staging::Never => None,
+            Staging::Mixed(ids) => mixed_turn.filter(|_| ids.contains(&series.id)),
+            Staging::All => mixed_turn,
+            Staging::Only(id) => (id == series.id).then_some(draft.seed),
         };
         Some((series, turn?))
     })?;
