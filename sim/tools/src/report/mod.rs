@@ -5,3 +5,8 @@
 
 pub mod export;
 pub mod html;
+
+/// Formats a fraction as a percentage with one decimal.
+pub(crate) fn percent(share: f64) -> String {
+    format!("{:.1} %", 100.0 * share)
+}

@@ -30,6 +30,7 @@ use crate::cli::args::{Format, Guided, Parallel};
 use crate::cli::output::table::{Table, duration};
 use crate::generate::profile::STAGED;
 use crate::generate::{self, Profile};
+use crate::report::percent;
 use crate::runner::plan;
 use crate::search::mutant_repro::{Shrunk, shrunk};
 use crate::search::mutant_trial::{CheckerMode, Effort, Score, Source, TRIAL_SEEDS, run_trials};
@@ -335,10 +336,6 @@ fn render(rows: &[Row]) -> String {
         }
     }
     text
-}
-
-fn percent(share: f64) -> String {
-    format!("{:.1} %", 100.0 * share)
 }
 
 #[cfg(test)]

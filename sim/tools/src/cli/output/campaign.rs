@@ -8,6 +8,7 @@ use evenkeel_sim_base::record::World;
 use evenkeel_sim_base::record::counters::FEATURE;
 
 use super::table::{Table, count, duration, speed_up};
+use crate::report::percent;
 use crate::search::result::{RuleCounts, Summary};
 
 /// The events that a long campaign should reach, in addition to all failpoints.
@@ -113,8 +114,9 @@ fn features(summary: &Summary) -> Option<Table> {
     let seen = summary.seen().iter().filter_map(|(name, runs)| Some((name.strip_prefix(FEATURE)?, *runs)));
     let mut features = Vec::from_iter(seen);
     features.sort_by_key(|(_, runs)| Reverse(*runs));
+    let all = summary.sums().runs as f64;
     let cells = |feature: Option<&(&str, u64)>| {
-        feature.map_or(Default::default(), |(name, runs)| [(*name).to_owned(), percent(*runs, summary.sums().runs)])
+        feature.map_or(Default::default(), |(name, runs)| [(*name).to_owned(), percent(*runs as f64 / all)])
     };
     let (left, right) = features.split_at(features.len().div_ceil(2));
     let mut table = Table::new(&["feature", ">runs", "feature", ">runs"]);
@@ -134,10 +136,6 @@ fn rules(summary: &Summary) -> Option<Table> {
         table.row([rule.clone(), count(*judged), count(excused.values().sum()), causes.join(", ")]);
     }
     (!summary.rules().is_empty()).then_some(table)
-}
-
-fn percent(part: u64, whole: u64) -> String {
-    format!("{:.1} %", 100.0 * part as f64 / whole as f64)
 }
 
 /// Truncates `text` to `length` characters, and appends an ellipsis if it was longer.

@@ -2,6 +2,8 @@
 
 use serde_json::{Value, json};
 
+use crate::report::percent;
+
 /// The headings and rows, with every cell as a string.
 pub fn table(gallery: &[Value]) -> Value {
     let heads = [
@@ -66,10 +68,6 @@ fn shrunk(shrunk: &Value) -> String {
         (Some(from), Some(to), Some(seconds)) => format!("{to} of {from} events in {seconds:.0} s"),
         _ => "–".to_owned(),
     }
-}
-
-fn percent(share: f64) -> String {
-    format!("{:.1} %", 100.0 * share)
 }
 
 #[cfg(test)]

@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use evenkeel_check::history::KeyRange;
 use evenkeel_scenario::ops::{Keys, ScriptedRequest};
 use evenkeel_sim_base::record::trace_reader::Line;
 
 /// The objects of a failure.
 #[derive(Default)]
 pub(super) struct Objects {
-    keys: Vec<Keys>,
+    keys: Vec<KeyRange>,
     leases: BTreeSet<i64>,
     index: Option<u64>,
     /// The path of the segment.
@@ -21,21 +22,18 @@ fn numbered<T: std::str::FromStr + Ord>(named: &BTreeSet<String>, prefix: &str) 
 }
 
 /// Returns the keys that a request writes, and with `or_reads` also those that it reads.
-fn keys_of(request: ScriptedRequest, or_reads: bool) -> Vec<Keys> {
+fn keys_of(request: ScriptedRequest, or_reads: bool) -> Vec<KeyRange> {
+    let range = |keys: Keys| vec![KeyRange::span(keys.from, keys.to)];
     match request {
-        ScriptedRequest::Put { key, .. } => vec![Keys::one(&key)],
-        ScriptedRequest::Delete { keys, .. } => vec![keys],
-        ScriptedRequest::Read(read) if or_reads => vec![read.keys],
-        ScriptedRequest::Watch(watch) if or_reads => vec![watch.keys],
+        ScriptedRequest::Put { key, .. } => range(Keys::one(&key)),
+        ScriptedRequest::Delete { keys, .. } => range(keys),
+        ScriptedRequest::Read(read) if or_reads => range(read.keys),
+        ScriptedRequest::Watch(watch) if or_reads => range(watch.keys),
         ScriptedRequest::Txn(txn) => {
             txn.then.into_iter().chain(txn.otherwise).flat_map(|it| keys_of(it, or_reads)).collect()
         }
         _ => Vec::new(),
     }
-}
-
-fn contains(keys: &Keys, key: &[u8]) -> bool {
-    keys.from == key || *keys.from < *key && (keys.to == b"\0" || *key < *keys.to)
 }
 
 /// Returns the path of the segment that a message names, by that path or by its hexadecimal number.
@@ -57,7 +55,8 @@ impl Objects {
         let asked = Vec::from_iter(requests.flat_map(|request| keys_of(request, true)));
         // A key in the message is more precise than the range that a client has asked for.
         let quoted = message.split('"').skip(1).step_by(2).filter(|text| !text.contains('\\')).map(str::as_bytes);
-        let quoted = Vec::from_iter(quoted.filter(|key| asked.iter().any(|keys| contains(keys, key))).map(Keys::one));
+        let quoted = quoted.filter(|key| asked.iter().any(|keys| keys.contains(key)));
+        let quoted = Vec::from_iter(quoted.map(|key| KeyRange::one(key.to_vec())));
         let keys = if quoted.is_empty() { asked } else { quoted };
         let index = numbered(named, "i").pop_last().or_else(|| {
             // A message about a watch ends with the event that was due, as in `b"key" at r7`.
@@ -81,7 +80,7 @@ impl Objects {
 
     /// Whether the request with this text can change one of the keys, or their history.
     pub fn are_changed_by(&self, request: &str) -> bool {
-        let overlaps = |keys: &Keys| self.keys.iter().any(|own| contains(own, &keys.from) || contains(keys, &own.from));
+        let overlaps = |keys: &KeyRange| self.keys.iter().any(|own| own.contains(&keys.key) || keys.contains(&own.key));
         !self.keys.is_empty()
             && ScriptedRequest::parse(request)
                 .is_ok_and(|it| matches!(it, ScriptedRequest::Compact(_)) || keys_of(it, false).iter().any(overlaps))
