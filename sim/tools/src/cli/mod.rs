@@ -73,7 +73,7 @@ fn dispatch(command: Command, world: &World, out: &mut dyn Write) -> Result<bool
         Command::Inspect(args) => inspect::inspect(&args, world, out),
         Command::Mutants(args) => mutants::mutants(&args, world, out),
         Command::Bench(args) => bench::bench(&args, world, out),
-        Command::Lint(args) => lint::lint(&args.paths, world, out),
+        Command::Lint(args) => lint::lint(&args, world, out),
         Command::Schema(args) => lint::schema(&args, out),
         Command::List { bundled } => lint::list(bundled, out),
         Command::Show { name } => lint::show(&name, out),

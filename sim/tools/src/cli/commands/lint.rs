@@ -8,6 +8,7 @@ use evenkeel_sim_base::catalog::unsupported;
 use evenkeel_sim_base::error::Error;
 use evenkeel_sim_base::record::World;
 
+use crate::cli::args::Set;
 use crate::cli::output::table::Table;
 use crate::runner::input::{bundled_names, bundled_text};
 use crate::runner::plan::{find, load_recorded, render_problems, text_of, warnings};
@@ -18,17 +19,20 @@ pub struct LintArgs {
     /// A scenario file, or a directory of them
     #[arg(value_name = "PATH")]
     pub paths: Vec<String>,
+    /// The values to replace in each file.
+    #[command(flatten)]
+    pub set: Set,
 }
 
 /// The number of a file's seeds for which `lint` checks that the simulator can run it.
 const SEEDS_CHECKED: usize = 10;
 
 /// Validates the files, and reports every error and warning in each of them.
-pub fn lint(paths: &[String], world: &World, out: &mut dyn Write) -> Result<bool, Error> {
-    let files = find(paths)?;
+pub fn lint(args: &LintArgs, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
+    let files = find(&args.paths)?;
     let mut problems = Vec::new();
     for path in &files {
-        let (found, obstacle) = match load_recorded(path, &[], world)? {
+        let (found, obstacle) = match load_recorded(path, &args.set.overrides, world)? {
             (Ok(scenario), recorded) => (warnings(&scenario, recorded.as_ref()), obstacle(&scenario)),
             (Err(errors), _) => (errors, None),
         };
