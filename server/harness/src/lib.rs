@@ -239,7 +239,7 @@ impl Node {
         process.line(text).unwrap_or_else(|| panic!("{} ended before it said {text:?}", self.name))
     }
 
-    /// Waits until it ends automatically; returns how it ended and the whole log.
+    /// Waits for the process to exit, and returns its exit status and its whole log.
     pub fn ends(&mut self) -> (ExitStatus, String) {
         let mut process = self.process.take().expect("it runs");
         let status = process.wait();
