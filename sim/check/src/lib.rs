@@ -50,6 +50,9 @@ pub mod lease;
 #[doc(hidden)]
 pub mod lineage;
 pub mod linearizable;
+// The excuses of the simulator's liveness check, which are internal to the simulator.
+#[doc(hidden)]
+pub mod liveness;
 pub mod locks;
 pub mod model;
 pub mod observation;

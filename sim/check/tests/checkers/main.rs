@@ -11,6 +11,7 @@ mod excuses;
 mod headers;
 mod lease;
 mod linearizable;
+mod liveness;
 mod locks;
 mod program;
 mod raft;

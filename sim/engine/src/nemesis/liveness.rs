@@ -2,15 +2,8 @@
 //!
 //! Healing every fault hides a cluster that is stuck until one particular member returns. No fault ends during this check.
 //!
-//! Each member of the quorum is judged separately. If it has one of these excuses, the quorum is disconnected from all others,
-//! and must then serve alone:
-//!
-//! - The leader is outside the quorum, relaying is off, and the leader's link to this member is broken, or to one that it needs to commit.
-//! - An operator has chosen such a leader, and it commits although its links are faulty.
-//! - A link of such a leader lacks bandwidth, or drops some kinds of small messages.
-//! - Too little time has passed on the clock of such a leader, on which leases and its own timeouts count.
-//!
-//! The last two also hold for such a leader that has stepped down too late for its successor to serve a round.
+//! Each member of the quorum is judged separately. If [`evenkeel_check::liveness`] excuses it, the quorum is disconnected from all
+//! others, and must then serve alone.
 //!
 //! [`balanced`] requires the same of clients that leave the choice of a member to the library. [`handovers`] then requires that
 //! a slow leader is replaced, and that leadership does not flap.
@@ -18,15 +11,16 @@
 //! If a voter may not have finished its first start, the check falls back to `minority_loss`.
 
 mod balanced;
+mod facts;
 mod handovers;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use evenkeel::env::Clock;
 use evenkeel_check::excuses::Cause;
 use evenkeel_check::history::{Body, Header, KeyRange, Outcome, Put, Range, Request};
+use evenkeel_check::liveness::{ROUND_MAX, excuse, misses_entries};
 use evenkeel_check::{ClientId, LeaseId, MemberId, availability, locks};
 use evenkeel_proto::mvccpb::event::EventType;
 use evenkeel_proto::{etcdserverpb as pb, v3lockpb};
@@ -42,18 +36,13 @@ use crate::cluster::connection::Connection;
 use crate::cluster::simulated::resources::inspector;
 use crate::cluster::{Cluster, Host};
 use crate::env::net::{Effect, Kinds, Rule};
-use crate::observe::scrape::Scrape;
 
 /// The time in which operators' steps must end and the cluster must recover, before a minority loses power.
 const RECOVERED_WITHIN: Duration = Duration::from_nanos(Liveness::PHASE_MAX.0 as u64);
 /// The time in which each member of the quorum must complete one round of calls. It covers several request timeouts,
 /// and the hand-over of a leader whose disk or replication has stalled.
 const SERVED_WITHIN: Duration = RECOVERED_WITHIN;
-/// A round starts again after this long, or on a member, when one call has taken this long. It is also the TTL of the second lock holder.
-const ROUND_MAX: Duration = Duration::from_secs(20);
-/// The time that the first holder's lease may take to expire, by the leader's clock.
-const EXPIRY_MAX: Duration = Duration::from_secs(8);
-/// That lease must outlast so many calls, each as slow as the last write. [`handovers`] judges whether they are too slow.
+/// The first holder's lease must outlast so many calls, each as slow as the last write. [`handovers`] judges whether they are too slow.
 const CALLS_UNDER_LEASE: u32 = 4;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const NO_RESPONSE: &str = "no response";
@@ -181,8 +170,9 @@ impl Nemesis {
         let mut must_serve_alone = false;
         let outcomes = self.require_service(quorum, clients, SERVED_WITHIN).await;
         // Finding an excuse takes time, in which the leader can change, so all are sought at once.
-        let excuses =
-            outcomes.iter().map(async |(_, outcome)| self.excuse(outcome.as_ref().err()?, quorum, others).await);
+        let excuses = outcomes
+            .iter()
+            .map(async |(_, outcome)| excuse(self, outcome.as_ref().err()?.member, quorum, others).await);
         let excuses = join_all(excuses).await;
         for ((member, outcome), excuse) in outcomes.into_iter().zip(excuses) {
             let rule = if member == MemberId::ANY { "liveness: balanced client" } else { "liveness: member" };
@@ -196,78 +186,9 @@ impl Nemesis {
         }
         others.iter().for_each(|number| _ = self.isolate(*number));
         let outcomes = self.require_service(quorum, &[], SERVED_WITHIN - 2 * REQUEST_TIMEOUT).await;
-        let excuse = self.misses_entries(quorum).then_some(Cause::MissingEntries);
+        let excuse = misses_entries(self, quorum).then_some(Cause::MissingEntries);
         let is_judged = self.run_log.judges("liveness: quorum alone", excuse);
         outcomes.into_iter().find_map(|(_, outcome)| outcome.err()).filter(|_| is_judged)
-    }
-
-    async fn excuse(&self, failure: &Unserved, quorum: &[u64], others: &[u64]) -> Option<Cause> {
-        if self.misses_entries(quorum) {
-            return Some(Cause::MissingEntries);
-        }
-        let leader = self.cluster.leader().filter(|leader| others.contains(leader));
-        let is_hindered = |number: &u64| leader.is_some_and(|leader| self.has_degraded_route(leader, *number));
-        let is_cut_off = |number: &u64| leader.is_some_and(|leader| self.lacks_relay(leader, *number));
-        if let Some(leader) = leader.filter(|_| quorum.iter().any(is_cut_off)) {
-            // To the leader, such a member looks dead, so a leader that cannot commit sees no quorum that could replace it.
-            let is_affected = failure.member == MemberId::ANY || is_cut_off(&failure.member.0);
-            if is_affected || !self.commits(leader).await {
-                return Some(Cause::NoRelay);
-            }
-        }
-        if failure.member == MemberId::ANY {
-            let is_misleading = |number: &u64| self.seems_healthy(*number);
-            return (quorum.iter().any(is_hindered) || others.iter().any(is_misleading))
-                .then_some(Cause::DegradedMember);
-        }
-        let stepped_down = |number: u64| self.cluster.machine(number).observer.with(|seen| seen.stepped_down);
-        let has_just_led = |number: &u64| stepped_down(*number).is_some_and(|at| self.run_log.now() < at + ROUND_MAX);
-        let leader = leader.or(others.iter().copied().find(has_just_led))?;
-        let hinders = quorum.iter().any(|number| self.has_degraded_route(leader, *number));
-        if hinders && let Some(cause) = self.excuse_for_staying(leader, quorum, self.commits(leader).await) {
-            return Some(cause);
-        }
-        (self.round_on_clock_of(leader).await < EXPIRY_MAX).then_some(Cause::ClockDrift)
-    }
-
-    /// Whether the quorum has no leader of its own, and one of its members votes only once all voters have responded.
-    fn misses_entries(&self, quorum: &[u64]) -> bool {
-        let misses = |number: &u64| inspector(self.cluster.machine(*number)).is_some_and(|it| it.misses_entries());
-        !self.cluster.leader().is_some_and(|leader| quorum.contains(&leader)) && quorum.iter().any(misses)
-    }
-
-    /// Whether a member outside the quorum may pass the library's health checks, although it serves badly.
-    fn seems_healthy(&self, number: u64) -> bool {
-        let machine = self.cluster.machine(number);
-        let knows_leader = machine.is_up() && !machine.is_paused() && machine.observer.standing().leader.is_some();
-        knows_leader && !self.cluster.net.streams().is_cut(self.cluster.station(number))
-    }
-
-    /// Whether a route between two members has a link that is faulty but not cut.
-    fn has_degraded_route(&self, one: u64, other: u64) -> bool {
-        [(one, other), (other, one)].into_iter().any(|(from, to)| {
-            let route = Vec::from_iter(self.route(from, to).into_iter().map(|number| self.cluster.station(number)));
-            route.windows(2).any(|link| self.cluster.net.is_degraded(link[0], link[1]))
-        })
-    }
-
-    /// Whether the link between the leader and a member is cut, or so bad that the member loses its leader, while relaying is off
-    /// for one of them.
-    fn lacks_relay(&self, leader: u64, number: u64) -> bool {
-        let is_cut = |from, to| self.cluster.net.is_cut(self.cluster.station(from), self.cluster.station(to));
-        let (known, found) =
-            self.cluster.machine(number).observer.with(|seen| (seen.standing.leader, seen.found_leader));
-        let loses_leader = known.is_none() || self.run_log.now() < found + 2 * ROUND_MAX;
-        let is_broken =
-            is_cut(leader, number) || is_cut(number, leader) || loses_leader && self.has_degraded_route(leader, number);
-        is_broken && [leader, number].into_iter().any(|it| self.is_relaying_off(it))
-    }
-
-    /// Whether any member's flag keeps relaying off, or this one does not know that all have agreed. The agreement is not stored.
-    fn is_relaying_off(&self, number: u64) -> bool {
-        let member = inspector(self.cluster.machine(number));
-        let is_unsure = member.is_some_and(|member| Scrape::of(&*member).sum("evenkeel_relaying_enabled") == Some(0));
-        is_unsure || self.forbids_relaying()
     }
 
     fn forbids_relaying(&self) -> bool {
@@ -276,23 +197,6 @@ impl Nemesis {
 
     fn term_of(&self, number: u64) -> u64 {
         self.cluster.machine(number).observer.standing().term.0
-    }
-
-    /// Whether the leader still commits the entries that it has. Faulty links may keep all proposals away from it.
-    async fn commits(&self, leader: u64) -> bool {
-        let observer = &self.cluster.machine(leader).observer;
-        let (before, write) =
-            (observer.with(|seen| seen.committed), Request::LeaseGrant { lease: LeaseId::NONE, ttl: 1 });
-        join_all(self.cluster.numbers().map(|number| self.call_member(number, write.clone()))).await;
-        observer.with(|seen| before < seen.committed || seen.last_appended <= seen.committed)
-    }
-
-    /// Returns how long a round lasts by the member's clock.
-    async fn round_on_clock_of(&self, number: u64) -> Duration {
-        let clock = &self.cluster.machine(number).clock;
-        let before = clock.monotonic();
-        self.run_log.time().sleep(POLL_INTERVAL).await;
-        (clock.monotonic() - before).mul_f64(ROUND_MAX.div_duration_f64(POLL_INTERVAL))
     }
 
     /// The members that a message passes, including both ends.

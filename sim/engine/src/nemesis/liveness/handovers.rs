@@ -7,15 +7,13 @@ use std::time::Duration;
 
 use evenkeel::env::Clock;
 use evenkeel_check::availability::NAME;
-use evenkeel_check::excuses::Cause;
-use evenkeel_raft::NodeId;
+use evenkeel_check::liveness::excuse_for_staying;
 use evenkeel_scenario::cluster::Transport;
 
 use super::super::steps::Nemesis;
 use super::{POLL_INTERVAL, SERVED_WITHIN};
 use crate::cluster::Cluster;
 use crate::cluster::simulated::resources::inspector;
-use crate::env::net::SimNet;
 use crate::observe::scrape::Scrape;
 
 /// The server tolerates writes that take this long, or a heartbeat interval.
@@ -51,7 +49,7 @@ impl Nemesis {
             if let Some(((leader, _, since), (.., now))) = slow.zip(now)
                 && since + HANDOVER_MAX <= now
             {
-                if self.run_log.judges("handover: slow leader", self.excuse_for_staying(leader, quorum, true)) {
+                if self.run_log.judges("handover: slow leader", excuse_for_staying(self, leader, quorum, true)) {
                     let message =
                         format!("n{leader} has led for {HANDOVER_MAX:?}, although the others would be far faster");
                     self.run_log.report(NAME, message);
@@ -87,25 +85,6 @@ impl Nemesis {
         let config = &self.cluster.machine(leader).config;
         let limit = FACTOR * TOLERATED_MIN.max(config.heartbeat_interval).max(config.election_timeout / 6);
         config.transfer_slow_leader && quorum.iter().all(|member| limit <= self.added_round_trip(leader, *member))
-    }
-
-    /// Why a leader with faulty links may stay. An operator's choice counts only for one that `commits`.
-    pub(super) fn excuse_for_staying(&self, leader: u64, quorum: &[u64], commits: bool) -> Option<Cause> {
-        let machine = self.cluster.machine(leader);
-        let is_appointed = machine.observer.with(|seen| seen.appointed_for) == self.term_of(leader);
-        let has_link = |is_so: fn(&SimNet, NodeId, NodeId) -> bool| {
-            let (net, own) = (&self.cluster.net, self.cluster.station(leader));
-            quorum
-                .iter()
-                .map(|it| self.cluster.station(*it))
-                .any(|other| is_so(net, own, other) || is_so(net, other, own))
-        };
-        let causes = [
-            (commits && (is_appointed || !machine.config.transfer_slow_leader), Cause::Appointment),
-            (has_link(SimNet::is_throttled), Cause::OwnLoad),
-            (has_link(SimNet::loses_small_requests), Cause::SelectiveLoss),
-        ];
-        causes.into_iter().find_map(|(holds, cause)| holds.then_some(cause))
     }
 }
 
