@@ -490,6 +490,8 @@ fn a_run_waits_for_its_drill() {
 fn a_drill_detects_the_mutants_of_its_subject() {
     for (incident, mutant, told) in [
         ("contended-lock", "lock-skips-recheck", "a request for a held lock must wait"),
+        ("contended-lock", "repeated-lock-rewrites-key", "the version of the holder's key"),
+        ("namespaced-proxy", "proxy-clients-share-quota", "no memory for another client"),
         ("dead-connection", "client-keeps-black-hole", "a stream on a dead connection"),
         ("rolled-back-follower", "lost-entries-ignored", "is sent them again"),
         ("last-copy", "votes-after-loss", "leader_changes_seen_total"),

@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use evenkeel::config::Config;
 use evenkeel::error::RequestError::*;
+use evenkeel_client::raw::Call;
 use evenkeel_client::{
-    DowngradeAction, Error, EventType, GetOptions, LeaseGrantOptions, LockOptions, LockResponse, ProclaimOptions,
-    PutOptions, ResignOptions, Session, Txn, WatchFilterType, WatchOptions,
+    Client, DowngradeAction, Error, EventType, GetOptions, LeaseGrantOptions, LockOptions, LockResponse,
+    ProclaimOptions, PutOptions, ResignOptions, Session, Txn, WatchFilterType, WatchOptions,
 };
+use evenkeel_proto::v3lockpb;
 use evenkeel_sim_engine::env::net::{ClientFault, Side};
 use evenkeel_sim_engine::nemesis::recover::require;
 use evenkeel_sim_engine::nemesis::side_cluster::SideCluster;
@@ -130,7 +132,21 @@ pub async fn contended_lock(side: &SideCluster<'_>) -> Result<(), String> {
     client.unlock(held.key()).await.must_succeed("`unlock`")?;
     cluster.promptly("a free lock", client.lock(LOCK, owned_by(&holder))).await?;
     holder.close().await.must_succeed("closing a session")?;
-    require_queue(0).await
+    require_queue(0).await?;
+    repeated_lock_call_changes_nothing(client).await
+}
+
+/// The Lock service leaves the holder's key unchanged, because a write would fail the comparisons of concurrent calls.
+async fn repeated_lock_call_changes_nothing(client: &Client) -> Result<(), String> {
+    let lease = client.lease_grant(100, None).await.must_succeed("`lease grant`")?.id();
+    let request = v3lockpb::LockRequest { name: "repeated".into(), lease };
+    for _ in 0..2 {
+        let locked = client.channel().unary(&Call::write("/v3lockpb.Lock/Lock"), &request).await;
+        let v3lockpb::LockResponse { key, .. } = locked.must_succeed("a Lock call")?;
+        let read = client.get(key.to_vec(), None).await.must_succeed("a read")?;
+        require_equal("the version of the holder's key", read.kvs().first().map(|kv| kv.version()), Some(1))?;
+    }
+    Ok(())
 }
 
 const ELECTION: &str = "election";

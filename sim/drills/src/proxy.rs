@@ -68,7 +68,7 @@ pub async fn namespaced_proxy(side: &SideCluster<'_>) -> Result<(), String> {
         keys_have_no_prefix(&cluster, &client).await?;
         locks_stay_in_the_namespace(&client).await?;
         progress_is_not_shared_with_a_future_watch(&cluster, &client).await?;
-        watchers_are_limited(side, &cluster, &client).await
+        watchers_are_limited(side, &cluster, &client, &sidecar.channel(ConnectOptions::new())).await
     };
     join(operator, sidecar.proxy.run(async { _ = stopped.await })).await.0?;
     let mut expected = outside;
@@ -159,25 +159,39 @@ async fn progress(
     Ok(response?.and_then(|it| Some(it.header()?.revision())))
 }
 
-/// The proxy keeps two copies of each watcher's keys and token, and about 2 KiB besides.
+/// The proxy keeps two copies of each watcher's keys and token, and about 2 KiB besides. A client that has reached the limit
+/// leaves memory for another one.
 async fn watchers_are_limited(
     side: &SideCluster<'_>,
     cluster: &DrillCluster<'_>,
     client: &Client,
+    other: &Channel,
 ) -> Result<(), String> {
     let [key_bytes, token_bytes] = ["key", "token"].map(|what| 8_000 + side.below(what, 8_000) as usize);
     let call = Call::write(WATCH).with_metadata("token", ".".repeat(token_bytes));
     let (requests, mut responses) = client.channel().stream(&call).await.must_succeed("a watch stream")?;
-    let request = watch(&".".repeat(key_bytes));
+    let mut creates = async |key_bytes: usize| {
+        requests.send(&watch(&".".repeat(key_bytes))).must_succeed("a watch request")?;
+        is_created(cluster.promptly("the wait for a watch response", responses.message()).await?)
+    };
     let most = BUDGET_BYTES * 3 / 4 / (2 * (key_bytes + token_bytes));
-    for created in 0..=most {
-        requests.send(&request).must_succeed("a watch request")?;
-        let response = cluster.promptly("the wait for a watch response", responses.message()).await?;
-        let pb::WatchResponse { canceled, cancel_reason, .. } = response.ok_or("a watch stream ends")?;
-        if canceled {
-            require(cancel_reason.contains("memory budget"), || format!("a watch is rejected: {cancel_reason}"))?;
-            return require_within("the number of watchers that fit", created, most * 7 / 8..);
-        }
+    let mut created = 0;
+    while created <= most && creates(key_bytes).await? {
+        created += 1;
     }
-    Err(format!("the proxy accepts more than the {most} watchers that fit into its budget"))
+    require_within("the number of watchers that fit", created, most * 7 / 8..=most)?;
+
+    // What this leaves to the first client is too little for the other one's watcher.
+    while creates(1).await? {}
+    let (requests, mut responses) = other.stream(&Call::write(WATCH)).await.must_succeed("a watch stream")?;
+    requests.send(&watch(&".".repeat(token_bytes))).must_succeed("a watch request")?;
+    let response = cluster.promptly("the wait for a watch response", responses.message()).await?;
+    require(is_created(response)?, || "one client's watchers leave no memory for another client".into())
+}
+
+/// Returns false if the proxy has rejected a watcher for lack of memory.
+fn is_created(response: Option<pb::WatchResponse>) -> Result<bool, String> {
+    let pb::WatchResponse { canceled, cancel_reason, .. } = response.ok_or("a watch stream ends")?;
+    require(!canceled || cancel_reason.contains("memory budget"), || format!("a watch is rejected: {cancel_reason}"))?;
+    Ok(!canceled)
 }
