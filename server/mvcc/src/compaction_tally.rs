@@ -10,6 +10,7 @@ use crate::history::Stored;
 use crate::store::Usage;
 use crate::tree::{Summarize, Summary, Tree};
 use crate::varint::{make_room, take_unsigned, unsigned};
+use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Bound;
@@ -63,9 +64,36 @@ impl Summary for Tally {
     }
 }
 
+/// Calls `book` for each version whose end is fixed by adding the version `added` to a key: a tombstone itself, and the live
+/// version that precedes it. Each version comes with its tally.
+#[inline]
+pub(crate) fn book_version(
+    added: (Stored, Tally),
+    previous: Option<(Stored, Tally)>,
+    mut book: impl FnMut(i64, &Tally),
+) {
+    let (added, tally) = added;
+    if !added.version.is_live() {
+        book(added.dead_at(None), &tally);
+    }
+    if let Some((replaced, tally)) = previous.filter(|(previous, _)| previous.version.is_live()) {
+        book(replaced.dead_at(Some(&added)), &tally);
+    }
+}
+
+/// The bookings of a store that is being built, by page number.
+#[derive(Default)]
+pub(crate) struct Pages(BTreeMap<i64, Page>);
+
+impl Pages {
+    pub fn book(&mut self, floor: i64, tally: &Tally) {
+        self.0.entry(Page::number_of(floor)).or_default().book(floor, tally);
+    }
+}
+
 /// Bookings in any order, and their sum.
 #[derive(Clone, Default)]
-pub(crate) struct Page {
+struct Page {
     sum: Tally,
     bookings: Vec<u8>,
 }
@@ -120,8 +148,7 @@ pub(crate) struct CompactionTally {
 }
 
 impl CompactionTally {
-    /// Creates the bookings from pages and their numbers.
-    pub fn of(pages: impl IntoIterator<Item = (i64, Page)>) -> CompactionTally {
+    pub fn of(Pages(pages): Pages) -> CompactionTally {
         let mut tree = Tree::new();
         pages.into_iter().for_each(|(number, page)| tree.insert(number, Arc::new(page)));
         CompactionTally { pages: tree, open: None }
@@ -206,8 +233,10 @@ mod tests {
 
     #[test]
     fn a_page_with_few_bookings_takes_little_memory() {
-        let (mut expiry, tally) =
-            (CompactionTally::of([]), Tally { shares: 7, usage: Usage { versions: 1, ..Usage::default() } });
+        let (mut expiry, tally) = (
+            CompactionTally::of(Pages::default()),
+            Tally { shares: 7, usage: Usage { versions: 1, ..Usage::default() } },
+        );
         (0..40).for_each(|page| expiry.book(page * PAGE_FLOORS, &tally));
         assert_eq!(expiry.pages.iter().filter(|(_, page)| page.bookings.capacity() <= BOOKING_BYTES).count(), 39);
     }
@@ -220,7 +249,7 @@ mod tests {
             pages in 0..9usize,
         ) {
             let tally = |&(_, shares, versions, bytes): &_| Tally { shares, usage: Usage { versions, key_bytes: 3, value_bytes: bytes } };
-            let (mut expiry, mut from) = (CompactionTally::of([]), -1);
+            let (mut expiry, mut from) = (CompactionTally::of(Pages::default()), -1);
             bookings.iter().for_each(|booking| expiry.book(booking.0, &tally(booking)));
             for to in floors {
                 let mut due = Tally::default();

@@ -3,7 +3,7 @@
 //! A *delta* consists of the counters, all leases and the versions that were added. What compaction has removed follows from
 //! the counters, provided that it has not passed the earlier revision: it could otherwise have removed an added tombstone.
 
-use crate::compaction_tally::Tally;
+use crate::compaction_tally::{Tally, book_version};
 use crate::dump::{Header, LeaseRecord, RestoreError, VersionRow, checked};
 use crate::history::History;
 use crate::interval::Key;
@@ -83,12 +83,8 @@ impl Patch {
         })?;
         let tally = Tally::of(&key, &stored);
         self.store.tally.add(&tally);
-        if !stored.version.is_live() {
-            self.store.expiry.book(stored.dead_at(None), &tally);
-        }
-        if let Some(replaced) = previous.filter(|previous| previous.version.is_live()) {
-            self.store.expiry.book(replaced.dead_at(Some(&stored)), &Tally::of(&key, &replaced));
-        }
+        let replaced = previous.map(|previous| (previous, Tally::of(&key, &previous)));
+        book_version((stored, tally), replaced, |floor, tally| self.store.expiry.book(floor, tally));
         let before = previous.map_or(LeaseId::NONE.0, |previous| previous.version.lease);
         self.open.get_or_insert((key, before, before)).2 = stored.version.lease;
         Ok(())

@@ -3,7 +3,7 @@
 //! The records contain the complete state, so a restored store gives the same responses and has the same state hash.
 //! Restoring validates the records and fails if they are inconsistent.
 
-use crate::compaction_tally::{CompactionTally, Page, Tally};
+use crate::compaction_tally::{CompactionTally, Pages, Tally, book_version};
 use crate::hash;
 use crate::history::{History, Stored, Version, VersionKind};
 use crate::interval::Key;
@@ -12,7 +12,6 @@ use crate::revision::{At, LeaseId, Revision};
 use crate::store::Store;
 use crate::tree::Builder;
 use crate::value::ValueRef;
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 use core::fmt;
@@ -213,8 +212,7 @@ pub struct Restore {
     open: Option<(Key, History)>,
     /// The tally of the most recently added version.
     last: Tally,
-    /// The pages of the [`CompactionTally`], by page number.
-    pages: BTreeMap<i64, Page>,
+    pages: Pages,
 }
 
 impl Restore {
@@ -231,7 +229,7 @@ impl Restore {
         store.revision = header.revision.0;
         store.compacted = header.compacted.0;
         store.applied = (header.applied_index, header.applied_term);
-        Ok(Restore { store, keys: Builder::new(), open: None, last: Tally::default(), pages: BTreeMap::new() })
+        Ok(Restore { store, keys: Builder::new(), open: None, last: Tally::default(), pages: Pages::default() })
     }
 
     /// Adds a lease.
@@ -249,27 +247,23 @@ impl Restore {
     pub fn version(&mut self, row: VersionRow) -> Result<(), RestoreError> {
         let stored = checked(&row, self.store.revision())?;
         let tally = Tally::of(&row.key, &stored);
-        let mut book = |floor, tally: &Tally| self.pages.entry(Page::number_of(floor)).or_default().book(floor, tally);
-        if !stored.version.is_live() {
-            book(stored.dead_at(None), &tally);
-        }
-        match self.open.as_mut().map(|(key, history)| (row.key.cmp(key), history)) {
+        let previous = match self.open.as_mut().map(|(key, history)| (row.key.cmp(key), history)) {
             Some((Ordering::Equal, history)) => {
                 let latest = history.latest();
                 if stored.at <= latest.at {
                     return Err(RestoreError::OutOfOrder);
                 }
-                if latest.version.is_live() {
-                    book(latest.dead_at(Some(&stored)), &self.last);
-                }
                 history.push(stored.at, stored.version);
+                Some((latest, self.last))
             }
             Some((Ordering::Less, _)) => return Err(RestoreError::OutOfOrder),
             _ => {
                 self.close_key()?;
                 self.open = Some((row.key, History::one(stored.at, stored.version)));
+                None
             }
-        }
+        };
+        book_version((stored, tally), previous, |floor, tally| self.pages.book(floor, tally));
         self.store.tally.add(&tally);
         self.last = tally;
         Ok(())

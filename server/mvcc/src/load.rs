@@ -4,7 +4,7 @@
 
 mod keys;
 
-use crate::compaction_tally::{CompactionTally, Page, Tally};
+use crate::compaction_tally::{CompactionTally, Pages, Tally, book_version};
 use crate::dump::{LeaseRecord, RestoreError, VersionRow, checked};
 use crate::hash;
 use crate::history::History;
@@ -12,7 +12,6 @@ use crate::lease::Lease;
 use crate::revision::{LeaseId, Revision};
 use crate::store::Store;
 use crate::tree::FETCHED_KEYS_MAX;
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use keys::Keys;
 
@@ -21,8 +20,7 @@ use keys::Keys;
 pub struct Loader {
     store: Store,
     keys: Keys,
-    /// The pages of the [`CompactionTally`], by page number.
-    pages: BTreeMap<i64, Page>,
+    pages: Pages,
 }
 
 impl Loader {
@@ -46,23 +44,21 @@ impl Loader {
     fn add(&mut self, row: VersionRow, hash: u32) -> Result<(), RestoreError> {
         let stored = checked(&row, Revision::MAX)?;
         let tally = Tally::of(&row.key, &stored);
-        let mut book = |floor, tally: &Tally| self.pages.entry(Page::number_of(floor)).or_default().book(floor, tally);
-        match self.keys.get_mut(&row.key, hash) {
+        let previous = match self.keys.get_mut(&row.key, hash) {
             Some(history) => {
                 let latest = history.latest();
                 if stored.at <= latest.at {
                     return Err(RestoreError::OutOfOrder);
                 }
                 history.push(stored.at, stored.version);
-                if latest.version.is_live() {
-                    book(latest.dead_at(Some(&stored)), &Tally::of(&row.key, &latest));
-                }
+                Some((latest, Tally::of(&row.key, &latest)))
             }
-            None => self.keys.insert(row.key, hash, History::one(stored.at, stored.version)),
-        }
-        if !stored.version.is_live() {
-            book(stored.dead_at(None), &tally);
-        }
+            None => {
+                self.keys.insert(row.key, hash, History::one(stored.at, stored.version));
+                None
+            }
+        };
+        book_version((stored, tally), previous, |floor, tally| self.pages.book(floor, tally));
         self.store.tally.add(&tally);
         self.store.revision = self.store.revision.max(row.main.0);
         Ok(())

@@ -1,7 +1,7 @@
 //! The store: every stored version of every key, the leases, and the counters.
 
 use crate::command::{Command, Outcome, Response};
-use crate::compaction_tally::{BOOKING_BYTES, CompactionTally, Tally};
+use crate::compaction_tally::{BOOKING_BYTES, CompactionTally, Pages, Tally};
 use crate::error::Error;
 use crate::event::RevisionEvents;
 use crate::hash;
@@ -63,7 +63,7 @@ impl Store {
             compacted: Revision::NEVER_COMPACTED.0,
             applied: (0, 0),
             tally: Tally::default(),
-            expiry: CompactionTally::of([]),
+            expiry: CompactionTally::of(Pages::default()),
             keys_only_has_leases: false,
         }
     }
