@@ -12,6 +12,7 @@ use evenkeel_proto::peer::QueryAnswer;
 use evenkeel_proto::store::incarnation::Kind;
 
 use crate::Record;
+use crate::peer::may_adopt;
 use crate::responses::lists;
 
 /// Whether a log that ends at `last_index` is blank, in a cluster of which some founders have `record`.
@@ -22,6 +23,35 @@ fn is_blank(record: &Record, last_index: u64) -> bool {
 /// Whether the responder's history shows that `member` has served.
 fn is_named(answer: &QueryAnswer, member: u64) -> bool {
     answer.members.iter().any(|it| it.id == member && !it.name.is_empty())
+}
+
+/// The side of a founder.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Side {
+    /// It has the unknown incarnation of an earlier release.
+    Unknown,
+    /// It has the incarnation that this release has begun.
+    New,
+}
+
+impl Side {
+    fn of(record: &Record) -> Side {
+        if record.is_unknown() { Side::Unknown } else { Side::New }
+    }
+}
+
+/// Another founder that has responded.
+struct Peer<'a> {
+    answer: &'a QueryAnswer,
+    record: Record,
+}
+
+impl Peer<'_> {
+    /// Whether it has an entry from a leader. `new` is the record of [`Side::New`].
+    fn has_entries(&self, new: &Record) -> bool {
+        // A member that is installing a snapshot reports no index.
+        !self.answer.log_is_empty && !is_blank(new, self.answer.last_index.max(1))
+    }
 }
 
 /// A member that may have to change sides.
@@ -40,18 +70,15 @@ impl Founder<'_> {
         answer.incarnation.clone().filter(|_| is_peer).map(Record::from)
     }
 
-    /// Whether the responder is on the other side, and does not know an earlier directory of this member.
+    /// Whether this member is blank, and the responder is on the other side and knows no earlier directory of it.
     pub fn may_join(&self, answer: &QueryAnswer) -> bool {
-        self.record_in(answer).is_some_and(|theirs| match self.record.is_unknown() {
-            true => {
-                is_blank(&theirs, self.last_index) && (!theirs.has_founder(self.id) || self.record.has_left(&theirs))
-            }
-            false => {
-                theirs.is_unknown()
-                    && is_blank(self.record, self.last_index)
-                    && (!is_named(answer, self.id) || self.record.has_left(&theirs))
-            }
-        })
+        let Some(theirs) = self.record_in(answer) else { return false };
+        let (new, is_known_there) = match (Side::of(self.record), Side::of(&theirs)) {
+            (Side::Unknown, Side::New) => (&theirs, theirs.has_founder(self.id)),
+            (Side::New, Side::Unknown) => (self.record, is_named(answer, self.id)),
+            (Side::Unknown, Side::Unknown) | (Side::New, Side::New) => return false,
+        };
+        is_blank(new, self.last_index) && (!is_known_there || self.record.has_left(&theirs))
     }
 
     /// Whether this member has left the responder's incarnation `theirs` for a history that has adopted it since.
@@ -63,23 +90,28 @@ impl Founder<'_> {
 
     /// The record with which this member changes sides, if it should. It has recorded the start of the members `started`.
     pub fn choose(&self, answers: &[QueryAnswer], started: &BTreeSet<u64>) -> Option<Record> {
-        let peers = answers.iter().filter_map(|answer| Some((answer, self.record_in(answer)?)));
-        let (ours, others): (Vec<_>, Vec<_>) = peers.partition(|peer| peer.1.is_unknown() == self.record.is_unknown());
-        if !others.iter().all(|peer| self.may_join(peer.0)) {
+        let side = Side::of(self.record);
+        let peers = answers.iter().filter_map(|answer| Some(Peer { answer, record: self.record_in(answer)? }));
+        let (ours, others): (Vec<_>, Vec<_>) = peers.partition(|peer| Side::of(&peer.record) == side);
+        let first = others.first()?;
+        if !others.iter().all(|peer| self.may_join(peer.answer)) {
             return None;
         }
-        let new = if self.record.is_unknown() { &others.first()?.1 } else { self.record };
-        // A member that is installing a snapshot reports no index.
-        let has_entries =
-            |peer: &&(&QueryAnswer, Record)| !peer.0.log_is_empty && !is_blank(new, peer.0.last_index.max(1));
-        let (answer, theirs) = if self.record.is_unknown() {
-            others.iter().find(has_entries).or(others.first().filter(|_| !ours.iter().any(|it| has_entries(&it))))?
-        } else {
-            // Such a peer is about to adopt this incarnation, and may have nobody else to adopt it from.
-            let adopts = |id| started.contains(&id) && !self.record.has_founder(id);
-            others.iter().find(has_entries).filter(|_| !others.iter().any(|peer| adopts(peer.0.from)))?
+        let new = match side {
+            Side::Unknown => &first.record,
+            Side::New => self.record,
         };
-        Some(self.record.moved_to(theirs, answer.from))
+        // Such a peer is about to adopt this incarnation, and may have no other member to adopt it from.
+        let will_adopt = |peer: &Peer| may_adopt(self.record, started, peer.answer.from);
+        let followed = match (side, others.iter().find(|peer| peer.has_entries(new))) {
+            (Side::Unknown, Some(with_entries)) => with_entries,
+            (Side::Unknown, None) if ours.iter().any(|peer| peer.has_entries(new)) => return None,
+            (Side::Unknown, None) => first,
+            (Side::New, Some(_)) if others.iter().any(will_adopt) => return None,
+            (Side::New, Some(with_entries)) => with_entries,
+            (Side::New, None) => return None,
+        };
+        Some(self.record.moved_to(&followed.record, followed.answer.from))
     }
 }
 
@@ -121,6 +153,18 @@ mod tests {
         assert_eq!(choose(own, 0, &[(old, 5, "")], &[2]), None, "the peer adopts");
         assert_eq!(choose(own, 1, &[(old, 5, "")], &[]), None);
         assert_eq!(choose(old, 1, &[(new, 5, "")], &[]), None);
+    }
+
+    #[test]
+    fn a_founder_with_an_entry_never_changes_sides() {
+        let records = [Record::unknown(7), founded_by(&[2 << 32])];
+        let peers = Vec::from_iter(records.iter().flat_map(|record| [0, 1, 5].map(|index| (record, index, ""))));
+        for own in [Record::unknown(7), founded_by(&[1 << 32])] {
+            let pairs = || peers.iter().flat_map(|first| peers.iter().map(|second| [*first, *second]));
+            let moves = |last_index| pairs().filter_map(|pair| choose(&own, last_index, &pair, &[])).count();
+            assert!(0 < moves(0), "{own}");
+            assert_eq!([moves(1), moves(5)], [0, 0], "{own}");
+        }
     }
 
     #[test]

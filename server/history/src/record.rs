@@ -35,16 +35,48 @@ fn has_nonce(id: &IncarnationId, member: u64) -> bool {
     id.nonces.iter().any(|nonce| founder(*nonce) == member as u32)
 }
 
-fn agree(one: &IncarnationId, other: &IncarnationId) -> bool {
-    let conflicts = |a: &u64| other.nonces.iter().take(LIST_MAX).any(|b| founder(*a) == founder(*b) && a != b);
-    one.origin == other.origin && !one.nonces.iter().take(LIST_MAX).any(conflicts)
+/// What two IDs show about their histories.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Relation {
+    /// The origins differ, or the IDs share no nonce and know different directories of a founder.
+    Different,
+    /// The origin is the same, but no founder has a nonce in both. The founders have not met yet.
+    Unconnected,
+    /// The IDs share a nonce or one has none, and no nonces conflict.
+    Same,
+    /// The IDs share a nonce, but know different directories of a founder, which lost its first one before it had an entry.
+    SameWithConflict,
 }
 
-/// Whether both IDs name one history. Unlike [`agree`], this does not hold for founders that have never met. It does hold if they
-/// know different directories of a founder that has lost its first one before it had an entry.
-fn is_same(one: &IncarnationId, other: &IncarnationId) -> bool {
-    let have_met = one.nonces.iter().take(LIST_MAX).any(|nonce| other.nonces.contains(nonce));
-    one.origin == other.origin && (have_met || one.nonces.is_empty() || other.nonces.is_empty())
+impl Relation {
+    fn of(one: &IncarnationId, other: &IncarnationId) -> Relation {
+        if one.origin != other.origin {
+            return Relation::Different;
+        }
+        if one.nonces.is_empty() || other.nonces.is_empty() {
+            return Relation::Same;
+        }
+        let theirs = || other.nonces.iter().take(LIST_MAX);
+        let ours = || one.nonces.iter().take(LIST_MAX);
+        let share_nonce = ours().any(|a| theirs().any(|b| a == b));
+        let have_conflict = ours().any(|a| theirs().any(|b| founder(*a) == founder(*b) && a != b));
+        match (share_nonce, have_conflict) {
+            (false, true) => Relation::Different,
+            (false, false) => Relation::Unconnected,
+            (true, false) => Relation::Same,
+            (true, true) => Relation::SameWithConflict,
+        }
+    }
+
+    /// Whether nothing in one ID contradicts the other.
+    fn is_compatible(self) -> bool {
+        matches!(self, Relation::Unconnected | Relation::Same)
+    }
+
+    /// Whether both IDs are known to name one history.
+    fn is_one_history(self) -> bool {
+        matches!(self, Relation::Same | Relation::SameWithConflict)
+    }
 }
 
 impl From<Incarnation> for Record {
@@ -72,7 +104,9 @@ impl Record {
 
     /// The record of data that has none.
     pub fn unknown(cluster_id: u64) -> Record {
-        Record::new(cluster_id, Kind::Inherited, !cluster_id, None)
+        // All members compute this origin alike, and it differs from that of a bootstrap, which is the cluster ID itself.
+        let origin = !cluster_id;
+        Record::new(cluster_id, Kind::Inherited, origin, None)
     }
 
     /// Begins an incarnation without data.
@@ -144,7 +178,7 @@ impl Record {
 
     /// Whether this directory had the incarnation `other` before its last move.
     pub fn has_left(&self, other: &Record) -> bool {
-        self.0.left.as_ref().is_some_and(|left| agree(left, other.id()))
+        self.0.left.as_ref().is_some_and(|left| Relation::of(left, other.id()).is_compatible())
     }
 
     /// The peer that this member followed in its last move, or 0.
@@ -189,13 +223,15 @@ impl Record {
 
     /// Whether nothing shows that the two records are of different histories.
     pub fn agrees_with(&self, other: &Record) -> bool {
-        agree(self.id(), other.id())
+        Relation::of(self.id(), other.id()).is_compatible()
     }
 
     /// Whether the member `own` with this record may work with a peer. A founder without its nonce has another directory now.
     pub fn matches(&self, own: u64, (peer, theirs): (u64, &IncarnationId)) -> bool {
         let has_forgotten = |member, id: &IncarnationId, other| id.nonces.is_empty() && has_nonce(other, member);
-        agree(self.id(), theirs) && !has_forgotten(own, self.id(), theirs) && !has_forgotten(peer, theirs, self.id())
+        Relation::of(self.id(), theirs).is_compatible()
+            && !has_forgotten(own, self.id(), theirs)
+            && !has_forgotten(peer, theirs, self.id())
     }
 
     /// Adds the nonces of a matching ID, and returns whether one was new.
@@ -215,14 +251,17 @@ impl Record {
     /// Whether this incarnation is a recovery from `old`, and the operator has not overruled it there.
     pub fn supersedes(&self, old: &Record) -> bool {
         !self.agrees_with(old)
-            && self.0.ancestors.iter().any(|ancestor| is_same(ancestor, old.id()))
-            && !old.0.overruled.iter().any(|overruled| is_same(overruled, self.id()))
+            && self.has_ancestor(old.id())
+            && !old.0.overruled.iter().any(|overruled| Relation::of(overruled, self.id()).is_one_history())
     }
 
     /// Whether this incarnation is another recovery from the one that `other` was recovered from.
     pub fn is_rival_of(&self, other: &Record) -> bool {
-        let has_ancestor = |source| self.0.ancestors.iter().any(|ancestor| is_same(ancestor, source));
-        !self.agrees_with(other) && other.0.ancestors.first().is_some_and(has_ancestor)
+        !self.agrees_with(other) && other.0.ancestors.first().is_some_and(|source| self.has_ancestor(source))
+    }
+
+    fn has_ancestor(&self, id: &IncarnationId) -> bool {
+        self.0.ancestors.iter().any(|ancestor| Relation::of(ancestor, id).is_one_history())
     }
 
     /// Whether the member has stopped because of a recovery.
