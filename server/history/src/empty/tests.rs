@@ -109,6 +109,15 @@ fn whom_the_newest_log_has_removed_stays_out() {
 }
 
 #[test]
+fn the_flags_must_list_the_urls_of_all_members_and_name_this_one() {
+    let elsewhere = with(three(), listed(109, ""));
+    let refused = judged(&[says(101, (2, 9), &elsewhere)]).expect_err("no entry has its URL");
+    assert!(refused.contains("no entry in --initial-cluster has the URLs of member 6d"), "{refused}");
+    let refused = matched(&flags("n9", &initial_cluster(3)), &answer()).expect_err("no entry has its name").message("");
+    assert!(refused.contains("this one is not a member"), "{refused}");
+}
+
+#[test]
 fn whom_the_newest_log_has_promoted_is_counted() {
     let learner = pb::Member { is_learner: true, ..listed(103, "n3") };
     let stale = [listed(101, "n1"), listed(102, "n2"), learner, listed(104, "")];

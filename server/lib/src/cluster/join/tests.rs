@@ -22,37 +22,18 @@ fn url(number: u64) -> Vec<String> {
     vec![format!("http://10.0.0.{number}:2380")]
 }
 
-fn config() -> Config {
-    let cluster = (1..=3).map(|n| (format!("n{n}"), url(n))).collect();
-    Config { name: "n3".into(), initial_cluster: cluster, ..Config::default() }
-}
-
-fn answer() -> QueryAnswer {
-    let member =
-        |n: u64, name: &str| pb::Member { id: 100 + n, name: name.into(), peer_urls: url(n), ..Default::default() };
-    QueryAnswer {
-        cluster_id: 7,
-        cluster_version: "3.7.0".into(),
-        members: vec![member(2, "b"), member(1, "a"), member(3, "")],
-        ..QueryAnswer::default()
-    }
-}
-
 #[test]
-fn what_does_not_fit_is_refused() {
-    type Change = fn(&mut Config, &mut QueryAnswer);
-    let rows: [(Change, &str); 4] = [
-        (|_, answer| drop(answer.members.pop()), "member count is unequal"),
-        (|_, answer| answer.members[0].peer_urls = url(9), "unmatched member while checking PeerURLs"),
-        (|config, _| config.name = "n9".into(), "this one is not a member"),
-        (|config, _| config.release = Release::V3_6, "incompatible with current running cluster"),
-    ];
-    for (change, reason) in rows {
-        let (mut config, mut answer) = (config(), answer());
-        change(&mut config, &mut answer);
-        let refused = identify(&config, &[answer]).expect("somebody answers").expect_err(reason).to_string();
-        assert!(refused.contains(reason), "{refused}");
-    }
+fn a_member_refuses_a_cluster_of_a_later_version() {
+    let members = vec![pb::Member { id: 101, peer_urls: url(1), ..Default::default() }];
+    let answers = [QueryAnswer { cluster_id: 7, cluster_version: "3.7.0".into(), members, ..QueryAnswer::default() }];
+    let join = |release| {
+        let config =
+            Config { name: "n1".into(), initial_cluster: vec![("n1".into(), url(1))], release, ..Config::default() };
+        identify(&config, &answers).expect("a member responds")
+    };
+    assert!(join(Release::NEWEST).is_ok());
+    let refused = join(Release::V3_6).expect_err("the release is older").to_string();
+    assert!(refused.contains("incompatible with current running cluster"), "{refused}");
 }
 
 /// Those who answer, by URL.
