@@ -39,6 +39,7 @@ pub struct PeerCheck {
     /// The last index with which this founder has chosen the other side, and its record there.
     chosen: Arc<Mutex<Option<(u64, Record)>>>,
     is_moving: Arc<AtomicBool>,
+    logged_members: query::LoggedMembers,
     updates: Arc<Mutex<Updates>>,
 }
 
@@ -77,7 +78,7 @@ struct Round {
     is_joining: bool,
     end: Position,
     urls: Arc<[String]>,
-    members: Vec<pb::Member>,
+    members: Arc<[pb::Member]>,
     updates: Arc<Mutex<Updates>>,
 }
 
@@ -149,7 +150,7 @@ impl PeerCheck {
             is_joining,
             end: end(raft),
             urls: shared.published().peer_urls(),
-            members: query::logged_members(raft, shared),
+            members: self.logged_members.get(raft, shared),
             updates: self.updates.clone(),
         };
         let chosen = self.chosen.clone();

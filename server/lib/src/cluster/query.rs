@@ -12,7 +12,7 @@ use evenkeel_proto::peer::query::Question;
 use evenkeel_proto::peer::{Query, QueryAnswer, Replace};
 use evenkeel_proto::{membershippb, store as pb};
 use evenkeel_raft::ready::Role;
-use evenkeel_raft::{Index, Payload, Position, Raft, mutant};
+use evenkeel_raft::{Index, Payload, Position, Raft, Term, mutant};
 use prost::Message;
 use tokio::sync::oneshot;
 
@@ -140,10 +140,38 @@ fn names<'a>(payloads: impl Iterator<Item = &'a Payload>) -> BTreeMap<u64, Strin
     published.collect()
 }
 
-/// The members according to the whole Raft log, with the names that it publishes.
-pub(super) fn logged_members(raft: &Raft, shared: &Shared) -> Vec<pb::Member> {
-    let log = Log::of(raft, shared);
-    listed(&log.cluster, &log.names)
+/// The members according to the whole Raft log, with the names that it publishes. A member without a leader can have many
+/// unapplied entries, so they are read again only after a change.
+#[derive(Default)]
+pub(super) struct LoggedMembers {
+    read_at: Option<Progress>,
+    members: Arc<[pb::Member]>,
+}
+
+/// The positions that determine the result of [`LoggedMembers::get`].
+#[derive(PartialEq)]
+struct Progress {
+    applied: Index,
+    cluster_known_upto: Index,
+    last: Index,
+    last_term: Option<Term>,
+}
+
+impl LoggedMembers {
+    pub fn get(&mut self, raft: &Raft, shared: &Shared) -> Arc<[pb::Member]> {
+        let progress = Some(Progress {
+            applied: shared.applied_index(),
+            cluster_known_upto: shared.published().known_cluster().0,
+            last: raft.last_index(),
+            last_term: raft.term_at(raft.last_index()),
+        });
+        if self.read_at != progress {
+            let log = Log::of(raft, shared);
+            self.members = listed(&log.cluster, &log.names).into();
+            self.read_at = progress;
+        }
+        self.members.clone()
+    }
 }
 
 /// Responds to a query in a background task.
