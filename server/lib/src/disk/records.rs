@@ -26,20 +26,18 @@ pub(crate) const HEADER: u8 = 2;
 pub(crate) const LEASE: u8 = 3;
 pub(crate) const VERSION: u8 = 4;
 /// A version and its value: the length of the version record (4 bytes), that record, and then the value.
-const VERSION_AND_VALUE: u8 = 5;
+pub(crate) const VERSION_AND_VALUE: u8 = 5;
 /// A lease without its remaining TTL, as storage version 3.5 stores it.
 pub(crate) const LEASE_WITHOUT_TIME: u8 = 6;
 /// All users and roles. Requires data format 2 or later.
 pub(crate) const AUTH: u8 = 7;
 /// A version whose value follows in a later record. Releases up to 0.3.0 know neither this kind nor the next.
-const VERSION_BEFORE_VALUE: u8 = 8;
+pub(crate) const VERSION_BEFORE_VALUE: u8 = 8;
 /// The number of a version among all versions of the stream (4 bytes, wrapping), and then its value.
 const VALUE: u8 = 9;
 /// The first record of a [delta](super::delta), which names the checkpoint that it follows.
 pub(crate) const PREDECESSOR: u8 = 10;
 
-/// Every release rejects a kind that it does not know with this text.
-pub(crate) const UNKNOWN_KIND: &str = "a record of unknown kind";
 /// Sorting more values than this takes long enough to delay heartbeats.
 const MANY_VALUES: usize = 16_384;
 

@@ -12,7 +12,7 @@ use evenkeel_storage::{ValueLocation, value_crc};
 use prost::Message;
 
 use super::{
-    AUTH, BadRecords, CLUSTER, HEADER, LEASE, LEASE_WITHOUT_TIME, UNKNOWN_KIND, VALUE, VERSION, VERSION_AND_VALUE,
+    AUTH, BadRecords, CLUSTER, HEADER, LEASE, LEASE_WITHOUT_TIME, VALUE, VERSION, VERSION_AND_VALUE,
     VERSION_BEFORE_VALUE, bad,
 };
 use crate::release::{Release, Version};
@@ -121,7 +121,7 @@ impl Rebuild {
             VERSION_AND_VALUE => self.version_and_value(record)?,
             VERSION_BEFORE_VALUE => _ = self.hold(record)?,
             VALUE => split_number(record).and_then(|(number, value)| self.value(number, value))?,
-            kind => return Err(bad(format!("{UNKNOWN_KIND} {kind}"))),
+            kind => return Err(bad(format!("a record of unknown kind {kind}"))),
         }
         Ok(())
     }

@@ -15,7 +15,7 @@
 //! pinned state. That would require members to store partial snapshots under an identifier that they all agree on.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -67,8 +67,6 @@ pub struct Transfers {
     running: Mutex<BTreeMap<NodeId, Running>>,
     pace: RateLimiter,
     news: AtomicU64,
-    /// Whether a receiver has rejected a kind of record, although it did not seem to run an earlier release.
-    needs_key_order: AtomicBool,
 }
 
 struct Running {
@@ -88,7 +86,6 @@ impl Transfers {
             running: Mutex::default(),
             pace: RateLimiter::default(),
             news: AtomicU64::new(0),
-            needs_key_order: AtomicBool::new(false),
         })
     }
 
@@ -123,9 +120,10 @@ impl Transfers {
         index
     }
 
-    /// Whether all members can read a snapshot whose values are in the order of the WAL.
+    /// Whether all members can read a snapshot whose values are in the order of the WAL. A receiver that cannot read it
+    /// runs a release without incarnations, which every message of it shows, including the one that rejects such a snapshot.
     fn may_use_wal_order(&self) -> bool {
-        !self.context.incarnation.has_earlier_peers() && !self.needs_key_order.load(Ordering::Relaxed)
+        !self.context.incarnation.has_earlier_peers()
     }
 
     /// Routes a receiver's acknowledgment to its transfer.
@@ -370,7 +368,6 @@ impl Sender {
 
     fn take(&mut self, ack: pb::SnapshotAck) -> Result<(), String> {
         if !ack.error.is_empty() {
-            self.transfers.needs_key_order.fetch_or(ack.error.starts_with(records::UNKNOWN_KIND), Ordering::Relaxed);
             return Err(ack.error);
         }
         if *self.receiver.get_or_insert(ack.receiver) != ack.receiver {
@@ -387,3 +384,6 @@ impl Sender {
         Ok(())
     }
 }
+
+#[cfg(all(test, not(madsim)))]
+mod tests;
