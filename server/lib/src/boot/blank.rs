@@ -1,12 +1,10 @@
 //! Empties the directory of a member that has stopped for another history before it had an entry.
 
 use std::error::Error;
-use std::sync::Arc;
 
-use evenkeel_raft::Index;
+use evenkeel_storage::Disk;
 use evenkeel_storage::checkpoint::{self, CHECKPOINT_DIR};
 use evenkeel_storage::wal::{END_FILE, WAL_DIR};
-use evenkeel_storage::{Disk, LogStart, Wal};
 
 use crate::cluster::started;
 use crate::config::Config;
@@ -17,9 +15,8 @@ use crate::member::Ids;
 pub(super) async fn is_blank(config: &Config, env: &Env, ids: Ids) -> bool {
     let options = super::options(config, ids);
     let newest = crate::disk::checkpoint::newest(&env.disk, options.identity, config.mutants).await;
-    let is_first = matches!(newest, Ok(Some(found)) if found.start.index == Index(0));
-    let survey = || Wal::survey(Arc::clone(&env.disk), options, LogStart::BEGINNING);
-    is_first && survey().await.is_ok_and(|wal| crate::disk::log::never_had_entries(&wal))
+    let Ok(Some(found)) = newest else { return false };
+    found.is_blank(&env.disk, options).await
 }
 
 /// Removes the files of a blank member. The directory counts as empty once its checkpoint is gone.

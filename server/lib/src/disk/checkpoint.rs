@@ -10,8 +10,8 @@ use evenkeel_raft::{Index, Mutants, Term, mutant};
 use evenkeel_storage::checkpoint::{
     CheckpointError, Sealed, mark_deltas, newest as newest_file, open, prune, remove_temporary_files,
 };
-use evenkeel_storage::wal::Identity;
-use evenkeel_storage::{CheckpointHeader, CheckpointWriter, Disk, LogStart};
+use evenkeel_storage::wal::{Identity, Options};
+use evenkeel_storage::{CheckpointHeader, CheckpointWriter, Disk, LogStart, Wal};
 use evenkeel_types::thresholds;
 use futures_core::future::BoxFuture;
 
@@ -45,6 +45,17 @@ pub struct Loaded {
     pub was_corrected: bool,
     /// Whether the WAL is known to have had the last entry. Otherwise the state may be a Raft snapshot.
     pub follows_wal: bool,
+}
+
+impl Loaded {
+    /// Whether this checkpoint and the WAL on `disk` prove that their member has never stored an entry.
+    pub(crate) async fn is_blank(&self, disk: &Arc<dyn Disk>, options: Options) -> bool {
+        if self.start.index != Index(0) {
+            return false;
+        }
+        let survey = Wal::survey(Arc::clone(disk), options, LogStart::BEGINNING).await;
+        survey.is_ok_and(|wal| wal.last().index == Index(0) && wal.loss().is_none() && wal.missing_entries().is_none())
+    }
 }
 
 /// Where the state of a checkpoint comes from.

@@ -169,3 +169,26 @@ async fn apply(
     }
     Ok(Some((state, start)))
 }
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use evenkeel_raft::{HardState, Index, Term};
+    use evenkeel_storage::Batch;
+    use evenkeel_storage_fixtures::{IDENTITY, TestDisk, entry, options};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_delta_beyond_the_wal_is_stale_once_a_later_term_has_begun() {
+        let disk = TestDisk::new().shared();
+        let mut wal = Wal::create(disk.clone(), options(16 << 10)).await.unwrap();
+        let in_term = |term| Batch { hard_state: Some(HardState { term: Term(term), vote: None }), ..Batch::default() };
+        let entries = Vec::from_iter((1..=5).map(|index| entry(1, index, 10, 0)));
+        wal.commit(Batch { entries: &entries, ..in_term(1) }).await.unwrap();
+        let delta = |index| LogStart { index: Index(index), term: Term(1), ..LogStart::BEGINNING };
+        assert!(is_current(&disk, IDENTITY, delta(8)).await);
+        wal.commit(in_term(2)).await.unwrap();
+        assert!(!is_current(&disk, IDENTITY, delta(8)).await);
+        assert!(is_current(&disk, IDENTITY, delta(3)).await, "the WAL still has its last entry");
+    }
+}

@@ -5,18 +5,12 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use evenkeel_raft::ready::Write;
 use evenkeel_raft::{Entry, Index, MissingEntries};
-use evenkeel_storage::wal::Survey;
 use evenkeel_storage::{LogStart, ValueLocation};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::member::lifecycle::Stopped;
 use crate::state::received::ReceivedSnapshot;
 use crate::state::values::Pin;
-
-/// Whether a WAL that follows the first checkpoint proves that its member has never stored an entry.
-pub fn never_had_entries(wal: &Survey) -> bool {
-    wal.last().index == Index(0) && wal.loss().is_none() && wal.missing_entries().is_none()
-}
 
 /// A request to the WAL task.
 pub enum LogWork {

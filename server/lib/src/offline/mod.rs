@@ -73,7 +73,7 @@ impl Directory {
         let ids = Ids { cluster: identity.cluster_id, member: identity.member_id };
         let contradiction = is_marked.then_some(contradiction::LEADER_LACKS_ENTRIES);
         let (incarnation, _) = files::read(&*disk, ids.cluster).await.map_err(|error| error.to_string())?;
-        let is_blank = checkpoint.start.index.0 == 0 && wal.as_ref().is_ok_and(crate::disk::log::never_had_entries);
+        let is_blank = incarnation.is_superseded() && checkpoint.is_blank(&disk, Options::new(identity)).await;
         let stop = if is_blank { ABANDONED } else { SUPERSEDED };
         let contradiction = contradiction.or(incarnation.is_superseded().then_some(stop));
         let mut directory = Directory { disk, ids, incarnation, checkpoint, wal, contradiction, refusal: None };

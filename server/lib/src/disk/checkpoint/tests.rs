@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 
 use evenkeel_mvcc::{Command, LeaseId, Put, Store, ValueRef};
 use evenkeel_raft::NodeId;
-use evenkeel_storage::Wal;
 use evenkeel_storage::real::RealDisk;
-use evenkeel_storage::wal::Options;
 use tempfile::TempDir;
 
 use super::*;
