@@ -15,6 +15,9 @@ const ELECTION_ROUNDS: usize = 12;
 /// Members that are forced at the same moment do not respond to each other yet. Each therefore asks for this many more rounds
 /// than the one with the next lower ID.
 const STAGGER_ROUNDS: usize = 2;
+/// Once a quorum of the old members has responded, a restored member waits for so many rounds without one, because an old member
+/// may only be restarting.
+const QUIET_ROUNDS: u32 = 10;
 
 /// A response of Evenkeel, or else the member list of etcd. That list is empty if nobody has responded.
 pub type EitherProgram = Result<QueryAnswer, Vec<Member>>;
@@ -120,6 +123,26 @@ pub enum Source {
     IsLost,
 }
 
+/// The wait of a restored member for the end of its source.
+#[derive(Default)]
+pub struct Wait {
+    quiet_rounds_left: u32,
+}
+
+impl Wait {
+    /// Judges one round. `has_more_urls` says whether its responses have listed members that were not asked yet.
+    pub fn judge(&mut self, source: Source, has_more_urls: bool) -> Verdict {
+        match source {
+            Source::HasMovedOn => return Verdict::Start,
+            Source::Works | Source::Calls => self.quiet_rounds_left = QUIET_ROUNDS,
+            Source::IsLost if has_more_urls => {}
+            Source::IsLost if self.quiet_rounds_left == 0 => return Verdict::Start,
+            Source::IsLost => self.quiet_rounds_left -= 1,
+        }
+        Verdict::Wait
+    }
+}
+
 /// Whether a restored member listens for callers. One that has peers of its own cannot, because those call too.
 pub fn must_listen(own: &Record, is_alone: bool, answers: &[QueryAnswer]) -> bool {
     is_alone && old_members(own, answers).next().is_none()
@@ -151,4 +174,23 @@ pub fn rival(own: &Record, answers: impl IntoIterator<Item = QueryAnswer>) -> Op
 /// Whether a response from the listed URL of `member` shows that a process at other URLs runs on a copy of its directory.
 pub fn is_original(member: u64, record: &Record, answer: &QueryAnswer) -> bool {
     answer.from == member && answer.incarnation.clone().is_none_or(|theirs| record.agrees_with(&theirs.into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restored_member_outwaits_a_restart_of_its_source() {
+        let mut wait = Wait::default();
+        assert_eq!(wait.judge(Source::IsLost, true), Verdict::Wait);
+        assert_eq!(wait.judge(Source::IsLost, false), Verdict::Start);
+        for source in [Source::Works, Source::Calls] {
+            assert_eq!(wait.judge(source, false), Verdict::Wait);
+            (0..QUIET_ROUNDS).for_each(|_| assert_eq!(wait.judge(Source::IsLost, false), Verdict::Wait));
+            assert_eq!(wait.judge(Source::IsLost, false), Verdict::Start);
+        }
+        assert_eq!(wait.judge(Source::Works, false), Verdict::Wait);
+        assert_eq!(wait.judge(Source::HasMovedOn, false), Verdict::Start);
+    }
 }

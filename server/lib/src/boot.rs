@@ -9,6 +9,9 @@
 //! checkpoint's index, and applies the later entries again once a leader reports them as committed.
 
 mod blank;
+mod open_wal;
+#[cfg(all(test, not(madsim)))]
+mod tests;
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,15 +21,13 @@ use evenkeel_history::table::{self, Start, Startup};
 use evenkeel_mvcc::{Store, ValueRef};
 use evenkeel_raft::types::SnapshotMeta;
 use evenkeel_raft::{Entry, HardState, Index, Raft, Restored, Term, mutant};
-use evenkeel_storage::checkpoint::{CHECKPOINT_DIR, remove_leftovers, retain_deltas, stored_identity};
-use evenkeel_storage::wal::{END_FILE, Identity, LossKind, Options, Repair, Survey};
-use evenkeel_storage::{
-    LogStart, Recovered, ValueLocation, ValueRequest, Wal, WalError, guard, is_out_of_space, without_advice,
-};
+use evenkeel_storage::checkpoint::{CHECKPOINT_DIR, stored_identity};
+use evenkeel_storage::wal::{Identity, Options};
+use evenkeel_storage::{LogStart, Recovered, ValueLocation, Wal, WalError, guard, is_out_of_space};
 use evenkeel_types::thresholds;
 
 use crate::cluster::join::{self, Others};
-use crate::cluster::{self, bootstrap, force_check, force_new, refused};
+use crate::cluster::{self, bootstrap, force_check, force_new, refused, restore_check};
 use crate::config::{ClusterState, Config};
 use crate::disk::checkpoint;
 use crate::disk::delta::Skipped;
@@ -38,11 +39,10 @@ use crate::integrity::rejoin::{ASIDE, Plan};
 use crate::integrity::wal;
 use crate::member::incarnation::{Record, files, random};
 use crate::member::{Ids, failpoint, space};
-use crate::offline::older_copy::OlderCopy;
 use crate::release::{self, Release};
-use crate::state::{Cluster, State, evicted};
+use crate::state::{Cluster, State};
 
-/// How often a new member whose disk is full tries to create its files.
+/// How often a starting member whose disk is full tries again.
 const FULL_DISK_PAUSE: Duration = Duration::from_secs(1);
 
 /// A member that has been recovered or initialized, and is ready to run.
@@ -106,7 +106,7 @@ pub async fn boot(config: &Config, env: &Env) -> Result<Booted, ServeError> {
             stored => return rejoin(config, env, plan, stored.is_some()).await,
         }
     }
-    let ((ids, cluster, incarnation), needs_repair) = identify(config, env).await?;
+    let Identified { ids, cluster, incarnation, needs_repair } = identify(config, env).await?;
     let identity = Identity { cluster_id: ids.cluster, member_id: ids.member };
     let (booted, known) = match checkpoint::newest(&env.disk, identity, config.mutants).await {
         Ok(None) => return initialise(config, env, ids, cluster, incarnation).await,
@@ -149,9 +149,18 @@ async fn rejoin(config: &Config, env: &Env, plan: Plan, has_its_files: bool) -> 
     Ok(Booted { has_rejoined: true, ..booted })
 }
 
-/// Determines this member's IDs, its incarnation and, if it has no data yet, the initial cluster. Also returns whether a
-/// copy of the incarnation needs a repair.
-async fn identify(config: &Config, env: &Env) -> Result<((Ids, Cluster, Record), bool), ServeError> {
+/// Who a starting member is.
+struct Identified {
+    ids: Ids,
+    /// The initial cluster. It is empty if the member has data.
+    cluster: Cluster,
+    incarnation: Record,
+    /// Whether one of the two stored copies of the incarnation needs a repair.
+    needs_repair: bool,
+}
+
+/// Takes the identity from the directory, or else from the flags and the peers.
+async fn identify(config: &Config, env: &Env) -> Result<Identified, ServeError> {
     if let Some(stored) = stored_identity(&*env.disk).await.map_err(|e| bad_data(config, e))? {
         let ids = Ids { cluster: stored.cluster_id, member: stored.member_id };
         let (incarnation, is_intact) = stored_incarnation(config, env, ids).await?;
@@ -160,7 +169,7 @@ async fn identify(config: &Config, env: &Env) -> Result<((Ids, Cluster, Record),
         match startup(config, table::State::of(&incarnation, log_is_empty)) {
             Startup::Discard => blank::discard(&*env.disk).await.map_err(|e| bad_data(config, e))?,
             Startup::Refuse(refusal) => return Err(refused(config, refusal)),
-            _ => return Ok(((ids, Cluster::default(), incarnation), !is_intact)),
+            _ => return Ok(Identified { ids, cluster: Cluster::default(), incarnation, needs_repair: !is_intact }),
         }
     }
     let identified = identify_new(config, env).await;
@@ -170,7 +179,8 @@ async fn identify(config: &Config, env: &Env) -> Result<((Ids, Cluster, Record),
     {
         return Err(bad_data(config, error));
     }
-    Ok((identified?, false))
+    let (ids, cluster, incarnation) = identified?;
+    Ok(Identified { ids, cluster, incarnation, needs_repair: false })
 }
 
 /// Determines the IDs, the initial cluster and the incarnation for a directory without a checkpoint.
@@ -233,7 +243,8 @@ async fn recover(
 ) -> Result<Booted, ServeError> {
     let disk = &env.disk;
     if startup(config, table::State::of(&incarnation, false)) == Startup::AwaitOldMembers {
-        let record = force_check::await_old_members(config, env, &incarnation, ids.member, found.state.cluster()).await;
+        let record =
+            restore_check::await_old_members(config, env, &incarnation, ids.member, found.state.cluster()).await;
         incarnation = record.with_founder(ids.member, random(env));
         store_incarnation(config, env, &incarnation).await?;
     }
@@ -244,33 +255,20 @@ async fn recover(
     disk.sync_dir(directory).await.map_err(|e| bad_data(config, e))?;
     let storage = release::admit(config.release, found.storage, found.state.cluster().version)
         .map_err(|e| bad_data(config, e))?;
-    if let Some(Skipped::Unreadable(problem) | Skipped::Inconsistent(problem)) = &found.skipped {
-        tracing::error!(
-            problem,
-            "an incremental checkpoint cannot be used, so its entries are replayed. Check the disk"
-        );
-    }
-    if let Some(Skipped::Inconsistent(reason)) = &found.skipped {
-        env.observer.observe(Event::Distrusted { reason });
-    }
+    report_skipped_delta(env, &found);
     failpoint!(env, "boot.before_wal");
-    let survey = survey(config, env, ids, found.start).await;
-    if survey.is_err() {
-        refuse_older_copy(config, env).await?;
-    }
-    let survey = survey.map_err(|e| bad_wal(config, e))?;
+    let survey = open_wal::read(config, env, ids, found.start).await?;
     let before = cluster_after(&found.state, survey.entries());
-    let (left, has_data) = match config.force_new_cluster {
-        true => (
-            force_check::check(config, env, ids, &incarnation, &before, survey.last())
-                .await
-                .map_err(|it| refused(config, it))?,
-            Index(0) < survey.last().index,
-        ),
-        false => (force_check::Left::default(), Index(1) < survey.last().index),
+    let left = match config.force_new_cluster {
+        true => force_check::check(config, env, ids, &incarnation, &before, survey.last()).await,
+        false => Ok(force_check::Left::default()),
     };
+    let left = left.map_err(|refusal| refused(config, refusal))?;
+    // A start without the flag only completes an interrupted recovery, whose own entry is no data.
+    let last_without_data = if config.force_new_cluster { Index(0) } else { Index(1) };
+    let has_data = last_without_data < survey.last().index;
     let has_peers = !config.force_new_cluster && wal::has_other_voters(&before.configuration, ids.member);
-    let (mut wal, mut recovered, mut evicted) = open_wal(config, env, ids, survey, &found, has_peers).await?;
+    let (mut wal, mut recovered, mut evicted) = open_wal::open(config, env, ids, survey, &found, has_peers).await?;
     let missing = wal.missing_entries().filter(|_| has_peers);
     failpoint!(env, "boot.wal_read");
     if repairs_incarnation
@@ -279,14 +277,7 @@ async fn recover(
     {
         return Err(bad_data(config, error));
     }
-    if found.was_corrected {
-        let identity = options(config, ids).identity;
-        checkpoint::rewrite(disk, identity, found.base).await.map_err(|e| bad_data(config, e))?;
-    }
-    // If the WAL has lost entries that a delta covers, the full checkpoint is no longer enough.
-    if found.base < found.start.index && recovered.base.0 == found.start.index {
-        Box::pin(checkpoint::merge_deltas(disk, ids, &found, storage)).await.map_err(|e| bad_data(config, e))?;
-    }
+    repair_checkpoint(config, env, ids, &found, storage, &recovered).await?;
     let proven = proven_hard_state(recovered.hard_state, found.start.term, ids);
     mutant!(config.mutants, CheckpointTermIgnored, differs proven != recovered.hard_state =>
         let proven = recovered.hard_state);
@@ -343,100 +334,43 @@ async fn recover(
     })
 }
 
+fn report_skipped_delta(env: &Env, found: &checkpoint::Loaded) {
+    if let Some(Skipped::Unreadable(problem) | Skipped::Inconsistent(problem)) = &found.skipped {
+        tracing::error!(
+            problem,
+            "an incremental checkpoint cannot be used, so its entries are replayed. Check the disk"
+        );
+    }
+    if let Some(Skipped::Inconsistent(reason)) = &found.skipped {
+        env.observer.observe(Event::Distrusted { reason });
+    }
+}
+
+/// Rewrites a checkpoint that had a flipped bit, or that the `recovered` WAL no longer continues.
+async fn repair_checkpoint(
+    config: &Config,
+    env: &Env,
+    ids: Ids,
+    found: &checkpoint::Loaded,
+    storage: Release,
+    recovered: &Recovered,
+) -> Result<(), ServeError> {
+    let disk = &env.disk;
+    if found.was_corrected {
+        let identity = options(config, ids).identity;
+        checkpoint::rewrite(disk, identity, found.base).await.map_err(|e| bad_data(config, e))?;
+    }
+    // If the WAL has lost entries that a delta covers, the full checkpoint is no longer enough.
+    if found.base < found.start.index && recovered.base.0 == found.start.index {
+        Box::pin(checkpoint::merge_deltas(disk, ids, found, storage)).await.map_err(|e| bad_data(config, e))?;
+    }
+    Ok(())
+}
+
 /// The membership at the end of the Raft log.
 fn cluster_after(state: &State, entries: &[(Entry, ValueLocation)]) -> Cluster {
     let logged = cluster::apply::logged(state.members(), entries.iter().map(|(entry, _)| entry));
     logged.last().expect("there is at least the applied configuration")
-}
-
-async fn survey(config: &Config, env: &Env, ids: Ids, start: LogStart) -> Result<Survey, WalError> {
-    let limit = evicted::limit(config);
-    mutant!(config.mutants, enabled StartLoadsAllEntries => let limit = evenkeel_storage::wal::PayloadLimit::NONE);
-    Wal::survey_within(Arc::clone(&env.disk), options(config, ids), start, limit).await
-}
-
-/// A WAL that is open for writing, its contents, and the entries whose payloads are evicted.
-type Opened = (Wal, Recovered, Vec<(Index, ValueRef)>);
-
-/// Opens the WAL, unless it has lost too much.
-async fn open_wal(
-    config: &Config,
-    env: &Env,
-    ids: Ids,
-    survey: Survey,
-    found: &checkpoint::Loaded,
-    has_peers: bool,
-) -> Result<Opened, ServeError> {
-    let refusal = wal::refusal(&survey, found, has_peers).await;
-    if refusal.is_some() || OlderCopy::is_possible(&survey) {
-        refuse_older_copy(config, env).await?;
-    }
-    mutant!(config.mutants, EndFileTrusted,
-        when survey.has_end_file() && survey.loss().is_none() && !survey.has_partial_batch() =>
-        let refusal = refusal.filter(|_| survey.missing_entries().is_some()));
-    if let Some(refusal) = refusal {
-        let is_unbounded = survey.loss().is_some_and(|loss| loss.kind == LossKind::Unbounded);
-        return Err(if is_unbounded { damaged(config, refusal) } else { bad_wal(config, refusal) });
-    }
-    // The previous process may have left a partial or a superseded checkpoint. Remove those before any write, because the disk
-    // may be full. A directory that is refused keeps them, because an older checkpoint may be the one that fits the WAL.
-    remove_leftovers(&*env.disk, found.base).await.map_err(|e| bad_data(config, e))?;
-    retain_deltas(&*env.disk, found.base, found.start.index).await.map_err(|e| bad_data(config, e))?;
-    if survey.has_lost_end_file() {
-        tracing::warn!(
-            "{END_FILE} is missing or corrupt, and is being rewritten. Without it, an outdated copy of the newest \
-             WAL segment cannot be detected. Check the disk"
-        );
-    }
-    let has_loss = survey.loss().is_some();
-    if let Some(loss) = survey.loss() {
-        env.observer.observe(Event::LastBatchDropped);
-        let (problem, next) =
-            (without_advice(&loss.error()), "the other members will resend any committed entries that it contained");
-        match loss.kind {
-            LossKind::Uncertain if has_peers => tracing::warn!(problem, "removed the last write of the WAL; {next}"),
-            LossKind::Uncertain => tracing::warn!(problem, "removed the last write of the WAL"),
-            _ if has_peers => tracing::error!(problem, "the last write of the WAL is corrupt; {next}. Check the disk"),
-            _ => tracing::error!(problem, "the last write of the WAL is corrupt; nothing is lost. Check the disk"),
-        }
-    }
-    let (wal, mut recovered, evicted) = Box::pin(open_when_there_is_room(config, env, survey, found.start, ids))
-        .await
-        .map_err(|e| bad_wal(config, e))?;
-    if let Some(Repair { file, offset, bytes }) = recovered.repaired.take().filter(|_| !has_loss) {
-        tracing::warn!(file, offset, bytes, "removed a torn, unacknowledged write at the end of the log");
-    }
-    Ok((wal, recovered, evicted))
-}
-
-/// Opening may add a record for which the last segment has no room. The member then waits for space, as a running one does.
-async fn open_when_there_is_room(
-    config: &Config,
-    env: &Env,
-    mut survey: Survey,
-    start: LogStart,
-    ids: Ids,
-) -> Result<Opened, WalError> {
-    let located =
-        |ValueRequest { place: ValueLocation { segment, offset, len }, crc }| ValueRef { segment, offset, len, crc };
-    loop {
-        let evicted = survey.evicted().map(|(index, request)| (index, located(request))).collect();
-        match survey.open().await {
-            Err(error @ WalError::NoRoom { .. }) => {
-                tracing::error!(%error, "the disk is full, so this member cannot start yet")
-            }
-            opened => return opened.map(|(wal, recovered)| (wal, recovered, evicted)),
-        }
-        env.clock.sleep(FULL_DISK_PAUSE).await;
-        survey = self::survey(config, env, ids, start).await?;
-    }
-}
-
-async fn refuse_older_copy(config: &Config, env: &Env) -> Result<(), ServeError> {
-    match Box::pin(OlderCopy::search(&env.disk)).await {
-        Some(copy) => Err(damaged(config, copy.advice())),
-        None => Ok(()),
-    }
 }
 
 fn note_if_only_member(raft: &Raft, ids: Ids, wal: &mut Wal) {
@@ -532,14 +466,6 @@ pub(crate) fn bad_data(config: &Config, error: impl fmt::Display) -> ServeError 
 
 fn damaged(config: &Config, error: impl fmt::Display) -> ServeError {
     ServeError::Damaged(bad_data(config, error).to_string())
-}
-
-fn bad_wal(config: &Config, error: WalError) -> ServeError {
-    match error {
-        WalError::Damaged { .. } => damaged(config, error),
-        // A missing file is not corruption: it may be on a disk that is not mounted.
-        error => bad_data(config, error),
-    }
 }
 
 pub(crate) fn options(config: &Config, ids: Ids) -> Options {

@@ -1,10 +1,9 @@
-//! Queries the old members for [`evenkeel_history::recovery`], which keeps a recovery from splitting a working cluster.
+//! Queries the old members before `--force-new-cluster`, so that [`evenkeel_history::recovery`] can refuse to split a working cluster.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use evenkeel_history::recovery::{self, Force, Source};
-use evenkeel_history::refusal::AWAITS_OLD_MEMBERS;
+use evenkeel_history::recovery::{self, Force};
 use evenkeel_history::{Refusal, Verdict};
 use evenkeel_proto::peer::query::Question;
 use evenkeel_proto::peer::{Query, WhoIsThere};
@@ -19,53 +18,7 @@ use crate::member::{Context, Ids, address};
 use crate::state::Cluster;
 
 /// How long a round waits for each peer.
-const TIMEOUT: Duration = Duration::from_secs(3);
-/// Once a quorum of the old members has responded, a restored member waits for so many rounds without one, because an old member
-/// may only be restarting.
-const QUIET_ROUNDS: u32 = 10;
-/// A restored member logs why it waits in one of so many rounds.
-const ROUNDS_PER_LOG: u32 = 10;
-/// The most peer URLs that a restored member asks.
-const URLS_MAX: usize = 64;
-
-/// Lets a restored member wait while a quorum of its old cluster responds. `known` is its new cluster. A
-/// rehearsal, which runs where no old member has served, asks nobody. Returns the record with which the member starts.
-pub async fn await_old_members(config: &Config, env: &Env, own: &Record, member: u64, known: &Cluster) -> Record {
-    let listed = known.members.get(&member).map_or(&[][..], |info| &info.peer_urls);
-    let own_urls = [listed, address::advertised_peer_urls(config)].concat();
-    let is_own = async |url: &String| address::resolve_to_overlap(env, &own_urls, std::slice::from_ref(url)).await;
-    let sources = own.source_peer_urls().iter().cloned().zip(join_all(own.source_peer_urls().iter().map(is_own)).await);
-    let place = Vec::from_iter(sources.filter_map(|(url, is_own)| is_own.then_some(url)));
-    if place.is_empty() {
-        return own.clone();
-    }
-    let mut urls = BTreeSet::from_iter(own.source_peer_urls().iter().chain(join::others(config)).cloned());
-    let (question, mut rounds_left, mut next_log) = (Query::default(), 0, 0);
-    for round in (0_u32..).take_while(|_| !config.force_new_cluster_unchecked) {
-        let others = urls.iter().filter(|url| !place.contains(url) && !own_urls.contains(url)).take(URLS_MAX);
-        let responses = join_all(others.map(|url| join::ask_repeatedly(env, url, &question, TIMEOUT))).await;
-        let answers = Vec::from_iter(responses.into_iter().flatten());
-        // The members may have changed since the snapshot file was saved.
-        let asked = urls.len();
-        let listed = recovery::old_members(own, &answers).flat_map(|it| &it.members).flat_map(|it| &it.peer_urls);
-        urls.extend(listed.take(URLS_MAX.saturating_sub(asked)).cloned());
-        let is_called =
-            recovery::must_listen(own, known.members.len() == 1, &answers) && env.network.is_contacted().await;
-        match recovery::source(own, &place, &answers, is_called, config.mutants) {
-            Source::HasMovedOn => return own.clone(),
-            Source::Works | Source::Calls => rounds_left = QUIET_ROUNDS,
-            Source::IsLost if asked < urls.len() => {}
-            Source::IsLost if rounds_left == 0 => break,
-            Source::IsLost => rounds_left -= 1,
-        }
-        if rounds_left == QUIET_ROUNDS && next_log <= round {
-            next_log = round + ROUNDS_PER_LOG;
-            tracing::warn!(peer_urls = ?urls, "{AWAITS_OLD_MEMBERS}");
-        }
-        env.clock.sleep(config.election_timeout / 2).await;
-    }
-    own.clone().taking_over(&place)
-}
+pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What a forced member leaves behind.
 #[derive(Default)]

@@ -11,6 +11,7 @@
 //! - [`bootstrap`]: bootstrapping a cluster, and the meaning of the bootstrap flags once a member has data.
 //! - [`join`]: joining a cluster with an empty data directory.
 //! - [`force_new`]: the recovery with `--force-new-cluster`, which [`force_check`] may refuse.
+//! - `restore_check`: a restored member waits while its old cluster works.
 //! - [`peer_check`]: how a member learns of a recovery, or of a peer with another history.
 //! - [`first_start`]: a new member reports its start and checks its ID.
 //! - [`started`]: the other members record that start.
@@ -44,6 +45,7 @@ pub mod peer_check;
 mod propose;
 pub mod query;
 pub mod removal;
+pub(crate) mod restore_check;
 pub mod roster;
 pub mod rules;
 pub mod space_alarm;
