@@ -22,10 +22,23 @@ pub struct Scope {
     pub size: SampleSize,
 }
 
+/// The part of a scenario that a result is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Subject {
+    /// An expectation.
+    Expectation,
+    /// A step, which must have an effect.
+    Step,
+    /// A client group, which must start.
+    ClientGroup,
+}
+
 /// The result of one expectation, with what is needed to decide whether to print it.
 pub struct Evaluation {
     /// The result of the expectation.
     pub assessment: Assessment,
+    /// What the result is about.
+    pub subject: Subject,
     /// Whether the expectation spans several runs.
     about_many: bool,
     /// Whether the scenario defines the expectation itself, as opposed to a default expectation.
@@ -58,7 +71,12 @@ pub fn judge_file(file: &PlannedFile, runs: &[RunSummary], scope: Scope) -> Vec<
         let step = judgement.expect.strip_prefix(STEP_CLAIM);
         let is_client = judgement.expect.starts_with(CLIENT_OUTCOME);
         let own = spec.is_some() || is_client || file.scenario.steps.iter().any(|own| Some(own.id.as_str()) == step);
-        possible.then_some(Evaluation { assessment, about_many: across || over_seeds, own })
+        let subject = match spec {
+            None if step.is_some() => Subject::Step,
+            None if is_client => Subject::ClientGroup,
+            _ => Subject::Expectation,
+        };
+        possible.then_some(Evaluation { assessment, subject, about_many: across || over_seeds, own })
     };
     assess(&file.scenario, runs, scope.size).into_iter().filter_map(tell).collect()
 }

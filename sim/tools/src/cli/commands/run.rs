@@ -96,7 +96,7 @@ impl FileResult {
         self.examples.of(&told.assessment, file, &self.summaries)
     }
 
-    /// The number of expectations that no run exercised.
+    /// The number of expectations, steps and client groups that no run exercised.
     pub fn untested(&self) -> usize {
         self.told.iter().filter(|told| told.is_untested()).count()
     }
@@ -127,7 +127,7 @@ pub struct RunArgs {
     /// Output format
     #[arg(long, value_enum, default_value_t)]
     pub format: Format,
-    /// Also fail if an expectation was not exercised by any run, or if there is a warning
+    /// Also fail if an expectation, a step or a client group was not exercised by any run, or if there is a warning
     #[arg(long)]
     pub strict: bool,
     /// If the selected seeds leave an expectation untested, or undecided and not met, add seeds until it has a verdict
@@ -212,7 +212,8 @@ pub fn run(args: RunArgs, world: &World, out: &mut dyn Write) -> Result<bool, Er
     let fails_strict = strict && results.iter().any(|result| 0 < result.untested());
     if fails_strict {
         note(format_args!(
-            "FAILED: --strict requires every expectation to be tested; add seeds or change the scenario"
+            "FAILED: --strict requires every expectation, step and client group to be tested; add seeds or change \
+             the scenario"
         ));
     }
     Ok(meets_strict() && !fails_strict && results.iter().all(|result| result.holds()))

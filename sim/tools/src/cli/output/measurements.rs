@@ -3,7 +3,7 @@
 //! A few files get one row for each matrix cell and client group, with the medians and the worst values in separate tables.
 //! A larger selection gets one row for each file. Every column is aggregated on its own, so a row need not be one run.
 //!
-//! The median of an even number of runs is the higher of the two middle values.
+//! The median of an even number of runs is the higher of the two middle values, so two runs get only the table of the worst.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
@@ -202,8 +202,8 @@ fn title(file: &PlannedFile, result: &FileResult, statistic: &str) -> String {
 }
 
 fn write_file(file: &PlannedFile, result: &FileResult, out: &mut dyn Write) -> io::Result<()> {
-    let has_one_seed = result.measured.iter().all(|cell| cell.seeds.len() == 1);
-    let statistics = if has_one_seed { &[Statistic::Median][..] } else { &[Statistic::Median, Statistic::Worst] };
+    let are_equal = result.measured.iter().all(|cell| cell.seeds.len() <= 2);
+    let statistics = if are_equal { &[Statistic::Worst][..] } else { &[Statistic::Median, Statistic::Worst] };
     for statistic in statistics {
         let remark = if result.total.failed == 0 { "" } else { " (a failed run counts up to its failure)" };
         let title = title(file, result, statistic.name()) + remark;

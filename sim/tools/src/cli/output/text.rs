@@ -12,7 +12,7 @@ use evenkeel_sim_base::record::{RunReport, Verdict};
 use super::measurements;
 use super::table::{Table, count, duration, speed_up};
 use crate::cli::commands::run::{FileResult, Tally};
-use crate::runner::aggregate::Evaluation;
+use crate::runner::aggregate::{Evaluation, Subject};
 use crate::runner::plan::{Changes, Plan, cell_key};
 
 /// The maximum number of failures of one file that are printed in full.
@@ -160,14 +160,24 @@ fn overview(plan: &Plan, results: &[FileResult], wall: Duration) -> String {
     table.render()
 }
 
-/// The notes on expectations that have not failed, but that no run exercised or that need more seeds.
+/// The notes on the parts of scenarios that have not failed, but that no run exercised or that need more seeds.
 fn remarks(results: &[FileResult]) -> String {
-    let remark = |of: fn(&FileResult) -> usize, state: &str| match results.iter().map(of).sum() {
-        0usize => String::new(),
-        1 => format!(", 1 expectation {state}"),
-        many => format!(", {many} expectations {state}"),
+    let remark = |count: usize, noun: &str, state: &str| match count {
+        0 => String::new(),
+        1 => format!(", 1 {noun} {state}"),
+        many => format!(", {many} {noun}s {state}"),
     };
-    remark(FileResult::untested, "never tested") + &remark(FileResult::undecided, "undecided (too few seeds)")
+    let untested = |subject: Subject, noun: &str| {
+        let all = results.iter().flat_map(|result| &result.told);
+        remark(all.filter(|told| told.subject == subject && told.is_untested()).count(), noun, "never tested")
+    };
+    [
+        untested(Subject::Expectation, "expectation"),
+        untested(Subject::Step, "step"),
+        untested(Subject::ClientGroup, "client group"),
+        remark(results.iter().map(FileResult::undecided).sum(), "expectation", "undecided (too few seeds)"),
+    ]
+    .concat()
 }
 
 fn verdict(tally: &Tally, holds: bool) -> String {
