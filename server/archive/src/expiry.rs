@@ -36,6 +36,7 @@ impl Period {
             age += Duration::from_millis(pause).min(2 * self.snapshot_interval);
             Duration::from_millis(self.retention) < age && manifest.end.time < cutoff
         });
+        assert!(base.is_none() || base < timeline.all(Kind::Manifest).next_back(), "a newer snapshot follows the base");
         mutant!(self.mutants, RetentionDropsBase, when base.is_some() =>
             let base = timeline.all(Kind::Manifest).find(|manifest| cutoff <= manifest.end.time));
         base

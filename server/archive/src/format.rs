@@ -33,6 +33,9 @@ use crate::error::{Error, Result};
 const MAGIC: &[u8] = b"evenkeel-backup\n";
 const HEADER_BYTES: usize = MAGIC.len() + 2;
 const CHECKSUM_BYTES: usize = 32;
+/// The stored form of [`KeyChange::Replaced`]. It must equal no agent's keys and must not be empty, because release 0.4.0 also
+/// concludes from this that a snapshot is due and that encryption is required.
+const MIXED_RECIPIENTS: &str = "mixed";
 /// The directory with the head of each timeline.
 pub const HEADS: &str = "timelines";
 pub(crate) const SNAPSHOTS: &str = "snapshots";
@@ -179,7 +182,7 @@ pub struct Head {
     /// The name of the newest manifest.
     #[prost(string, tag = "3")]
     pub(crate) manifest: String,
-    /// The public keys to which that snapshot and the later changes are encrypted.
+    /// The public keys to which that snapshot and the later changes are encrypted, or `mixed` if those differ.
     #[prost(string, tag = "4")]
     pub(crate) recipients: String,
     /// The retention that an agent has last used. An agent without one of its own must not shorten it.
@@ -190,7 +193,31 @@ pub struct Head {
     pub(crate) arrival: u32,
 }
 
+/// How an agent's public keys compare with those of a timeline.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum KeyChange {
+    /// The timeline has no snapshot yet.
+    First,
+    /// The newest snapshot and all later changes have these keys.
+    Unchanged,
+    /// Some of them have other keys. That lasts until the next snapshot, even if the earlier keys return.
+    Replaced,
+}
+
 impl Head {
+    /// Records that the next objects are encrypted to `recipients`.
+    pub(crate) fn adopt_recipients(&mut self, recipients: String) -> KeyChange {
+        if self.manifest.is_empty() {
+            self.recipients = recipients;
+            KeyChange::First
+        } else if self.recipients == recipients {
+            KeyChange::Unchanged
+        } else {
+            self.recipients = MIXED_RECIPIENTS.into();
+            KeyChange::Replaced
+        }
+    }
+
     pub(crate) fn record(&self) -> Record {
         self.incarnation.clone().unwrap_or_default().into()
     }
@@ -292,9 +319,52 @@ pub(crate) fn decode(name: &str, bytes: &Bytes) -> Result<(Bytes, bool)> {
         return Err(Error::corrupt(name, "has a wrong checksum: it is truncated, altered or from another place"));
     }
     match bytes[MAGIC.len()] {
-        version if version <= Version::InParts as u8 => {
+        version if [Version::Whole as u8, Version::InParts as u8].contains(&version) => {
             Ok((bytes.slice(HEADER_BYTES..end), bytes[MAGIC.len() + 1] != 0))
         }
         version => Err(Error::Refused(format!("{name} has format {version}; use a newer evenkeel-backup"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NAME: &str = "changes/00000001/name";
+
+    /// An object as the module's comment defines it.
+    fn object(version: u8) -> Bytes {
+        let contents = [&b"evenkeel-backup\n"[..], &[version, 0], b"message"].concat();
+        let sum = Sha256::digest([NAME.as_bytes(), &contents].concat());
+        [&contents[..], &sum[..]].concat().into()
+    }
+
+    /// Release 0.4.0 reads the byte after the magic string, and refuses everything but 1. It would take a part for a whole change.
+    #[test]
+    fn only_a_change_in_parts_has_the_version_that_the_first_release_refuses() {
+        assert_eq!(Framer::new(NAME, Version::Whole, false).push(b"message", true), object(1));
+        let mut framer = Framer::new(NAME, Version::InParts, false);
+        assert_eq!([framer.push(b"mes", false), framer.push(b"sage", true)].concat(), object(2));
+    }
+
+    #[test]
+    fn an_unknown_version_is_refused_and_does_not_count_as_corruption() {
+        for version in [1, 2] {
+            assert_eq!(decode(NAME, &object(version)).unwrap(), (Bytes::from("message"), false));
+        }
+        for version in [0, 3] {
+            assert!(matches!(decode(NAME, &object(version)), Err(Error::Refused(_))), "version {version}");
+        }
+    }
+
+    #[test]
+    fn earlier_keys_do_not_count_as_unchanged_after_others_were_used() {
+        let mut head = Head::default();
+        assert_eq!(head.adopt_recipients("right".into()), KeyChange::First);
+        head.manifest = "newest".into();
+        assert_eq!(head.adopt_recipients("right".into()), KeyChange::Unchanged);
+        assert_eq!(head.adopt_recipients("wrong".into()), KeyChange::Replaced);
+        assert_eq!(head.adopt_recipients("right".into()), KeyChange::Replaced);
+        assert_eq!(head.recipients, "mixed");
     }
 }

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use evenkeel::restore::RestoreError;
@@ -22,8 +23,10 @@ use crate::env::Host;
 use crate::error::{Error, Result};
 use crate::format::{Kind, Manifest, Object, Point, Segment};
 
-/// The number of segments, and of parts of a snapshot file, that are downloaded at once.
-const DOWNLOADS_MAX: (usize, usize) = (32, 4);
+/// The number of segments that are downloaded at once.
+const SEGMENT_DOWNLOADS_MAX: usize = 32;
+/// The number of parts of a snapshot file that are downloaded at once.
+const PART_DOWNLOADS_MAX: usize = 4;
 /// The segments that are downloaded ahead have at most this size, unless there is only one.
 const AHEAD_BYTES_MAX: u32 = 24 << 20;
 
@@ -58,6 +61,44 @@ fn blame(object: &Object) -> impl Fn(RestoreError) -> Error {
     }
 }
 
+/// A state on its way from a snapshot to a target.
+struct Replay {
+    state: RollForward,
+    /// The point that the state has reached.
+    point: Point,
+    target: Target,
+    /// See [`Reader::is_inexact`].
+    is_inexact: bool,
+}
+
+impl Replay {
+    /// Applies those changes of a segment that the state lacks. Breaks at the first one that follows the target.
+    async fn apply(&mut self, object: &Object, mut segment: Segment) -> Result<ControlFlow<()>> {
+        let mut previous = segment.start;
+        for change in std::mem::take(&mut segment.changes) {
+            let next = segment.point_of(&change);
+            if let Target::Time(time) = self.target
+                && time < next.time
+            {
+                self.is_inexact = segment.exact_until < time;
+            }
+            // A segment may overlap with the snapshot, or with another agent's segment.
+            if self.point.index < next.index {
+                if self.target.is_reached(self.point) || self.target.is_before(next) {
+                    return Ok(ControlFlow::Break(()));
+                }
+                if previous != self.point.position() {
+                    return Err(Error::corrupt(&object.name(), "continues another history than the objects before it"));
+                }
+                self.state.apply(change).await.map_err(blame(object))?;
+                self.point = next;
+            }
+            previous = next.position();
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+}
+
 impl<'a> Reader<'a> {
     /// Creates a reader.
     pub fn new(archive: &'a Archive, host: &'a dyn Host, timeline: Timeline) -> Reader<'a> {
@@ -73,10 +114,9 @@ impl<'a> Reader<'a> {
 
     /// Restores `target`, or else the newest point. That fails if a later point has been lost.
     pub async fn restore(&mut self, target: Option<Target>) -> Result<(Point, RolledForward)> {
+        // Each round but the last discards one corrupt object.
         loop {
-            let is_last = |end: &Point| self.timeline.problems.iter().all(|(index, _)| *index <= end.index);
-            let target = target.or_else(|| self.timeline.newest().filter(is_last).map(|end| Target::Index(end.index)));
-            let target = target.ok_or(Error::NotRestorable)?;
+            let target = target.or_else(|| self.last_point()).ok_or(Error::NotRestorable)?;
             let chain = self.timeline.plan(target).ok_or(Error::NotRestorable)?;
             let restored = self.replay(chain, target).await;
             if let Some(restored) = self.unless_corrupt(restored)? {
@@ -85,41 +125,33 @@ impl<'a> Reader<'a> {
         }
     }
 
-    async fn replay(&mut self, chain: Chain, target: Target) -> Result<(Point, RolledForward)> {
-        let (mut state, mut point) = (self.load(&chain.manifest).await?, chain.manifest.end);
-        let mut segments = self.segments(chain.segments);
-        self.is_inexact = false;
-        'segments: while let Some((object, segment)) = segments.next().await {
-            let mut segment = segment?;
-            let mut previous = segment.start;
-            self.intact.insert(object);
-            for change in std::mem::take(&mut segment.changes) {
-                let next = segment.point_of(&change);
-                if let Target::Time(time) = target
-                    && time < next.time
-                {
-                    self.is_inexact = segment.exact_until < time;
-                }
-                if point.index < next.index {
-                    if target.is_reached(point) || target.is_before(next) {
-                        break 'segments;
-                    }
-                    if previous != point.position() {
-                        return Err(Error::corrupt(
-                            &object.name(),
-                            "continues another history than the objects before it",
-                        ));
-                    }
-                    state.apply(change).await.map_err(blame(&object))?;
-                    point = next;
-                }
-                previous = next.position();
-            }
-        }
-        self.host.busy("building the index");
-        Ok((point, state.finish(point.position()).await.map_err(blame(&chain.manifest))?))
+    /// The newest point, unless a later object is missing or corrupt.
+    fn last_point(&self) -> Option<Target> {
+        let newest = self.timeline.newest()?;
+        let has_lost_later = self.timeline.problems.iter().any(|(index, _)| newest.index < *index);
+        (!has_lost_later).then_some(Target::Index(newest.index))
     }
 
+    async fn replay(&mut self, chain: Chain, target: Target) -> Result<(Point, RolledForward)> {
+        let state = self.load(&chain.manifest).await?;
+        let mut replay = Replay { state, point: chain.manifest.end, target, is_inexact: false };
+        let mut segments = self.segments(chain.segments);
+        while let Some((object, segment)) = segments.next().await {
+            let segment = segment?;
+            self.intact.insert(object);
+            if replay.apply(&object, segment).await?.is_break() {
+                break;
+            }
+        }
+        let Replay { state, point, is_inexact, .. } = replay;
+        assert!(!target.is_before(point), "a restore has no change that follows its target");
+        self.is_inexact = is_inexact;
+        self.host.busy("building the index");
+        let state = state.finish(point.position()).await.map_err(blame(&chain.manifest))?;
+        Ok((point, state))
+    }
+
+    /// Downloads, decrypts and loads a snapshot.
     async fn load(&mut self, manifest: &Object) -> Result<RollForward> {
         let mut spool = self.host.spool().map_err(Error::scratch)?;
         let file = self.download(manifest, &mut spool).await?;
@@ -143,7 +175,7 @@ impl<'a> Reader<'a> {
         }
         let part_bytes = thresholds::DOWNLOADED_BYTES.get();
         let get = |at: u64| self.archive.get(name, at..total.min(at + part_bytes as u64));
-        let mut parts = stream::iter((0..total).step_by(part_bytes)).map(get).buffered(DOWNLOADS_MAX.1);
+        let mut parts = stream::iter((0..total).step_by(part_bytes)).map(get).buffered(PART_DOWNLOADS_MAX);
         while let Some(part) = parts.next().await {
             let part = part?;
             sha.update(&part);
@@ -157,6 +189,7 @@ impl<'a> Reader<'a> {
         Ok(file)
     }
 
+    /// Downloads ahead, and returns the objects in order. A gap or a hash is only checked, and gives an empty segment.
     fn segments(&self, objects: Vec<Object>) -> BoxStream<'a, (Object, Result<Segment>)> {
         let sized = Vec::from_iter(objects.into_iter().map(|object| (object, self.timeline.objects[&object])));
         let (archive, host, total) = (self.archive, self.host, sized.iter().map(|it| it.1).sum());
@@ -173,7 +206,7 @@ impl<'a> Reader<'a> {
             host.progress("reading the changes", size, total);
             (object, segment, permit)
         };
-        let downloads = stream::iter(sized).then(admit).map(read).buffered(DOWNLOADS_MAX.0);
+        let downloads = stream::iter(sized).then(admit).map(read).buffered(SEGMENT_DOWNLOADS_MAX);
         downloads.map(|(object, segment, _permit)| (object, segment)).boxed()
     }
 
@@ -238,7 +271,11 @@ impl<'a> Reader<'a> {
     pub async fn verify(&mut self, count: usize, report: &mut (dyn FnMut(Comparison) + Send)) -> Result<()> {
         let manifests = Vec::from_iter(self.timeline.all(Kind::Manifest));
         let skipped = manifests.len().saturating_sub(count);
-        let first = manifests.get(skipped).map(|manifest| manifest.end).filter(|_| 0 < skipped).unwrap_or_default();
+        let first = match manifests.get(skipped) {
+            Some(manifest) if 0 < skipped => manifest.end,
+            _ => Point::default(),
+        };
+        // A problem of the head has index 0, and concerns the newest objects too.
         self.timeline.problems.retain(|(index, _)| !(1..=first.index).contains(index));
         for (place, manifest) in manifests.iter().enumerate().skip(skipped) {
             let next = manifests.get(place + 1).map_or(u64::MAX, |next| next.end.index);
@@ -251,16 +288,21 @@ impl<'a> Reader<'a> {
             }
         }
         self.check(self.timeline.objects.keys().filter(|it| first <= it.end).copied().collect()).await?;
-        // A running agent may have deleted the oldest objects in the meantime.
+        self.forget_expired(manifests.first()).await
+    }
+
+    /// Drops the reports of objects that a running agent has deleted since `was_oldest` was the oldest manifest.
+    async fn forget_expired(&mut self, was_oldest: Option<&Object>) -> Result<()> {
         let now = Timeline::of_snapshots(self.timeline.id, &self.archive.snapshots().await?.sizes);
-        if let Some(oldest) =
-            now.all(Kind::Manifest).next().filter(|oldest| manifests.first().is_some_and(|it| it < oldest))
+        if let Some(oldest) = now.all(Kind::Manifest).next()
+            && was_oldest.is_some_and(|was_oldest| *was_oldest < oldest)
         {
             self.timeline.problems.retain(|(index, problem)| oldest.end.index < *index || problem.what != MISSING);
         }
         Ok(())
     }
 
+    /// Rolls a snapshot forward to its last hash up to the index `next`, or as far as that index if it has none.
     async fn compare(&mut self, manifest: Object, next: u64) -> Result<Comparison> {
         let reachable = manifest.end.index..=self.timeline.chain(manifest, Target::Index(next)).end.index;
         let hash = self.timeline.all(Kind::Hash).rfind(|hash| reachable.contains(&hash.end.index));

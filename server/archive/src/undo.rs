@@ -10,8 +10,8 @@ use evenkeel::restore::forward::RolledForward;
 use evenkeel::state::lookup::NoValues;
 use evenkeel::state::quota::VERSION_BYTES;
 use evenkeel::state::to_wire;
-use evenkeel_client::Code;
 use evenkeel_client::raw::{Call, Channel};
+use evenkeel_client::{Code, Permission};
 use evenkeel_mvcc::{Interval, RangeQuery, Row, ValueRef};
 use evenkeel_proto::changes::{Cursor, IdentityRequest, ReadResponse};
 use evenkeel_proto::etcdserverpb::request_op::Request;
@@ -80,7 +80,7 @@ pub enum Lineage {
 pub enum Room {
     /// It fits.
     Enough,
-    /// The cluster does not tell its quota. etcd tells only root, and only from version 3.6 on.
+    /// The cluster does not tell its quota. etcd does only from version 3.6 on, and some of its releases tell only root.
     Unknown,
 }
 
@@ -104,11 +104,6 @@ pub struct Undo<'a> {
     pub detaches: bool,
     /// The enabled mutants.
     pub mutants: Mutants,
-}
-
-fn prefix_end(prefix: &[u8]) -> Bytes {
-    let last = prefix.iter().rposition(|byte| *byte != u8::MAX);
-    last.map_or(vec![0], |last| [&prefix[..last], &[prefix[last] + 1]].concat()).into()
 }
 
 /// How many live keys fit into a page, if they are like the next earlier ones.
@@ -187,7 +182,8 @@ impl Undo<'_> {
 
     /// Compares the two states, and changes nothing. Also returns the ID of the cluster.
     pub async fn plan(&self, prefix: &[u8]) -> Result<(Vec<Step>, u64)> {
-        let (mut key, range_end) = (Bytes::copy_from_slice(prefix), prefix_end(prefix));
+        let mut key = Bytes::copy_from_slice(prefix);
+        let range_end = Bytes::copy_from_slice(Permission::read(prefix).with_prefix().range_end());
         let Ok(earlier) =
             self.earlier.state.store.range(&RangeQuery::all(Interval::from_wire(&key, &range_end)), &NoValues);
         let earlier = earlier.expect("the current revision is readable").rows;

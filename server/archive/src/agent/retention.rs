@@ -33,6 +33,7 @@ impl Session<'_> {
         }
         let cutoff = period.cutoff(&own);
         for (id, head) in others {
+            assert_ne!(id, self.timeline, "the session's own head stays");
             let end = head.as_ref().map(|head| head.end).unwrap_or_default();
             if cutoff <= end.time {
                 continue;
@@ -73,7 +74,15 @@ impl Session<'_> {
     /// Deletes the objects before `base`, or all.
     async fn delete(&self, timeline: &Timeline, base: Option<Object>) -> Result<()> {
         let archive = &self.agent.archive;
-        let delete = |objects: Vec<Object>| archive.storage.delete(objects.iter().map(Object::name).collect());
+        assert!(base.is_some() == (timeline.id == self.timeline), "only other timelines expire as a whole");
+        let delete = |objects: Vec<Object>| {
+            for object in &objects {
+                assert_eq!(object.timeline, timeline.id, "an expiry stays within its timeline");
+                assert!(base.is_none_or(|base| object.end.index <= base.end.index), "all that follows the base stays");
+                assert!(base.is_none_or(|base| object.end != base.end), "the base and its file stay");
+            }
+            archive.storage.delete(objects.iter().map(Object::name).collect())
+        };
         let [manifests, files] = [Phase::Manifests, Phase::Files].map(|phase| phase.expired(&timeline.objects, base));
         let mut ends = Vec::from_iter(manifests.iter().chain(&files).map(|object| object.end.index));
         if let Some(base) = base {
@@ -83,7 +92,6 @@ impl Session<'_> {
             }
             tracing::info!(before_revision = base.end.revision, "deleting expired snapshots and changes");
         }
-        assert!(base.is_some() == (timeline.id == self.timeline), "only other timelines expire as a whole");
         ends.push(base.map_or(u64::MAX, |base| base.end.index));
         ends.sort_unstable();
         ends.dedup();
