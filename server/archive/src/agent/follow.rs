@@ -148,7 +148,8 @@ impl Session<'_> {
         tracing::warn!(
             after_revision = start.revision,
             revision = end.revision,
-            "recorded a gap, because no member has the changes"
+            "recorded a gap, because no member has the changes; if that recurs under load, lower --interval, or raise the \
+             members' --max-bytes-in-flight"
         );
         Ok(Step::CaughtUp)
     }

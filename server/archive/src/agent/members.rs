@@ -45,15 +45,18 @@ impl Members {
     async fn read_once(&self, cursor: &Cursor) -> Result<ReadResponse> {
         let (doublings, mut errors, mut texts) = (self.doublings.load(Relaxed), Vec::new(), Vec::new());
         let call = Call::read(READ).with_timeout(READ_TIMEOUT * (1 << doublings));
+        let mut rejected_certificates = 0;
         for failures in 0..self.channels.len() {
             let (url, channel) = &self.channels[self.place(failures)];
-            match channel.unary(&call, cursor).await.map_err(Error::from) {
+            match channel.unary(&call, cursor).await {
                 Ok(response) => {
                     self.current.store(self.place(failures), Relaxed);
                     self.doublings.store(doublings.saturating_sub(1), Relaxed);
                     return Ok(response);
                 }
                 Err(error) => {
+                    rejected_certificates += usize::from(Error::is_about_certificate(&error));
+                    let error = Error::from(error);
                     let text = error.to_string();
                     texts.push(if text.contains(url) { text } else { format!("{url}: {text}") });
                     errors.push(error);
@@ -62,11 +65,13 @@ impl Members {
         }
         self.doublings.store(DOUBLINGS_MAX.min(doublings + 1), Relaxed);
         let any = |is: fn(&Error) -> bool| errors.iter().any(is);
+        // One member's certificate may have expired, but if half of them are rejected, the agent's flags are wrong.
+        let has_wrong_certificates = self.channels.len() <= 2 * rejected_certificates;
         Err(if any(|error| matches!(error, Error::Behind)) {
             Error::Behind
         } else if any(|error| matches!(error, Error::OtherHistory)) {
             Error::OtherHistory
-        } else if any(|error| matches!(error, Error::Unavailable(_))) {
+        } else if any(|error| matches!(error, Error::Unavailable(_))) && !has_wrong_certificates {
             Error::Unavailable(texts.join("; "))
         } else {
             Error::Refused(texts.join("; "))
