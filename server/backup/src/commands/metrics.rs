@@ -6,43 +6,50 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use evenkeel_archive::agent::{Agent, Status};
 use evenkeel_archive::{Error, Result};
+use prometheus::core::Collector;
+use prometheus::proto::MetricFamily;
+use prometheus::{Gauge, IntCounter, Opts, TEXT_FORMAT, TextEncoder};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
+const NAMESPACE: &str = "evenkeel_archive";
 const CONNECTIONS_MAX: usize = 16;
 const REQUEST_BYTES_MAX: u64 = 16 << 10;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
+fn gauge(name: &str, value: f64, help: &str) -> Vec<MetricFamily> {
+    let gauge = Gauge::with_opts(Opts::new(name, help).namespace(NAMESPACE)).expect("a valid name");
+    gauge.set(value);
+    gauge.collect()
+}
+
+fn counter(name: &str, value: u64, help: &str) -> Vec<MetricFamily> {
+    let counter = IntCounter::with_opts(Opts::new(name, help).namespace(NAMESPACE)).expect("a valid name");
+    counter.inc_by(value);
+    counter.collect()
+}
+
 fn page(status: Status) -> String {
-    let (point, now) = (status.restorable.map(|it| it.1), UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64);
-    let age = point.map_or("+Inf".into(), |point| (now.abs_diff(point.time) as f64 / 1e3).to_string());
+    let point = status.restorable.map(|(_, point)| point);
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+    let age = point.map_or(f64::INFINITY, |point| now.abs_diff(point.time) as f64 / 1e3);
+    let is_mixed = f64::from(status.has_mixed_endpoints);
+    let unrelated = status.unrelated_timelines as f64;
     let metrics = [
-        ("age_seconds", age, "The age of the newest restorable point. It is infinite if the agent knows none."),
-        ("revision", point.unwrap_or_default().revision.to_string(), "The revision of that point."),
-        (
-            "mixed_endpoints",
-            u8::from(status.has_mixed_endpoints).to_string(),
-            "1 if the endpoints belong to different clusters.",
-        ),
-        (
+        gauge("age_seconds", age, "The age of the newest restorable point. It is infinite if the agent knows none."),
+        gauge("revision", point.unwrap_or_default().revision as f64, "The revision of that point."),
+        gauge("mixed_endpoints", is_mixed, "1 if the endpoints belong to different clusters."),
+        gauge(
             "unrelated_timelines",
-            status.unrelated_timelines.to_string(),
+            unrelated,
             "The timelines that are kept because the cluster was not recovered from them.",
         ),
-        ("snapshots_total", status.snapshots.to_string(), "The full snapshots that were stored."),
-        ("losses_total", status.losses.to_string(), "The times that objects have disappeared from the storage."),
-        ("gaps_total", status.gaps.to_string(), "The times that no member had the next change."),
-        (
-            "failures_total",
-            status.failures.to_string(),
-            "The attempts that failed because of the cluster or the storage.",
-        ),
+        counter("snapshots_total", status.snapshots, "The full snapshots that were stored."),
+        counter("losses_total", status.losses, "The times that objects have disappeared from the storage."),
+        counter("gaps_total", status.gaps, "The times that no member had the next change."),
+        counter("failures_total", status.failures, "The attempts that failed because of the cluster or the storage."),
     ];
-    String::from_iter(metrics.map(|(name, value, help)| {
-        let (kind, name) =
-            (if name.ends_with("_total") { "counter" } else { "gauge" }, format!("evenkeel_archive_{name}"));
-        format!("# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}\n")
-    }))
+    TextEncoder::new().encode_to_string(&metrics.concat()).expect("each metric has a name and a value")
 }
 
 async fn respond(mut socket: TcpStream, agent: &Agent) -> io::Result<()> {
@@ -51,8 +58,7 @@ async fn respond(mut socket: TcpStream, agent: &Agent) -> io::Result<()> {
     while lines.next_line().await?.is_some_and(|line| !line.is_empty()) {}
     let (status, body) =
         if is_known { ("200 OK", page(agent.status())) } else { ("404 Not Found", "See /metrics.\n".into()) };
-    let headers =
-        format!("Content-Type: text/plain; version=0.0.4\r\nContent-Length: {}\r\nConnection: close", body.len());
+    let headers = format!("Content-Type: {TEXT_FORMAT}\r\nContent-Length: {}\r\nConnection: close", body.len());
     socket.write_all(format!("HTTP/1.1 {status}\r\n{headers}\r\n\r\n{body}").as_bytes()).await
 }
 

@@ -17,8 +17,12 @@ use object_store::client::{
 };
 use object_store::{ClientConfigKey, ClientOptions};
 use reqwest::header::CONTENT_LENGTH;
-use reqwest::{Certificate, Method, StatusCode};
+use reqwest::{Method, StatusCode};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
 use tokio::time::timeout;
+
+use super::trust;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A request fails if it has made no progress for this long.
@@ -57,7 +61,7 @@ impl std::error::Error for Refusal {}
 /// Creates the clients, which trust `authorities` in addition to the system's.
 #[derive(Clone, Debug)]
 pub struct Connector {
-    pub authorities: Vec<Certificate>,
+    pub authorities: Vec<CertificateDer<'static>>,
 }
 
 impl HttpConnector for Connector {
@@ -65,7 +69,7 @@ impl HttpConnector for Connector {
         let setting = |key| options.get_config_value(&key);
         let is_set =
             |key| setting(key).is_some_and(|it| ["1", "true", "on", "yes", "y"].contains(&&*it.to_lowercase()));
-        let build = || {
+        let build = || -> Result<_, Box<dyn std::error::Error + Send + Sync>> {
             let mut authorities = self.authorities.clone();
             let mut builder = reqwest::Client::builder();
             if let Some(url) = setting(ClientConfigKey::ProxyUrl) {
@@ -74,18 +78,20 @@ impl HttpConnector for Connector {
                 builder = builder.proxy(reqwest::Proxy::all(url)?.no_proxy(excluded));
             }
             if let Some(pem) = setting(ClientConfigKey::ProxyCaCertificate) {
-                authorities.push(Certificate::from_pem(pem.as_bytes())?);
+                authorities.push(CertificateDer::from_pem_slice(pem.as_bytes())?);
             }
-            builder
+            builder = match is_set(ClientConfigKey::AllowInvalidCertificates) {
+                true => builder.danger_accept_invalid_certs(true),
+                false => builder.tls_backend_preconfigured(trust::client_config(authorities)?),
+            };
+            Ok(builder
                 .user_agent(concat!("evenkeel-backup/", env!("CARGO_PKG_VERSION")))
                 .http1_only()
                 .connect_timeout(CONNECT_TIMEOUT)
-                .tls_certs_merge(authorities)
-                .danger_accept_invalid_certs(is_set(ClientConfigKey::AllowInvalidCertificates))
                 .https_only(!is_set(ClientConfigKey::AllowHttp))
-                .build()
+                .build()?)
         };
-        let client = build().map_err(|error| object_store::Error::Generic { store: "S3", source: error.into() })?;
+        let client = build().map_err(|source| object_store::Error::Generic { store: "S3", source })?;
         Ok(HttpClient::new(Service { client, stall_max: STALL_MAX }))
     }
 }

@@ -4,6 +4,7 @@ mod directory;
 mod http;
 pub mod location;
 mod s3;
+mod trust;
 
 use std::path::Path;
 use std::sync::Arc;

@@ -17,7 +17,9 @@ use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::{ObjectStore, ObjectStoreExt, PutPayload, RetryConfig, WriteMultipart};
-use reqwest::{Certificate, StatusCode};
+use reqwest::StatusCode;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
 
 use super::http::{Connector, Refusal};
 
@@ -121,7 +123,7 @@ fn describe(error: object_store::Error) -> Error {
     match () {
         () if refusal(&error).is_some() => Error::Refused(format!("{text}; check the bucket and the AWS_ variables")),
         () if is_untrusted(&error) => Error::Refused(format!(
-            "{text}; the storage needs a certificate that names its host and is no CA itself. Set AWS_CA_BUNDLE to the file of the CA that has signed it"
+            "{text}; the storage needs a valid certificate that names its host. Set AWS_CA_BUNDLE to the file of that certificate's CA, or of the certificate itself if it is self-signed"
         )),
         () => Error::Unavailable(text),
     }
@@ -136,11 +138,12 @@ fn is_untrusted(error: &object_store::Error) -> bool {
 }
 
 /// The certificates in `AWS_CA_BUNDLE`.
-fn authorities() -> Result<Vec<Certificate>> {
+fn authorities() -> Result<Vec<CertificateDer<'static>>> {
     let Some(path) = variable("AWS_CA_BUNDLE") else { return Ok(Vec::new()) };
     let unusable = |why: &dyn std::fmt::Display| Error::Refused(format!("cannot use AWS_CA_BUNDLE, {path}: {why}"));
     let pem = std::fs::read(&path).map_err(|error| unusable(&error))?;
-    let certificates = Certificate::from_pem_bundle(&pem).map_err(|error| unusable(&error))?;
+    let certificates = CertificateDer::pem_slice_iter(&pem).collect::<std::result::Result<Vec<_>, _>>();
+    let certificates = certificates.map_err(|error| unusable(&error))?;
     if certificates.is_empty() { Err(unusable(&"it has no certificate in PEM format")) } else { Ok(certificates) }
 }
 
