@@ -30,7 +30,7 @@ const JUDGED_MIN: [(u64, &str); 5] = [
     ),
     (40, "hash-kv, liveness: balanced client, liveness: member, resources: disk matches memory, watch: final delivery"),
     (12, "liveness: lasting faults"),
-    (2, "backup: agent catches up, backup: archive, backup: restored state"),
+    (2, "backup: agent catches up, backup: archive, backup: no losses, backup: restored state"),
 ];
 
 struct Search {

@@ -131,7 +131,9 @@ impl Trial<'_> {
                     () = env.time.sleep(POLL_INTERVAL) => {}
                 }
                 let (status, now) = (agent.status(), env.time.now());
-                let unreadable = env.unreadable().is_some().then_some(Cause::DiskError);
+                // An agent that looks for losses reads a manifest, and only lists the other objects.
+                let unreadable = env.unreadable().as_deref().and_then(Object::parse);
+                let unreadable = unreadable.is_some_and(|it| it.kind == Kind::Manifest).then_some(Cause::DiskError);
                 // After a rollback, another agent may have deleted this one's timeline.
                 let rollback = nemesis.run_log.was_rolled_back_since(self.began).then_some(Cause::Rollback);
                 if nemesis.run_log.judges("backup: no losses", unreadable.or(rollback)) && 0 < status.losses {
