@@ -94,6 +94,40 @@ fn a_mutant_without_a_gate_or_a_scenario_has_a_repro_file() {
     }
 }
 
+/// Runs a repro file, and returns its result.
+fn result_of(path: &Path) -> serde_json::Value {
+    let output = sim(&["run", path.to_str().expect("a plain path"), "--format", "json"]);
+    let first = String::from_utf8_lossy(&output.stdout).lines().next().map(serde_json::from_str);
+    first.and_then(Result::ok).unwrap_or_else(|| panic!("no result in:\n{}", told(&output)))
+}
+
+#[test]
+fn a_repro_file_of_an_excuse_still_needs_that_excuse() {
+    for (name, counter) in [
+        ("leader-behind-a-degraded-link", "rule liveness: member excused by selective loss"),
+        ("leader-with-a-slow-clock", "rule liveness: member excused by clock drift"),
+        ("relaying-awaits-a-mute-member", "rule liveness: member excused by no relay"),
+        ("lock-waits-for-a-lost-proposal", "rule locks: waiter's proposals excused by snapshot"),
+    ] {
+        let result = result_of(&scenarios().join(format!("regressions/{name}.toml")));
+        assert!(result["counters"][counter].as_u64() >= Some(1), "{name} has no `{counter}`; record another seed");
+    }
+}
+
+#[test]
+fn a_disk_error_excuses_only_the_exit_of_the_process_that_had_it() {
+    // Two processes of a member exit after disk errors, and a later one because of the mutant.
+    let path = scenarios().join("regressions/a-checkpoint-whose-name-was-not-durable.toml");
+    let text = std::fs::read_to_string(path).expect("the repro");
+    let keys = "opt_out = ['trust']\nexpect = [{ id = 'exits', never = 'unexplained_exit' }]";
+    let file = tempfile::NamedTempFile::with_suffix(".toml").expect("a temporary file");
+    std::fs::write(&file, text.replacen("\n[cluster]\n", &format!("\n{keys}\n[cluster]\n"), 1)).expect("a file");
+    let result = result_of(file.path());
+    assert!(result["verdict"].to_string().contains("`unexplained_exit` is true"), "{}", result["verdict"]);
+    assert_eq!(result["counters"]["rule ends: exit excused by disk error"], 2);
+    assert_eq!(result["counters"]["rule ends: exit"], 1);
+}
+
 #[test]
 fn an_unrelated_failure_is_not_attributed_to_the_mutant() {
     let folder = tempfile::tempdir().expect("a temporary directory");

@@ -93,3 +93,23 @@ fn a_denial_satisfies_heals_only_if_no_operation_of_the_mix_can_succeed() {
         assert!(code == expected && text.contains("heals") == (code == 1), "{mix}: {text}");
     }
 }
+
+/// After the reset, the proxy opens the watch again with a token that has expired. No other call renews that token.
+#[test]
+fn a_raw_watch_behind_a_proxy_resumes_with_a_new_token() {
+    holds(
+        r#"
+cluster = { nodes = 1, auth_token = "jwt", auth_token_ttl = "1s" }
+run = { for = "12s" }
+step = [{ at = "0s", do = "users" }, { at = "6s", do = "reset_clients", node = "n1" }]
+expect = [{ id = "it", at_end = "watch_stall(u) < 1s" }, { id = "raw", sometimes = "count(watch_resumed) > 0" }]
+[[client]]
+id = "u"
+user = "alice"
+permissions = "readwrite"
+balanced = true
+proxy = true
+ops = ["3s watch a for=8s", "7s put a"]
+"#,
+    );
+}

@@ -157,6 +157,26 @@ fn a_cut_is_one_way_of_some_kinds_and_ends_when_it_is_taken_back() {
 }
 
 #[test]
+fn a_loss_is_selective_only_if_it_affects_small_requests_by_their_size_or_their_kind() {
+    let of = |kinds: &[MessageKind]| Kinds::named(kinds.iter().map(|kind| kind.name())).unwrap();
+    let small = of(&[Heartbeat, MessageKind::Read, MessageKind::Ask]);
+    for (kinds, effect, is_selective) in [
+        (Kinds::ALL, Effect::CutLarge(299), true),
+        (Kinds::ALL, Effect::CutLarge(300), false),
+        (of(&[Heartbeat]), Effect::Cut, true),
+        (of(&[Heartbeat]), Effect::Drop(0.5), true),
+        (of(&[Heartbeat]), Effect::Duplicate(0.5), false),
+        (of(&[Append, Snapshot]), Effect::Cut, false),
+        (small, Effect::Cut, false),
+        (Kinds::ALL, Effect::Drop(0.5), false),
+    ] {
+        let mut board = board(1, jitter());
+        board.add_rule(rule(kinds, effect.clone()));
+        assert_eq!(board.loses_small_requests(N1, N2), is_selective, "{kinds:?} {effect:?}");
+    }
+}
+
+#[test]
 fn loss_and_duplication_hit_their_share() {
     let mut lossy = board(1, Quality { loss: 0.25, ..jitter() });
     let arrived = run(&mut lossy, Append, 4000, MS);
