@@ -23,21 +23,6 @@ pub(super) fn advice(name: &str) -> String {
 
 fn nearest(name: &str) -> Option<&'static str> {
     let names = Flag::all().map(|flag| flag.name);
-    let (edits, known) = names.map(|known| (edits(name, known), known)).min()?;
+    let (edits, known) = names.map(|known| (strsim::levenshtein(name, known), known)).min()?;
     (edits <= EDITS_MAX && edits * 2 < name.len()).then_some(known)
-}
-
-/// The Levenshtein distance.
-fn edits(one: &str, two: &str) -> usize {
-    let (one, two) = (one.as_bytes(), two.as_bytes());
-    let mut row: Vec<usize> = (0..=two.len()).collect();
-    for (i, a) in one.iter().enumerate() {
-        let mut diagonal = std::mem::replace(&mut row[0], i + 1);
-        for (j, b) in two.iter().enumerate() {
-            let cost = diagonal + usize::from(a != b);
-            diagonal = row[j + 1];
-            row[j + 1] = cost.min(diagonal + 1).min(row[j] + 1);
-        }
-    }
-    row[two.len()]
 }
