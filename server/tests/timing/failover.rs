@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use evenkeel_proto::etcdserverpb::kv_client::KvClient;
 use evenkeel_proto::etcdserverpb::maintenance_client::MaintenanceClient;
-use evenkeel_proto::etcdserverpb::{PutRequest, StatusRequest};
+use evenkeel_proto::etcdserverpb::{MoveLeaderRequest, PutRequest, StatusRequest};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tonic::Status;
@@ -35,6 +35,8 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(2);
 const KILLED_LEADERLESS_MAX: Duration = Duration::from_millis(900);
 const HANDED_OVER_LEADERLESS_MAX: Duration = Duration::from_millis(500);
 const HANDED_OVER_GAP_MAX: Duration = Duration::from_millis(500);
+/// A transfer that fails lasts for an election timeout.
+const PARKED_MIN: Duration = Duration::from_millis(300);
 
 /// What the clients have seen.
 #[derive(Default)]
@@ -230,4 +232,27 @@ async fn a_leader_that_is_asked_to_stop_hands_over_and_no_write_fails() {
         assert!(trial.leaderless < HANDED_OVER_LEADERLESS_MAX, "{:?}", trial.leaderless);
         assert!(trial.gap < HANDED_OVER_GAP_MAX, "{:?}", trial.gap);
     }
+}
+
+/// A leader accepts no proposals during a transfer. A follower does not repeat one in the same term, so the leader must keep it.
+#[tokio::test]
+async fn writes_through_a_follower_survive_a_transfer_that_fails() {
+    let cluster = Cluster::serving(3);
+    let (place, _) = leader(&cluster).await;
+    let follower = &cluster.nodes[(place + 1) % 3];
+    let target = &cluster.nodes[(place + 2) % 3];
+    let (target_id, _) = status(&target.endpoint).await.unwrap();
+    let mut client = KvClient::new(channel(&follower.endpoint));
+    let mut maintenance = MaintenanceClient::new(channel(&cluster.nodes[place].endpoint));
+
+    target.pause();
+    let transfer = tokio::spawn(async move { maintenance.move_leader(MoveLeaderRequest { target_id }).await });
+    let mut longest = Duration::ZERO;
+    while !transfer.is_finished() {
+        let began = Instant::now();
+        client.put(PutRequest { key: "k".into(), ..Default::default() }).await.expect("no write is dropped");
+        longest = longest.max(began.elapsed());
+    }
+    transfer.await.unwrap().expect_err("the target does not respond");
+    assert!(PARKED_MIN <= longest, "no write had to wait for the transfer: {longest:?}");
 }

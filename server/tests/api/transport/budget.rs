@@ -3,6 +3,7 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use evenkeel_proto::etcdserverpb as pb;
@@ -10,12 +11,14 @@ use evenkeel_raw_client::frames::{self, DATA, END_STREAM, HEADERS, frame, messag
 use evenkeel_raw_client::misbehavior::{self, MISBEHAVIORS, Misbehavior, all, sorted, txn};
 use pb::range_request::SortTarget;
 use pb::request_op::Request;
+use rustls::{ClientConnection, StreamOwned};
 
 use super::pages::once;
 use super::pressure::{comes_to_rest, peak_mebibytes};
 use super::raw::{Client, Frame, GO_AWAY, Socket, path, put, request};
 use super::{ours, tcp};
-use crate::support::{Cluster, TIMEOUT, library, reference};
+use crate::support::{Cluster, TIMEOUT, free_port, library, reference};
+use crate::tls::pki::Ca;
 
 const BUDGET: usize = 32 << 20;
 const NEVER_FITS: &str = "200 8 evenkeel: the request needs more memory than --max-bytes-in-flight allows";
@@ -54,32 +57,72 @@ fn connections(cluster: &Cluster, kind: Misbehavior, count: usize) -> Vec<TcpStr
 }
 
 /// One member meets these kinds in turn. Without a budget, each of them takes several times the allowed growth.
-fn stay_within_the_budget(kinds: impl Iterator<Item = (&'static str, Misbehavior)>) {
+fn stay_within_the_budget(
+    cluster: &Cluster,
+    kinds: impl Iterator<Item = (&'static str, Misbehavior)>,
+    connections: impl Fn(&Cluster, Misbehavior, usize) -> Vec<TcpStream>,
+) {
     /// The budget, the cache of values, the free buffers, and what the allocator keeps.
     const GROWTH_MEBIBYTES_MAX: usize = 130;
-    let cluster = filled(10);
-    let before = peak_mebibytes(&cluster);
+    let before = peak_mebibytes(cluster);
     for (name, kind) in kinds {
-        let sockets = connections(&cluster, kind, if kind == Misbehavior::Headers { 32 } else { 12 });
-        comes_to_rest(&cluster);
-        let mut bystander = Client::to(&cluster);
+        let sockets = connections(cluster, kind, if kind == Misbehavior::Headers { 32 } else { 12 });
+        comes_to_rest(cluster);
+        let mut bystander = Client::to(cluster);
         bystander.ok("KV/Put", "key: 'small'");
         bystander.ok("KV/Range", "key: 's' range_end: 't'");
-        let growth = peak_mebibytes(&cluster) - before;
+        let growth = peak_mebibytes(cluster) - before;
         assert!(growth <= GROWTH_MEBIBYTES_MAX, "{name}: {growth} MiB");
         drop(sockets);
-        until("the budget is free again", || metric(&cluster, "evenkeel_limit_used") < 1 << 20);
+        until("the budget is free again", || metric(cluster, "evenkeel_limit_used") < 1 << 20);
     }
 }
 
 #[test]
 fn unread_ranges_of_every_kind_stay_within_the_budget() {
-    stay_within_the_budget(MISBEHAVIORS.into_iter().take_while(|(_, kind)| *kind != Misbehavior::Transactions));
+    let kinds = MISBEHAVIORS.into_iter().take_while(|(_, kind)| *kind != Misbehavior::Transactions);
+    stay_within_the_budget(&filled(10), kinds, connections);
 }
 
 #[test]
 fn transactions_gzip_headers_uploads_snapshots_and_watches_stay_within_the_budget() {
-    stay_within_the_budget(MISBEHAVIORS.into_iter().skip_while(|(_, kind)| *kind != Misbehavior::Transactions));
+    let kinds = MISBEHAVIORS.into_iter().skip_while(|(_, kind)| *kind != Misbehavior::Transactions);
+    stay_within_the_budget(&filled(10), kinds, connections);
+}
+
+/// TLS has buffers of its own, into which a response could escape from the budget.
+#[test]
+fn unread_ranges_stay_within_the_budget_with_tls() {
+    let ca = Ca::new("ca");
+    let identity = ca.issue(|_| {});
+    let address = format!("127.0.0.1:{}", free_port());
+    let mut cluster = Cluster::new(1);
+    for (flag, contents) in [("cert-file", &identity.certificates), ("key-file", &identity.key)] {
+        let path = cluster.directory().join(flag);
+        std::fs::write(&path, contents).unwrap();
+        cluster.nodes[0].add(&format!("--{flag}={}", path.display()));
+    }
+    let node = &mut cluster.nodes[0];
+    node.add(&format!("--listen-client-urls={},https://{address}", node.endpoint));
+    node.add(&format!("--max-bytes-in-flight={BUDGET}"));
+    node.add("--unsafe-no-fsync");
+    cluster.start();
+    fill(&cluster, 10);
+
+    let mut client = Arc::unwrap_or_clone(ca.client(None, &rustls::version::TLS13));
+    client.alpn_protocols = vec![b"h2".to_vec()];
+    let client = Arc::new(client);
+    let connect = |kind: Misbehavior| {
+        let connection = ClientConnection::new(client.clone(), "127.0.0.1".try_into().unwrap()).unwrap();
+        let mut stream = StreamOwned::new(connection, TcpStream::connect(&address).unwrap());
+        stream.write_all(&kind.bytes()).and_then(|()| stream.flush()).unwrap();
+        stream.sock
+    };
+    stay_within_the_budget(&cluster, MISBEHAVIORS.into_iter().take(2), |cluster, kind, count| {
+        let sockets = Vec::from_iter((0..count).map(|_| connect(kind)));
+        until("the responses are counted", || BUDGET / 4 < metric(cluster, "evenkeel_limit_used"));
+        sockets
+    });
 }
 
 #[test]
