@@ -274,7 +274,7 @@ that = "progress(w)"
         assert_eq!(code, expected, "{text}");
         assert!(text.contains("NEVER TESTED step cable: in 2 of 2 runs it affected no member"), "{text}");
         assert!(text.contains("NEVER TESTED nobody notices"), "{text}");
-        assert!(text.contains("ok, 2 expectations never tested"), "{text}");
+        assert!(text.contains("ok, 1 expectation never tested, 1 step never tested"), "{text}");
     }
 }
 

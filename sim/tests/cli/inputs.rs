@@ -45,6 +45,9 @@ pub fn lint_rejects_what_cannot_run() {
     for file in ["cluster.build = 'either'", "step = [{ at = '1s', do = 'backup' }]"] {
         assert_eq!(complaint(&Files::new(&[("a", file)]), "lint a.toml"), (0, String::new()));
     }
+    let files = Files::new(&[("a", "step = [{ at = '1s', do = 'backup' }]")]);
+    let (code, said) = complaint(&files, "lint a.toml --set build=either");
+    assert!(code == 2 && said.contains("`backup` cannot be checked on the previous"), "{said}");
 }
 
 pub fn a_matrix_flag_below_its_minimum_warns_only_if_earlier_releases_ran_it() {

@@ -43,6 +43,8 @@ b, seed 3
     assert!(median.starts_with("b, median of 5 seeds\n") && median.contains("\nfalse 2 4 3.02 s 20 "), "{out}");
     assert!(worst.contains("\nfalse 4 8 6.02 s 40 "), "{out}");
     assert!(worst.contains("b, mean of 5 seeds\npre_vote count(elected)\ntrue 1.00\nfalse 5.00\n"), "{out}");
+    let (_, out) = files.sim("run @/b.toml --seeds 2");
+    assert!(out.starts_with("b, worst of 2 seeds\n") && !out.contains("median"), "{out}");
 }
 
 pub fn client_groups_have_their_own_rows() {
