@@ -111,6 +111,9 @@ pub struct Options {
     /// chart beside it, with the extension `svg`
     #[arg(long, value_name = "FILE")]
     pub write: Option<PathBuf>,
+    /// Replace the generated section `summary` of this Markdown file with five rows of the part `objects`, including the weakest
+    #[arg(long, value_name = "FILE")]
+    pub write_summary: Option<PathBuf>,
 
     /// Measure Evenkeel's memory by component during this many puts to the same keys, and when idle afterwards
     #[arg(long, group = "mode", alias = "steady", value_name = "PUTS")]
@@ -193,6 +196,9 @@ impl Options {
             return Err(
                 "--write requires --table with the parts small, three and large, or with only objects and nodes",
             );
+        }
+        if self.write_summary.is_some() && !self.table.iter().flatten().any(|part| *part == Part::Objects) {
+            return Err("--write-summary requires --table with the part objects");
         }
         let is_probed = self.scale.is_some() || self.memory_pressure.is_some() || self.on_call;
         if is_secured && (is_probed || self.backup.is_some() || self.large_store.is_some()) {
@@ -300,6 +306,7 @@ mod tests {
             ("--table --backup 5", "cannot be used with"),
             ("--table small --write page.md", "--write requires --table"),
             ("--table small,nodes --write page.md", "--write requires --table"),
+            ("--table --write-summary page.md", "--write-summary requires"),
             ("--table nodes --auth jwt", "do not support --auth"),
             ("--large-store 0", "expected a size"),
             ("--backup 5 --etcd none", "--backup requires --etcd"),

@@ -34,5 +34,6 @@ mod tests {
         let path = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/benchmarks.md"));
         updated(path, &[("objects", String::new()), ("nodes", String::new())]).unwrap();
         updated(path, &crate::report::results::Results::new(Vec::new()).sections("")).unwrap();
+        updated(&path.with_file_name("../README.md"), &[("summary", String::new())]).unwrap();
     }
 }

@@ -6,6 +6,9 @@ use crate::report::chart;
 use crate::report::numbers::{median, median_and_range, rounded};
 use crate::report::regressions::{self, Comparison};
 
+/// A summary includes this many of the rows with the lowest ratios.
+const WEAKEST_ROWS: usize = 2;
+
 /// A table with one number for each row and server.
 #[derive(Clone, Copy)]
 pub enum ValueTable {
@@ -33,9 +36,17 @@ impl<T: Clone> Rows<T> {
     }
 }
 
+fn values(samples: &[(Better, f64)]) -> Vec<f64> {
+    samples.iter().map(|sample| sample.1).collect()
+}
+
+fn ratio_cell(samples: &[Vec<(Better, f64)>]) -> String {
+    ratio(samples).map_or(String::new(), |ratio| format!("{}x", rounded(ratio)))
+}
+
 /// Returns how many times better Evenkeel's median is than that of the second server, if there is one.
 fn ratio(samples: &[Vec<(Better, f64)>]) -> Option<f64> {
-    let of = |server: usize| Some(median(&Vec::from_iter(samples.get(server)?.iter().map(|sample| sample.1))));
+    let of = |server: usize| Some(median(&values(samples.get(server)?)));
     Some(match samples[0][0].0 {
         Better::Higher => of(0)? / of(1)?,
         Better::Lower => of(1)? / of(0)?,
@@ -110,9 +121,8 @@ impl Results {
         let (names, alignment) = (self.servers.join(" | "), "--:|".repeat(self.servers.len() + 3));
         let mut table = format!("| Measurement | {names} | Ratio | Bare I/O | Sending only |\n|---|{alignment}\n");
         for (label, samples) in &self.objects.0 {
-            let values = Vec::from_iter(samples.iter().map(|samples| Vec::from_iter(samples.iter().map(|s| s.1))));
-            let cells = Vec::from_iter(values.iter().map(|values| median_and_range(values))).join(" | ");
-            let ratio = ratio(samples).map_or(String::new(), |ratio| format!("{}x", rounded(ratio)));
+            let cells = Vec::from_iter(samples.iter().map(|samples| median_and_range(&values(samples)))).join(" | ");
+            let ratio = ratio_cell(samples);
             let bound = |column: usize| Some(rounded(*bare_io.iter().find(|row| row.0 == label)?.1.get(column)?));
             let bare = [0, 1].map(|column| bound(column).unwrap_or_default()).join(" | ");
             table += &format!("| {label} | {cells} | {ratio} | {bare} |\n");
@@ -120,7 +130,27 @@ impl Results {
         table
     }
 
-    /// Returns the ratios of that table as an SVG image, if it has any.
+    /// Returns a short form of that table: the `chosen` rows under new titles, and then the weakest of the others.
+    pub fn summary_table(&self, chosen: &[(&str, &str)]) -> String {
+        let mut rows = Vec::new();
+        for (label, title) in chosen {
+            rows.extend(self.objects.0.iter().filter(|row| row.0 == *label).map(|row| (*title, &row.1)));
+        }
+        let mut others = Vec::from_iter(self.objects.0.iter().filter(|row| chosen.iter().all(|it| it.0 != row.0)));
+        let strength = |samples| ratio(samples).unwrap_or(f64::INFINITY);
+        others.sort_by(|one, other| strength(&one.1).total_cmp(&strength(&other.1)));
+        rows.extend(others.iter().take(WEAKEST_ROWS).map(|row| (row.0.as_str(), &row.1)));
+
+        let alignment = "--:|".repeat(self.servers.len() + 1);
+        let mut table = format!("| Measurement | {} | Ratio |\n|---|{alignment}\n", self.servers.join(" | "));
+        for (title, samples) in rows {
+            let cells = Vec::from_iter(samples.iter().map(|samples| rounded(median(&values(samples))))).join(" | ");
+            table += &format!("| {title} | {cells} | {} |\n", ratio_cell(samples));
+        }
+        table
+    }
+
+    /// Returns the ratios of the table of objects as an SVG image, if it has any.
     pub fn objects_chart(&self) -> Option<String> {
         let rows = self.objects.0.iter().filter_map(|(label, samples)| Some((label.as_str(), ratio(samples)?)));
         Some(chart::ratios(&format!("How many times better Evenkeel is than {}", self.servers.get(1)?), rows.collect()))
@@ -203,6 +233,19 @@ mod tests {
         }
         let rows = "| Time | 2.00 | 8.00 | 4.00x | 1.00 | 0.50 |\n| Rate | 2.00 | 8.00 | 0.25x |  |  |\n";
         assert!(results.objects_table(&[("Time", vec![1.0, 0.5])]).ends_with(rows));
+    }
+
+    #[test]
+    fn a_summary_has_the_chosen_rows_and_the_weakest_others() {
+        let mut results = Results::new(vec!["Evenkeel", "etcd"]);
+        for (label, ours) in [("Strong", 1.0), ("Weak", 4.0), ("Chosen", 16.0), ("Weakest", 8.0)] {
+            results.record_comparison(0, label, Better::Lower, ours);
+            results.record_comparison(1, label, Better::Lower, 4.0);
+        }
+        let rows =
+            "| Title | 16.0 | 4.00 | 0.25x |\n| Weakest | 8.00 | 4.00 | 0.50x |\n| Weak | 4.00 | 4.00 | 1.00x |\n";
+        let expected = format!("| Measurement | Evenkeel | etcd | Ratio |\n|---|--:|--:|--:|\n{rows}");
+        assert_eq!(results.summary_table(&[("Chosen", "Title")]), expected);
     }
 
     #[test]

@@ -11,6 +11,7 @@ mod rewrite_order;
 mod run;
 mod small_objects;
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use crate::cluster::Cluster;
@@ -33,6 +34,9 @@ pub async fn run_parts(options: &Options, parts: &[Part], environment: &str) -> 
         {
             page::updated(path, &[(name, String::new())])?;
         }
+    }
+    if let Some(path) = &options.write_summary {
+        page::updated(path, &[("summary", String::new())])?;
     }
     let steps = Vec::from_iter(parts.iter().flat_map(|part| part.steps()));
     let results = run_rounds(options, &steps, async |mut run, part| match part {
@@ -58,6 +62,10 @@ pub async fn run_parts(options: &Options, parts: &[Part], environment: &str) -> 
         let table = results.objects_table(&objects::bare_io_rows(options)?);
         sections
             .push(("objects", format!("{table}\n{settings}\nThe store had {} objects.\n", grouped(options.objects))));
+        if let Some(path) = &options.write_summary {
+            let summary = format!("{}\n{settings}", results.summary_table(&objects::SUMMARY_ROWS));
+            write(path, &[("summary", summary)])?;
+        }
     }
     // Publish these results now, so that a failure of the next part does not lose them.
     publish(options, &sections)?;
@@ -76,9 +84,14 @@ pub async fn run_parts(options: &Options, parts: &[Part], environment: &str) -> 
 fn publish(options: &Options, sections: &[(&str, String)]) -> Result<(), Error> {
     print(sections);
     if let Some(path) = options.write.as_ref().filter(|_| !sections.is_empty()) {
-        std::fs::write(path, page::updated(path, sections)?)?;
-        eprintln!("updated {}", path.display());
+        write(path, sections)?;
     }
+    Ok(())
+}
+
+fn write(path: &Path, sections: &[(&str, String)]) -> Result<(), Error> {
+    std::fs::write(path, page::updated(path, sections)?)?;
+    eprintln!("updated {}", path.display());
     Ok(())
 }
 

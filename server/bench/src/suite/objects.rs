@@ -24,9 +24,18 @@ use crate::suite::{bare_io, beside_lists};
 const RANGE_LABEL: &str = "Range of 10,000 objects: CPU time (ms)";
 const PAGE_LABEL: &str = "Page of 500 objects: CPU time (ms)";
 const MIX_CPU_LABEL: &str = "Mix, 256 clients: calls per CPU-second";
+const MIX_RATE_LABEL: &str = "Mix: calls per second";
+const MEMORY_LABEL: &str = "Resident memory after the mix (MiB)";
 const MIX_P99_LABEL: &str = "Mix: p99 latency (ms)";
 const PUT_CPU_LABEL: &str = "3 members, 256-byte values, 1,000 clients: puts per CPU-second";
 const PUT_P50_LABEL: &str = "3 members, 256-byte values, 1 client: p50 latency of a put (ms)";
+
+/// The rows that every summary has, with titles that need no context.
+pub const SUMMARY_ROWS: [(&str, &str); 3] = [
+    (PUT_CPU_LABEL, "Small puts on three members, 1,000 clients: puts per CPU-second"),
+    (MIX_RATE_LABEL, "Mixed reads and writes of 4 KiB objects on one member: calls per second"),
+    (MEMORY_LABEL, "Resident memory after that workload, which includes etcd's mapped database file (MiB)"),
+];
 /// The average number of values in a response of the mix, from its gets and its pages.
 const VALUES_PER_CALL: f64 = 0.4 + 0.05 * PAGE_KEYS as f64;
 const MIX_CLIENTS: usize = 256;
@@ -64,9 +73,9 @@ pub async fn one_member(run: &mut Run<'_>) -> Result<(), Error> {
     let sample = mix(&run.cluster, revisions, duration).await?;
     run.results.note_other_load(sample);
     run.compare(MIX_CPU_LABEL, Higher, 1e6 / sample.cpu_micros);
-    run.compare("Mix: calls per second", Higher, sample.operations_per_second);
+    run.compare(MIX_RATE_LABEL, Higher, sample.operations_per_second);
     run.compare(MIX_P99_LABEL, Lower, sample.p99_millis);
-    run.compare("Resident memory after the mix (MiB)", Lower, run.cluster.max_mebibytes("VmRSS")?);
+    run.compare(MEMORY_LABEL, Lower, run.cluster.max_mebibytes("VmRSS")?);
     run.compare("Peak resident memory (MiB)", Lower, run.cluster.max_mebibytes("VmHWM")?);
 
     run.cluster.kill();
