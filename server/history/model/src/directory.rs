@@ -1,5 +1,6 @@
 //! A data directory. Its log includes the entries of the histories that it was recovered from, and so shows its true history.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 
@@ -100,6 +101,11 @@ pub fn history(log: &[Entry]) -> &[Entry] {
     &log[..log.len().min(first + 1)]
 }
 
+/// The histories that the one in `log` was recovered from, directly or not.
+fn sources(log: &[Entry]) -> impl Iterator<Item = &[Entry]> {
+    (0..log.len()).filter(|place| !log[*place].is_written()).map(|place| history(&log[..place]))
+}
+
 /// Whether a member with the log `follower` may follow one with the log `leader`.
 pub fn is_same_history(follower: &[Entry], leader: &[Entry]) -> bool {
     let rest = history(leader).strip_prefix(history(follower));
@@ -193,7 +199,18 @@ impl Replica {
 
     /// Whether `member update` has given the machine to a member that has not served there yet.
     pub fn awaits_move_to(&self, machine: usize) -> bool {
-        self.members.iter().any(|member| member.machine == machine && member.name == Name::Moved)
+        // A founder can have started, and so be known by its nonce, before it has published a name.
+        let is_other_founder = |id| (0..MEMBERS).any(|it| it != machine && Listed::initial(it, Name::None).id == id);
+        self.members.iter().filter(|member| member.machine == machine).any(|member| match member.name {
+            Name::Moved => true,
+            Name::None | Name::Given => is_other_founder(member.id),
+            Name::Published => false,
+        })
+    }
+
+    /// Whether the member is listed, but has not published its name.
+    pub fn lacks_name_of(&self, id: u64) -> bool {
+        self.members.iter().any(|member| member.id == id && !member.has_served())
     }
 
     /// Whether any member of this history has ever served on the machine.
@@ -215,8 +232,7 @@ impl Replica {
 
     /// Whether this history was recovered from that of `old`, directly or not.
     pub fn descends_from(&self, old: &Replica) -> bool {
-        let mut recoveries = (0..self.log.len()).filter(|place| !self.log[*place].is_written());
-        recoveries.any(|place| history(&self.log[..place]) == history(&old.log))
+        sources(&self.log).any(|source| source == history(&old.log))
     }
 }
 
@@ -227,12 +243,35 @@ pub struct Directory {
     pub replica: Replica,
     /// It has no configuration until a leader sends one.
     pub is_joining: bool,
+    /// While it is joining, the [lineage](Directory::lineage) of the member whose response it has followed.
+    pub joined: Vec<Entry>,
     pub is_contradicted: bool,
+    /// The members that have queried this one, and so reported their start, before it had their names.
+    pub started: BTreeSet<u64>,
 }
 
 impl Directory {
     pub fn new(ids: Ids, record: Record, replica: Replica) -> Directory {
-        Directory { ids, record, replica, is_joining: false, is_contradicted: false }
+        Directory {
+            ids,
+            record,
+            replica,
+            is_joining: false,
+            joined: Vec::new(),
+            is_contradicted: false,
+            started: BTreeSet::new(),
+        }
+    }
+
+    /// The histories that its cluster was recovered from. A member that has joined speaks for its cluster before it has an entry.
+    pub fn sources(&self) -> impl Iterator<Item = &[Entry]> {
+        sources(self.lineage())
+    }
+
+    /// The entries up to the last recovery of its cluster.
+    pub fn lineage(&self) -> &[Entry] {
+        let log = if self.is_joining { &self.joined } else { &self.replica.log };
+        &log[..log.iter().rposition(|entry| !entry.is_written()).map_or(0, |last| last + 1)]
     }
 
     pub fn own(&self) -> Option<&Listed> {
@@ -242,7 +281,8 @@ impl Directory {
 
 impl Hash for Directory {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        let Directory { ids, record, replica, is_joining, is_contradicted } = self;
-        (ids.cluster, ids.member, record.stored().encode_to_vec(), replica, is_joining, is_contradicted).hash(hasher);
+        let Directory { ids, record, replica, is_joining, joined, is_contradicted, started } = self;
+        (ids.cluster, ids.member, record.stored().encode_to_vec(), replica).hash(hasher);
+        (is_joining, joined, is_contradicted, started).hash(hasher);
     }
 }

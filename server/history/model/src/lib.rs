@@ -13,7 +13,7 @@
 //! # What is abstracted
 //!
 //! An election, an entry and its commit are one step, so logs have only committed entries. That entry also has the names of
-//! new members, which makes the records of first starts unnecessary. A member whose log diverges from its leader's always
+//! new members, so no member waits until a quorum has recorded its start. A member whose log diverges from its leader's always
 //! notices that. The simulator tests these mechanisms, and members without an incarnation.
 
 mod directory;

@@ -38,10 +38,18 @@ fn is_protected(world: &World, machine: usize) -> bool {
 pub fn check_follower(world: &World, follower: usize, leader: usize) -> Checked {
     let (own, theirs) = (world.directory(follower), replica(world, leader));
     require(is_same_history(&own.replica.log, &theirs.log), || format!("mixing: m{follower} follows m{leader}"))?;
-    let is_new = !own.replica.log.last().is_some_and(Entry::is_written);
+    // An outdated copy of the member's own directory is a rollback, which no rule about IDs can notice.
+    let is_new = !own.replica.log.last().is_some_and(Entry::is_written) && !is_copy(world, follower);
     require(!is_new || !has_served(theirs, own.ids.member), || {
         format!("silent loss: m{follower} votes under a used ID")
     })
+}
+
+/// Whether the directory on `machine` is one that the operator has copied there.
+fn is_copy(world: &World, machine: usize) -> bool {
+    use Operation::*;
+    let last_put = world.done.iter().rfind(|it| matches!(it, Copy(..) | Wipe(SPARE, _) | Restore(SPARE, ..)));
+    machine == SPARE && matches!(last_put, Some(Copy(..))) && !world.machine(machine).has_discarded
 }
 
 fn has_served(replica: &Replica, id: u64) -> bool {
@@ -73,8 +81,8 @@ pub fn check_stop(world: &World, machine: usize, peer: usize) -> Checked {
     // A member that lags does not know where its history has served.
     let mut same = replicas(world).filter(|it| is_same_history(&own.log, &it.log));
     let has_nothing = !own.log.last().is_some_and(Entry::is_written);
-    // A member that has joined speaks for its cluster before it has an entry.
-    let is_recovered = world.directory(peer).is_joining || replica(world, peer).descends_from(own);
+    let sources = || world.directory(peer).sources();
+    let is_recovered = sources().any(|source| source == history(&own.log));
     let has_served = replica(world, peer).knowingly_replaces(own, peer) || same.any(|old| old.has_ever_served_on(peer));
     // A directory does not show whether its member has moved since a `member update`. Only a process that has seen it knows.
     let is_later_copy =
@@ -82,7 +90,10 @@ pub fn check_stop(world: &World, machine: usize, peer: usize) -> Checked {
     let may_have_served = own.awaits_move_to(peer) && (is_later_copy || !world.machine(machine).has_seen_update);
     let is_recovery = is_recovered && (has_served || may_have_served);
     // A founder without entries may have met the founders of two bootstraps. They then look alike, and property 3 comes first.
-    let is_second_bootstrap = own.log.iter().all(|entry| matches!(entry, Entry::Written { epoch: 1.., .. }));
+    let is_bootstrap = |history: &[Entry]| matches!(history, [Entry::Written { .. }]);
+    let is_second_bootstrap = is_bootstrap(history(&own.log))
+        && sources().any(|source| is_bootstrap(source) && source != history(&own.log))
+        && world.done.iter().any(|it| matches!(it, Operation::Wipe(..MEMBERS, _)));
     let is_right = has_nothing || is_second_bootstrap || world.machine(machine).is_older || is_recovery;
     require(is_right, || format!("false stop: m{machine} stops for m{peer}, which is no recovery from its cluster"))
 }

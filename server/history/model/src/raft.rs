@@ -45,6 +45,21 @@ impl World {
     /// Does nothing if the machines cannot elect a leader.
     pub fn commit(&mut self, machines: Set, change: Option<Change>) -> Checked {
         let Some(leader) = self.leader(machines) else { return Ok(()) };
+        // The followers may know different directories of a founder. The leader keeps the first nonce, and refuses the other one.
+        let mut admitted = Set::default();
+        for follower in machines.iter() {
+            if follower != leader && !self.admits(leader, self.directory(follower)) {
+                continue;
+            }
+            let theirs = self.directory(follower).record.id().clone();
+            if theirs != *self.directory(leader).record.id() {
+                self.change_directory(leader, |it| _ = it.record.learn(&theirs));
+            }
+            admitted = Set::of(admitted.iter().chain([follower]));
+        }
+        if admitted != machines {
+            return self.commit(admitted, change);
+        }
         machines.iter().try_for_each(|follower| properties::check_follower(self, follower, leader))?;
         let mut replica = self.directory(leader).replica.clone();
         if let Some(diverged) = machines.iter().find(|it| !replica.log.starts_with(&self.directory(*it).replica.log)) {
@@ -53,8 +68,7 @@ impl World {
             return Ok(());
         }
         self.append(&mut replica, machines, change);
-        let mut record = self.directory(leader).record.clone();
-        machines.iter().for_each(|machine| _ = record.learn(self.directory(machine).record.id()));
+        let record = self.directory(leader).record.clone();
         for machine in machines.iter() {
             let own = self.directory(machine);
             if own.replica != replica || own.record.id() != record.id() {
@@ -62,6 +76,8 @@ impl World {
                 self.change(machine, |it| it.has_seen_update |= has_seen_update);
                 self.change_directory(machine, |it| {
                     (it.replica, it.is_joining) = (replica.clone(), false);
+                    it.joined.clear();
+                    it.started.retain(|id| replica.lacks_name_of(*id));
                     it.record.learn(record.id());
                 });
             }

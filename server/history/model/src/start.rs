@@ -59,6 +59,11 @@ impl World {
         responders.iter().map(|peer| self.respond(peer, ids.cluster, ids.member, reached)).collect()
     }
 
+    /// The machine that has given this response to a joining member.
+    fn responder(&self, answer: &QueryAnswer, reached: Set) -> usize {
+        reached.iter().find(|peer| self.respond(*peer, 0, 0, reached) == *answer).expect("it has responded")
+    }
+
     fn install(&mut self, machine: usize, directory: Directory) {
         self.change(machine, |it| (it.directory, it.is_running, it.has_seen_update) = (Some(directory), true, false));
     }
@@ -108,12 +113,12 @@ impl World {
                     Replica { members: found.judge.members.iter().map(listed).collect(), ..Replica::default() };
                 let record = self.with_flags(machine, |flags| found.record(flags, self.random(machine)));
                 let directory = Directory::new(found.ids, record, replica);
-                self.install(machine, Directory { is_joining: true, ..directory });
+                let joined = self.directory(self.responder(&found.judge, reached)).lineage().to_vec();
+                self.install(machine, Directory { is_joining: true, joined, ..directory });
                 properties::check_unused(self, machine, reached)
             }
             Some((Step::Replace, found)) => {
-                let is_judge = |peer: &usize| self.respond(*peer, 0, 0, reached) == found.judge;
-                let judge = reached.iter().find(is_judge).expect("it has responded");
+                let judge = self.responder(&found.judge, reached);
                 self.commit(self.colleagues(judge).filter(|it| reached.has(it)), Some(Change::Replace(machine)))?;
                 self.join(machine, reached, false)
             }

@@ -231,7 +231,7 @@ impl World {
     /// The response of a member to a caller of the cluster `cluster_id`, or of any if that is 0. It has a leader if it has a
     /// quorum among the machines `reached`.
     pub fn respond(&self, machine: usize, cluster_id: u64, caller: u64, reached: Set) -> QueryAnswer {
-        let Directory { ids, record, replica, is_joining, .. } = self.directory(machine);
+        let Directory { ids, record, replica, is_joining, started, .. } = self.directory(machine);
         let (end, is_refused) = (replica.end(), cluster_id != 0 && cluster_id != ids.cluster);
         let in_step = self.colleagues(machine).filter(|it| reached.has(it) && self.directory(it).replica == *replica);
         let mut members = Vec::from_iter(replica.members.iter().map(|member| member.to_proto()));
@@ -245,6 +245,7 @@ impl World {
             confirmed: !is_refused
                 && replica.log.last().is_some_and(|it| it.is_written())
                 && replica.is_quorum(in_step),
+            started: started.iter().copied().collect(),
             log_is_empty: replica.log.is_empty(),
             last_term: end.term.0,
             last_index: end.index.0,
@@ -267,7 +268,10 @@ impl World {
         let (own, url) = (self.directory(machine).clone(), name(peer));
         let is_admitted = self.admits(peer, &own);
         if is_admitted {
-            self.change_directory(peer, |it| _ = it.record.learn(own.record.id()));
+            self.change_directory(peer, |it| {
+                it.record.learn(own.record.id());
+                it.started.extend(Some(own.ids.member).filter(|id| it.replica.lacks_name_of(*id)));
+            });
         }
         let mut answer = self.respond(peer, own.ids.cluster, own.ids.member, Set::default());
         if !is_admitted {
